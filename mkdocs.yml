@@ -48,38 +48,38 @@ nav:
   - tutorial.md
   - How-to guides:
       - Set up:
-          - install.md
+          - guides/install.md
           - guides/containers.md
           - guides/install-kubernetes.md
-          - migration.md
-          - sites.md
-          - anycast.md
+          - reference/migration.md
+          - reference/sites.md
+          - guides/anycast.md
       - Serve zones:
-          - zones.md
-          - health.md
-          - host-names.md
-          - classes.md
-          - dnssec.md
+          - reference/zones.md
+          - reference/health.md
+          - reference/host-names.md
+          - reference/classes.md
+          - reference/dnssec.md
       - Connect other programs:
-          - secondaries.md
-          - push.md
-          - integrations.md
-          - kubernetes.md
-          - opentofu.md
+          - reference/secondaries.md
+          - reference/push.md
+          - reference/integrations.md
+          - guides/kubernetes.md
+          - guides/opentofu.md
       - Operate:
-          - operations.md
-          - patch-server.md
-          - move-server.md
-          - dashboard.md
-          - upgrade.md
+          - reference/operations.md
+          - guides/patch-server.md
+          - guides/move-server.md
+          - guides/dashboard.md
+          - guides/upgrade.md
           - guides/upgrade-kubernetes.md
-          - monitoring.md
-          - statistics.md
+          - reference/monitoring.md
+          - reference/statistics.md
   - Reference:
-      - commands.md
-      - configuration.md
-      - api.md
-      - dns.md
+      - reference/commands.md
+      - reference/configuration.md
+      - reference/api.md
+      - reference/dns.md
       - changelog.md
   - Design:
       - architecture.md

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. What the metrics mean: docs/monitoring.md.
+# Alert rules for Prometheus. What the metrics mean: docs/reference/monitoring.md.
 groups:
   - name: quorumdns
     rules:

@@ -1,4 +1,4 @@
-"""Write docs/configuration.md: every table and key of cluster.toml, from the schema that reads it.
+"""Write docs/reference/configuration.md: every table and key of cluster.toml, from the schema that reads it.
 
 python scripts/make_reference.py          # writes the page
 python scripts/make_reference.py --check  # exits 1 when the page is out of date
@@ -19,7 +19,7 @@ from node.util.fields import json_schemas, reference
 from node.util.validation import Model
 from node.zone.catalog import Catalog
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"
 HEAD = """# Configuration
 
 `qdns init` and `qdns join` write a `cluster.toml` for each machine. With a fixed list of nodes, all use the same file.
@@ -167,6 +167,6 @@ if __name__ == "__main__":
         sys.exit(
             0
             if PAGE.read_text() == text
-            else "docs/configuration.md is out of date: python scripts/make_reference.py"
+            else "docs/reference/configuration.md is out of date: python scripts/make_reference.py"
         )
     PAGE.write_text(text)

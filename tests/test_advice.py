@@ -20,7 +20,7 @@ class Advice:
     """As in ``Text.place``."""
 
 
-_OPERATIONS = "docs/operations.md"
+_OPERATIONS = "docs/reference/operations.md"
 _NODE = "node/cli/commands/node.py"
 _DAMAGE = [
     f"{_OPERATIONS}:Damaged data directory",
@@ -84,7 +84,7 @@ ADVICE = {
         ["cluster/test_nodes_come_and_go.py:test_add_replace_and_remove_nodes"],
         [
             f"{_OPERATIONS}:Cluster members",
-            "docs/sites.md:Halted replicas",
+            "docs/reference/sites.md:Halted replicas",
             f"{_NODE}:create_node",
             f"{_NODE}:delete_node",
             f"{_NODE}:show_node",
@@ -160,7 +160,7 @@ ADVICE = {
     "take the data of another node": Advice(
         ["cluster/test_upgrade.py:test_careless_and_skipped_versions_lose_no_write"],
         [
-            "docs/upgrade.md:Versions that disagree",
+            "docs/guides/upgrade.md:Versions that disagree",
             f"{_NODE}:repair_node",
             "node/cluster/replay_guard.py:_differs",
         ],
@@ -185,7 +185,7 @@ ADVICE = {
         [
             *_DAMAGE,
             f"{_OPERATIONS}:Restore",
-            "docs/upgrade.md:Going back",
+            "docs/guides/upgrade.md:Going back",
             "node/cli/commands/backup.py:backup",
             "node/cli/commands/run.py:restore",
             "node/cluster/restore.py:_START_OVER",
@@ -201,15 +201,15 @@ NO_ADVICE = {
     "deploy/debian/postinst": "-name __pycache__ -type d -prune -exec rm -rf",
     "deploy/debian/postrm": "purge ] && [ -d /var/lib/quorumdns",
     "deploy/debian/prerm": "-name __pycache__ -type d -prune -exec rm -rf",
-    "docs/dns.md:UDP workers": "If you delete the data directory",
+    "docs/reference/dns.md:UDP workers": "If you delete the data directory",
     "docs/guides/upgrade-kubernetes.md:What can go wrong": "delete pod ns-2`, which keeps its volume",
-    "docs/health.md:Settings without effect": "when you remove a node",
+    "docs/reference/health.md:Settings without effect": "when you remove a node",
     f"{_OPERATIONS}:A public certificate for the dashboard": "delete `acme-backoff` in the data directory",
     f"{_OPERATIONS}:First start": "`qdns restore` also needs",
     f"{_OPERATIONS}:Two clusters with one name": "or `qdns restore`. The two clusters",
     f"{_OPERATIONS}:When a node waits, restarts or ends": "or `qdns restore`, it exits",
     f"{_OPERATIONS}:When the wait is longer": "After a [restore](#restore)",
-    "docs/secondaries.md:Migration": "To move away",
+    "docs/reference/secondaries.md:Migration": "To move away",
     "docs/tutorial.md:Tutorial": "and replace a machine",
     f"{_NODE}:log_level": "is reset when the node",
     "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",

@@ -1,4 +1,4 @@
-"""The recipe of docs/anycast.md: seconds until the router drops a failed node's route. Needs root, ExaBGP and BIRD.
+"""The recipe of docs/guides/anycast.md: seconds until the router drops a failed node's route. Needs root, ExaBGP and BIRD.
 
 It also counts the withdrawals during a restart and during a flood, which should be none.
 """

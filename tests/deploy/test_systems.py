@@ -56,6 +56,6 @@ def test_library_that_differs_between_pythons_stops_the_build(tmp_path: Path) ->
         merge_libraries(tmp_path / "3.12", tmp_path / "3.11")
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/install.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/install.md"])
 def test_documentation_names_the_pythons_of_the_package(page: str) -> None:
     assert f"Python {PYTHONS[0]} to {PYTHONS[-1]}" in (ROOT / page).read_text()

@@ -14,6 +14,6 @@ def test_candidate_sorts_before_its_release_in_debian(own: str, debian: str) -> 
     assert debian == debian_version(own)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/install.md", "docs/tutorial.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/guides/install.md", "docs/tutorial.md"])
 def test_pages_install_this_version(page: str) -> None:
     assert f"quorumdns_{debian_version(version())}_amd64.deb" in (ROOT / page).read_text()

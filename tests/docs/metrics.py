@@ -70,7 +70,7 @@ def exposed() -> dict[str, set[str]]:
 
 
 def table() -> str:
-    """Return the list of metrics in docs/monitoring.md."""
+    """Return the list of metrics in docs/reference/monitoring.md."""
     labels = exposed()
     rows = re.findall(r"^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)$", everything(), re.MULTILINE)
     lines = [

@@ -22,7 +22,7 @@ def run(line: str) -> None:
 def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After all steps of the section, in their order, every node accepts its files."""
     monkeypatch.chdir(tmp_path)
-    page = ROOT / "docs" / "operations.md"
+    page = ROOT / "docs" / "reference" / "operations.md"
     (create,) = blocks(page, "", heading="Certificates")
     run(create)
     section = page.read_text().partition("\n### Offline CA\n")[2].partition("\n## ")[0]

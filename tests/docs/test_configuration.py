@@ -1,4 +1,4 @@
-"""docs/configuration.md matches the schema, and its example is valid."""
+"""docs/reference/configuration.md matches the schema, and its example is valid."""
 
 import subprocess
 import sys
@@ -20,7 +20,7 @@ def test_the_page_is_up_to_date() -> None:
 
 def test_the_example_loads(tmp_path: Path) -> None:
     """It causes no warning."""
-    (example,) = blocks(ROOT / "docs" / "configuration.md", "toml")
+    (example,) = blocks(ROOT / "docs" / "reference" / "configuration.md", "toml")
     for name in ("raft-secret", "tsig-push-knot", "api-token"):
         (tmp_path / name).write_text("4DgtOFuxTrbrSIuWSYKyoQ0ckSIV1AlEcw5m4u1rm9k=")
         (tmp_path / name).chmod(0o600)

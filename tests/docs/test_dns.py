@@ -1,4 +1,4 @@
-"""docs/dns.md: its configurations load, and its list of RFCs is complete. tests/live/docs/test_dns.py runs the rest."""
+"""docs/reference/dns.md: its configurations load, and its list of RFCs is complete. tests/live/docs/test_dns.py runs the rest."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ from node.config.reader import load
 from tests.docs.commands import ROOT, titled
 from tests.support.servers import TSIG_SECRET
 
-PAGE = ROOT / "docs" / "dns.md"
+PAGE = ROOT / "docs" / "reference" / "dns.md"
 
 
 def test_the_configurations_load(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The configuration in docs/health.md is valid."""
+"""The configuration in docs/reference/health.md is valid."""
 
 from node.health.selection import select
 from tests.docs.commands import ROOT, blocks
@@ -6,7 +6,7 @@ from tests.node.config.helpers import accepted
 
 
 def test_configuration() -> None:
-    example, _ = blocks(ROOT / "docs" / "health.md", "toml")
+    example, _ = blocks(ROOT / "docs" / "reference" / "health.md", "toml")
     config = accepted(example)
     assert ["https", "composite"] == [service.check.kind for service in config.services]
     assert {"queue"} == set(config.checks.exec)
@@ -17,6 +17,6 @@ def test_configuration() -> None:
 
 
 def test_credentials() -> None:
-    _, example = blocks(ROOT / "docs" / "health.md", "toml")
+    _, example = blocks(ROOT / "docs" / "reference" / "health.md", "toml")
     config = accepted(example)
     assert [service.check.credentials for service in config.services] == list(config.checks.credentials)

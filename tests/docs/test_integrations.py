@@ -1,4 +1,4 @@
-"""docs/integrations.md: converted configurations. tests/live/docs/test_integrations.py runs the other programs."""
+"""docs/reference/integrations.md: converted configurations. tests/live/docs/test_integrations.py runs the other programs."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from node.config.reader import load
 from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import MINIMAL
 
-PAGE = ROOT / "docs" / "integrations.md"
+PAGE = ROOT / "docs" / "reference" / "integrations.md"
 
 
 def test_a_gdnsd_resource_as_a_service(tmp_path: Path) -> None:

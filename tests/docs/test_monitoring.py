@@ -1,4 +1,4 @@
-"""docs/monitoring.md lists all metrics, alerts and events. tests/live/docs/test_monitoring.py runs its commands."""
+"""docs/reference/monitoring.md lists all metrics, alerts and events. tests/live/docs/test_monitoring.py runs its commands."""
 
 import re
 import time
@@ -14,7 +14,7 @@ from tests.docs.commands import ROOT, blocks
 from tests.docs.metrics import table
 from tests.node.config.helpers import MINIMAL, accepted
 
-PAGE = ROOT / "docs" / "monitoring.md"
+PAGE = ROOT / "docs" / "reference" / "monitoring.md"
 TEXT = PAGE.read_text()
 
 

@@ -1,4 +1,4 @@
-"""docs/push.md: its configurations load, and it lists all providers. tests/live/docs/test_push.py runs the rest."""
+"""docs/reference/push.md: its configurations load, and it lists all providers. tests/live/docs/test_push.py runs the rest."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import MINIMAL, accepted
 from tests.node.push.fakes import FAKES
 
-PAGE = ROOT / "docs" / "push.md"
+PAGE = ROOT / "docs" / "reference" / "push.md"
 
 
 def test_the_configurations_load(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The configurations of docs/secondaries.md. tests/live/cluster/test_catalogs.py runs its commands."""
+"""The configurations of docs/reference/secondaries.md. tests/live/cluster/test_catalogs.py runs its commands."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from tests.node.state.conftest import Cluster
 
 
 def test_the_configurations_seed_a_cluster(tmp_path: Path) -> None:
-    config = accepted("".join(blocks(ROOT / "docs" / "secondaries.md", "toml")), base=tmp_path)
+    config = accepted("".join(blocks(ROOT / "docs" / "reference" / "secondaries.md", "toml")), base=tmp_path)
     state = Cluster().do(config.seed()).state
     assert ["catalog.invalid", "example.net"] == [
         plain(name) for name in (*state.catalogs, *state.secondary_zones)

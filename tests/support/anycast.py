@@ -1,4 +1,4 @@
-"""The recipe of docs/anycast.md in a lab: ExaBGP beside each node, and BIRD on the router."""
+"""The recipe of docs/guides/anycast.md in a lab: ExaBGP beside each node, and BIRD on the router."""
 
 import contextlib
 import shutil
@@ -14,7 +14,7 @@ from tests.docs.commands import ROOT, titled
 from tests.support.netns import PREFIX, Lab, why_not
 from tests.support.nodes import ENDPOINT, Nodes
 
-PAGE = ROOT / "docs" / "anycast.md"
+PAGE = ROOT / "docs" / "guides" / "anycast.md"
 ADDRESS = "192.0.2.53"
 ROUTER_CONFIG = """
 router id 10.99.100.1;

@@ -1,4 +1,4 @@
-"""docs/secondaries.md with three nodes and real name servers. The tests build on each other."""
+"""docs/reference/secondaries.md with three nodes and real name servers. The tests build on each other."""
 
 import json
 import re
@@ -66,7 +66,7 @@ def _nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 
 def run_example(nodes: Nodes, heading: str, number: int = 0) -> str:
-    script = blocks(ROOT / "docs" / "secondaries.md", "sh", heading=heading)[number]
+    script = blocks(ROOT / "docs" / "reference" / "secondaries.md", "sh", heading=heading)[number]
     script = script.replace("203.0.113.53", ADDRESSES["bind"]).replace("192.0.2.53", PRIMARY)
     api = f"http://{Lab.address(nodes.leader())}:{API_PORT}"
     return user_shell(nodes.folder)(f"export QDNS_API={api} QDNS_TOKEN={API_TOKEN}\n{script}")

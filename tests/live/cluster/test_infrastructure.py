@@ -1,4 +1,4 @@
-"""The examples of docs/integrations.md for infrastructure as code, against three nodes."""
+"""The examples of docs/reference/integrations.md for infrastructure as code, against three nodes."""
 
 import shutil
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.xdist_group("infrastructure"),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
-PAGE = ROOT / "docs" / "integrations.md"
+PAGE = ROOT / "docs" / "reference" / "integrations.md"
 TOFU = ROOT / ".ci" / "tofu"
 """A conda environment with opentofu and terraform-provider-dns."""
 ZONE = """\

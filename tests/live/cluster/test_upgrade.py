@@ -1,4 +1,4 @@
-"""Three nodes are upgraded one by one, and go back, as docs/upgrade.md says. Clients query and write meanwhile."""
+"""Three nodes are upgraded one by one, and go back, as docs/guides/upgrade.md says. Clients query and write meanwhile."""
 
 import contextlib
 import os
@@ -329,7 +329,7 @@ def test_careless_and_skipped_versions_lose_no_write(tmp_path: Path) -> None:
 def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
     """Upgrade a majority behind a snapshot, and go back with the commands of the page."""
     nodes = cluster.nodes
-    section = (ROOT / "docs/upgrade.md").read_text().split("## Versions that disagree")[1]
+    section = (ROOT / "docs/guides/upgrade.md").read_text().split("## Versions that disagree")[1]
     for number in (1, 2):
         api = f"http://{nodes.lab.address(number)}:{API_PORT}"
         section = section.replace(f"https://ns{number}.example.net:7380", api)

@@ -1,4 +1,4 @@
-"""Follow docs/anycast.md with ExaBGP and BIRD. `python -m scripts.bench anycast` measures the times."""
+"""Follow docs/guides/anycast.md with ExaBGP and BIRD. `python -m scripts.bench anycast` measures the times."""
 
 import shutil
 import signal

@@ -1,4 +1,4 @@
-"""Run the examples of docs/api.md."""
+"""Run the examples of docs/reference/api.md."""
 
 import re
 
@@ -9,7 +9,7 @@ from tests.live.conftest import Shell
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "api.md"
+PAGE = ROOT / "docs" / "reference" / "api.md"
 ADMIN = "export QDNS_TOKEN_FILE=admin-token\n"
 
 

@@ -1,4 +1,4 @@
-"""Run the examples of docs/classes.md, and a validating resolver that sends client subnets."""
+"""Run the examples of docs/reference/classes.md, and a validating resolver that sends client subnets."""
 
 import shutil
 from pathlib import Path
@@ -16,7 +16,7 @@ from tests.support.process import Process
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "classes.md"
+PAGE = ROOT / "docs" / "reference" / "classes.md"
 CLIENTS = {"127.1.0.1": "10.0.0.5", "127.2.0.1": "192.0.2.53", "127.1.9.1": "10.0.0.5"}
 
 

@@ -1,4 +1,4 @@
-"""A customer attacks a node that is set up as docs/api.md says, without an [egress] table."""
+"""A customer attacks a node that is set up as docs/reference/api.md says, without an [egress] table."""
 
 import json
 import re
@@ -21,7 +21,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("customers")]
 
-PAGE = ROOT / "docs" / "api.md"
+PAGE = ROOT / "docs" / "reference" / "api.md"
 ADMIN = "a1" * 20
 INTERNAL = {"db": "10.0.0.5", "pod": "100.64.0.5", "local": "127.0.0.1"}
 PUBLIC = "198.51.100.5"

@@ -1,4 +1,4 @@
-"""Run the examples of docs/dns.md: one node serves updates, secondaries, parent zones and resolvers."""
+"""Run the examples of docs/reference/dns.md: one node serves updates, secondaries, parent zones and resolvers."""
 
 import contextlib
 import os
@@ -21,7 +21,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "dns.md"
+PAGE = ROOT / "docs" / "reference" / "dns.md"
 NET = f"127.{random.randint(64, 250)}.{random.randint(1, 250)}"
 PATH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 CONFIG = f"""

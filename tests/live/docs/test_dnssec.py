@@ -1,4 +1,4 @@
-"""Run the commands of docs/dnssec.md."""
+"""Run the commands of docs/reference/dnssec.md."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 
 def test_the_examples(shell: Shell) -> None:
-    output = "".join(shell(block) for block in blocks(ROOT / "docs" / "dnssec.md", "sh"))
+    output = "".join(shell(block) for block in blocks(ROOT / "docs" / "reference" / "dnssec.md", "sh"))
     for expected in (
         "example.com. IN DS ",
         "Key rollover of example.com started",

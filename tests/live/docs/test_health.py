@@ -1,4 +1,4 @@
-"""Run the commands of docs/health.md, one block after another, with the demo's web servers as endpoints."""
+"""Run the commands of docs/reference/health.md, one block after another, with the demo's web servers as endpoints."""
 
 import pytest
 
@@ -20,7 +20,7 @@ EXPECTED = (
 
 def test_commands(shell: Shell) -> None:
     shell("qdns zone create example.com --ns ns1.example.com")
-    examples = blocks(ROOT / "docs" / "health.md", "sh")
+    examples = blocks(ROOT / "docs" / "reference" / "health.md", "sh")
     assert len(EXPECTED) == len(examples)
     for example, expected in zip(examples, EXPECTED, strict=True):
         script = example.replace("192.0.2.30", "127.0.0.12").replace("192.0.2.31", "127.0.0.13")

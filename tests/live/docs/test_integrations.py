@@ -1,4 +1,4 @@
-"""Run the examples of docs/integrations.md with octoDNS and ACME clients against one node."""
+"""Run the examples of docs/reference/integrations.md with octoDNS and ACME clients against one node."""
 
 import os
 import shutil
@@ -22,7 +22,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "integrations.md"
+PAGE = ROOT / "docs" / "reference" / "integrations.md"
 CONFIG = """
 [dns]
 listen         = ["127.0.0.1:53"]

@@ -1,4 +1,4 @@
-"""Follow docs/migration.md with real name servers."""
+"""Follow docs/reference/migration.md with real name servers."""
 
 import os
 import signal
@@ -20,7 +20,7 @@ from tests.support.wait import wait_until
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
-PAGE = ROOT / "docs" / "migration.md"
+PAGE = ROOT / "docs" / "reference" / "migration.md"
 ZONE = """\
 $TTL 300
 @ SOA ns1 host 2026010101 3600 600 604800 60

@@ -1,4 +1,4 @@
-"""Run the examples of docs/monitoring.md."""
+"""Run the examples of docs/reference/monitoring.md."""
 
 import json
 import threading
@@ -14,7 +14,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "monitoring.md"
+PAGE = ROOT / "docs" / "reference" / "monitoring.md"
 
 
 def test_events(shell: Shell) -> None:

@@ -1,4 +1,4 @@
-"""Dynamic updates in both directions, as the README and docs/migration.md show them, with nsupdate and BIND."""
+"""Dynamic updates in both directions, as the README and docs/reference/migration.md show them, with nsupdate and BIND."""
 
 from pathlib import Path
 
@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.skipif(Named.missing(), reason="needs BIND"),
 ]
 
-MIGRATION = ROOT / "docs" / "migration.md"
+MIGRATION = ROOT / "docs" / "reference" / "migration.md"
 
 
 def write_key(shell: Shell, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Run the commands of docs/operations.md for backups, restores and log levels."""
+"""Run the commands of docs/reference/operations.md for backups, restores and log levels."""
 
 import re
 import signal
@@ -14,7 +14,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "operations.md"
+PAGE = ROOT / "docs" / "reference" / "operations.md"
 FOLDER = "/var/backups/quorumdns"
 
 

@@ -1,4 +1,4 @@
-"""Run the examples of docs/push.md: one node updates BIND, Knot DNS and PowerDNS."""
+"""Run the examples of docs/reference/push.md: one node updates BIND, Knot DNS and PowerDNS."""
 
 import json
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "push.md"
+PAGE = ROOT / "docs" / "reference" / "push.md"
 SERVICE = """
 [dns]
 listen = []

@@ -1,4 +1,4 @@
-"""Port 53 beside a real systemd-resolved, as docs/dns.md describes it. It has its own network, /etc and /run."""
+"""Port 53 beside a real systemd-resolved, as docs/reference/dns.md describes it. It has its own network, /etc and /run."""
 
 import contextlib
 import socket
@@ -16,7 +16,7 @@ from tests.support.nodes import ask
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
-PAGE = ROOT / "docs" / "dns.md"
+PAGE = ROOT / "docs" / "reference" / "dns.md"
 UNPACKED = ROOT / ".ci" / "resolved" / "root"
 """The files of Debian's packages systemd-resolved and libsystemd-shared."""
 STUB, UPSTREAM = "127.0.0.53", "10.99.100.9"

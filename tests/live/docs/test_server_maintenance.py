@@ -33,7 +33,7 @@ class Guide:
 
     def __init__(self, node: systems.System, page: str, number: int) -> None:
         self.node = node
-        self._page = ROOT / "docs" / f"{page}.md"
+        self._page = ROOT / "docs" / "guides" / f"{page}.md"
         self._network = f"127.45.{number}"
         self.zone = f"{page}.test"
         self.port = free_port()

@@ -1,4 +1,4 @@
-"""Run the examples of docs/zones.md."""
+"""Run the examples of docs/reference/zones.md."""
 
 import pytest
 
@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 
 def test_the_examples(shell: Shell) -> None:
-    output = "".join(shell(block) for block in blocks(ROOT / "docs" / "zones.md", "sh"))
+    output = "".join(shell(block) for block in blocks(ROOT / "docs" / "reference" / "zones.md", "sh"))
     for expected in (
         "+ www 300 IN A 192.0.2.80",
         "Zone example.org imported",

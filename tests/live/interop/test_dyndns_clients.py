@@ -77,7 +77,7 @@ def write_private(path: Path, text: str) -> None:
 
 
 def documented_config(program: str, folder: Path, token: str) -> str:
-    text = (ROOT / "docs/integrations.md").read_text()
+    text = (ROOT / "docs/reference/integrations.md").read_text()
     config = re.findall(rf"For {program}, .*?```text\n(.*?)```", text, re.DOTALL)[0]
     host = "127.0.0.1" if program == "ddclient" else "localhost"  # ddclient needs a dot in it
     listen = tomllib.loads((folder / "cluster.toml").read_text())["api"]["dyndns_listen"]

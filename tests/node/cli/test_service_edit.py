@@ -288,7 +288,7 @@ def test_unknown_service(editor: Editor, qdns: Qdns, serve: Serve) -> None:
 
 
 def test_api_accepts_definition() -> None:
-    example, _ = blocks(ROOT / "docs" / "health.md", "toml")
+    example, _ = blocks(ROOT / "docs" / "reference" / "health.md", "toml")
     for service in accepted(example).services:
         endpoints = tuple((each.key, EndpointState()) for each in service.endpoints)
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)

@@ -29,7 +29,7 @@ arrows:  ## imports go down or sideways, never up
 	$(PYTHON) -c "from importlinter.cli import lint_imports_command; lint_imports_command()"
 
 docs:  ## the site, in build/site; a broken link or a page that is missing in mkdocs.yml is an error
-	NO_MKDOCS_2_WARNING=1 $(PYTHON) -m mkdocs build
+	NO_MKDOCS_2_WARNING=1 $(PYTHON) -m scripts.build_site
 
 PYTEST = $(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live
 

@@ -1,10 +1,12 @@
-# The documentation as a site: `make docs` builds it into build/site, and `python -m mkdocs serve` shows it.
+# The documentation as a site: `make docs` builds it into build/site, and `python -m http.server -d build/site` shows it.
+#
+# Support for the theme ends in May 2027. Its successor builds this file too: `python -m zensical build` after `make docs`.
+# We have not switched yet, because the search of Zensical 0.1.6 cannot rank guides first, and finds nothing if one word is missing.
 site_name: quorumdns
 site_description: An authoritative DNS server with health checks that runs as a small Raft cluster
+docs_dir: build/docs  # filled by scripts/build_site.py
 site_dir: build/site
 strict: true
-hooks:
-  - scripts/site_hooks.py
 
 validation:
   omitted_files: warn
@@ -27,8 +29,13 @@ theme:
   features:
     - content.code.copy
     - navigation.footer
+    - navigation.prune
     - navigation.sections
     - search.highlight
+
+plugins:
+  - search:
+      separator: '[\s\-,:;!?=\[\]()"`/]+|\.(?!\w)'  # so that "2FA" is found in "(2FA)"
 
 extra_css:
   - site.css
@@ -42,44 +49,179 @@ markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences:
       relaxed_headers: true  # tests find a block by the words after its language
+      custom_fences:
+        - name: console
+          class: highlight
+          format: !!python/name:scripts.site_console.render
 
 nav:
   - Home: index.md
   - tutorial.md
-  - How-to guides:
-      - Set up:
+  - concepts.md
+  - Guides:
+      - Install and upgrade:
           - guides/install.md
           - guides/containers.md
           - guides/install-kubernetes.md
-          - reference/migration.md
-          - reference/sites.md
-          - guides/anycast.md
-      - Serve zones:
-          - reference/zones.md
-          - reference/health.md
-          - reference/host-names.md
-          - reference/classes.md
-          - reference/dnssec.md
-      - Connect other programs:
-          - reference/secondaries.md
-          - reference/push.md
-          - reference/integrations.md
-          - guides/kubernetes.md
-          - guides/opentofu.md
-      - Operate:
-          - reference/operations.md
-          - guides/patch-server.md
-          - guides/move-server.md
           - guides/dashboard.md
           - guides/upgrade.md
           - guides/upgrade-kubernetes.md
-          - reference/monitoring.md
-          - reference/statistics.md
+          - guides/uninstall.md
+      - Domains and records:
+          - guides/add-domain.md
+          - guides/records.md
+          - guides/mail.md
+          - guides/alias.md
+          - guides/delegate-subdomain.md
+          - guides/reverse-dns.md
+          - guides/split-horizon.md
+          - guides/geodns.md
+          - guides/move-server.md
+          - guides/undo.md
+      - Failover:
+          - guides/failover.md
+          - guides/health-checks.md
+          - guides/standby.md
+          - guides/weights.md
+          - guides/host-name-endpoints.md
+          - guides/patch-server.md
+          - guides/troubleshoot-service.md
+      - Migrate to quorumdns:
+          - guides/from-route53.md
+          - guides/from-cloudflare.md
+          - guides/from-bind.md
+          - guides/switch-name-servers.md
+      - DNSSEC:
+          - guides/sign-zone.md
+          - guides/move-signed-zone.md
+          - guides/replace-dnssec-key.md
+      - Other name servers:
+          - guides/secondaries.md
+          - guides/secondary-zone.md
+          - guides/push.md
+      - Automation:
+          - guides/lets-encrypt.md
+          - guides/home-router.md
+          - guides/dynamic-updates.md
+          - guides/configuration-in-git.md
+          - guides/octodns.md
+          - guides/opentofu.md
+          - guides/kubernetes.md
+      - Users and access:
+          - guides/users.md
+          - guides/two-factor.md
+          - guides/forgotten-password.md
+          - guides/single-sign-on.md
+          - guides/api-tokens.md
+          - guides/customers.md
+          - guides/dashboard-certificate.md
+      - Monitoring:
+          - guides/notifications.md
+          - guides/prometheus.md
+          - guides/statistics.md
+      - Run the cluster:
+          - guides/add-node.md
+          - guides/replace-node.md
+          - guides/replicas.md
+          - guides/anycast.md
+          - guides/troubleshoot-cluster.md
+      - Backup and recovery:
+          - guides/backup.md
+          - guides/restore-zone.md
+          - guides/restore-cluster.md
+          - guides/lost-majority.md
   - Reference:
-      - reference/commands.md
+      - Commands:
+          - reference/commands.md
+          - reference/commands/apply.md
+          - reference/commands/backup.md
+          - reference/commands/bugreport.md
+          - reference/commands/catalog.md
+          - reference/commands/cert.md
+          - reference/commands/class.md
+          - reference/commands/cluster.md
+          - reference/commands/compare.md
+          - reference/commands/completion.md
+          - reference/commands/config.md
+          - reference/commands/dev.md
+          - reference/commands/dnssec.md
+          - reference/commands/doctor.md
+          - reference/commands/endpoint.md
+          - reference/commands/event.md
+          - reference/commands/explain.md
+          - reference/commands/find.md
+          - reference/commands/import.md
+          - reference/commands/init.md
+          - reference/commands/join.md
+          - reference/commands/log.md
+          - reference/commands/login.md
+          - reference/commands/logout.md
+          - reference/commands/node.md
+          - reference/commands/notify.md
+          - reference/commands/oidc.md
+          - reference/commands/plan.md
+          - reference/commands/push.md
+          - reference/commands/query.md
+          - reference/commands/quota.md
+          - reference/commands/record.md
+          - reference/commands/restore.md
+          - reference/commands/run.md
+          - reference/commands/service.md
+          - reference/commands/settings.md
+          - reference/commands/stats.md
+          - reference/commands/status.md
+          - reference/commands/token.md
+          - reference/commands/tsig.md
+          - reference/commands/undo.md
+          - reference/commands/upgrade.md
+          - reference/commands/user.md
+          - reference/commands/version.md
+          - reference/commands/wait.md
+          - reference/commands/zone.md
       - reference/configuration.md
-      - reference/api.md
-      - reference/dns.md
+      - reference/limits.md
+      - Zones and DNS:
+          - reference/zones.md
+          - reference/records.md
+          - reference/classes.md
+          - reference/dns.md
+          - reference/dnssec.md
+          - reference/secondaries.md
+          - reference/push.md
+          - reference/waiting.md
+      - Services:
+          - reference/health.md
+          - reference/service-answers.md
+          - reference/service-changes.md
+          - reference/host-names.md
+          - reference/host-lookups.md
+      - API and access:
+          - reference/api.md
+          - reference/api-routes.md
+          - reference/access.md
+          - reference/audit.md
+          - reference/integrations.md
+          - reference/powerdns-api.md
+      - Imports:
+          - reference/migration.md
+          - reference/import-providers.md
+          - reference/import-servers.md
+      - Monitoring:
+          - reference/problems.md
+          - reference/events.md
+          - reference/monitoring.md
+          - reference/logs.md
+          - reference/statistics.md
+      - Cluster:
+          - reference/installation.md
+          - reference/upgrades.md
+          - reference/nodes.md
+          - reference/sites.md
+          - reference/certificates.md
+          - reference/storage.md
+          - reference/backups.md
+          - reference/clocks.md
+          - reference/failures.md
       - changelog.md
   - Design:
       - architecture.md

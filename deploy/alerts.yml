@@ -2,6 +2,15 @@
 groups:
   - name: quorumdns
     rules:
+      # The other rules need a running node. This one finds our targets by their former metrics, whatever the job is called.
+      - alert: QuorumdnsNodeDown
+        expr: up == 0 and on (job, instance) last_over_time(qdns_raft_has_quorum[7d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot reach {{ $labels.instance }}"
+          description: "The node has stopped, or it refuses the token. Run: qdns status"
+
       - alert: QuorumdnsCriticalProblem
         expr: max by (job, code) (qdns_problems{severity="critical"}) > 0
         for: 30s

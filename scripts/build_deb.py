@@ -38,6 +38,7 @@ COPIES = {
     "deploy/quorumdns-backup.timer": "usr/lib/systemd/system/quorumdns-backup.timer",
     "deploy/debian/copyright": "usr/share/doc/quorumdns/copyright",
     "deploy/alerts.yml": "usr/share/doc/quorumdns/examples/alerts.yml",
+    "deploy/grafana/quorumdns.json": "usr/share/doc/quorumdns/examples/grafana.json",
     "deploy/credentials.conf": "usr/share/doc/quorumdns/examples/credentials.conf",
     "deploy/quorumdns.socket": "usr/share/doc/quorumdns/examples/quorumdns.socket",
 }
@@ -119,10 +120,8 @@ def copy(stage: Path) -> None:
         shutil.copy(ROOT / source, stage / target)
     (stage / "usr/bin").mkdir(parents=True)
     (stage / "usr/bin/qdns").symlink_to(f"/{HOME}/bin/qdns")
-    for page in (ROOT / "docs").rglob("*.md"):
-        copy = stage / "usr/share/doc/quorumdns" / page.relative_to(ROOT / "docs")
-        copy.parent.mkdir(exist_ok=True)
-        shutil.copy(page, copy)
+    pages = stage / "usr/share/doc/quorumdns"
+    shutil.copytree(ROOT / "docs", pages, ignore=shutil.ignore_patterns("*.css"), dirs_exist_ok=True)
 
 
 def documents(stage: Path, host_libraries: Path) -> None:

@@ -22,21 +22,26 @@ from node.zone.catalog import Catalog
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "configuration.md"
 HEAD = """# Configuration
 
-`qdns init` and `qdns join` write a `cluster.toml` for each machine. With a fixed list of nodes, all use the same file.
-`qdns` reads the first one of these:
+This page lists every key of the configuration file `cluster.toml`. Usually, `qdns init` and `qdns join` write a separate file for each
+machine. If you write the file yourself and list all nodes in it, every machine can use the same copy.
+
+`qdns` looks for the file in this order:
 
 1. the file given by `--config`
 2. the file in the environment variable `CONF`
 3. `./cluster.toml`
 4. `/etc/quorumdns/cluster.toml`
 
-Zones, services and push targets in the file only fill an empty cluster. Later, `qdns plan` shows the differences between the file
-and the cluster, and `qdns apply` applies them. `qdns config check` reports all errors with line and column. `qdns config schema`
-prints a JSON schema for editors.
+Zones, services and push targets are copied from the file only when the cluster starts empty. After that, the cluster keeps its own
+copy, so editing them in the file and restarting does not change them. Use `qdns plan` to see how the file differs from the cluster, and
+`qdns apply` to make the cluster match it, as described in [Keep your DNS configuration in Git](../guides/configuration-in-git.md).
+
+`qdns config check` reports every error in the file with its line and column. `qdns config schema` prints a JSON schema, which editors
+can use to complete and check the keys.
 
 ## Example
 
-`qdns init` creates a configuration with certificates. This one uses a shared secret instead:
+In this example, three nodes authenticate each other with a shared secret. A file from `qdns init` uses certificates instead.
 
 ```toml
 [cluster]
@@ -93,10 +98,12 @@ token = "file:/etc/quorumdns/api-token"
 
 ## Values
 
-- Durations: `"250ms"`, `"5s"`, `"2m"`, `"1h"`, `"7d"`.
-- References to secrets: `"file:/path"` (mode 0600), `"env:NAME"`, `"credential:NAME"` (systemd).
-- Paths are relative to the file. `{node}` in them is the name of the node.
-- A key without a default is off, unless the table says *required*.
+- Write a duration with its unit: `"250ms"`, `"5s"`, `"2m"`, `"1h"` or `"7d"`.
+- Where a table asks for a *reference* to a secret, write where the secret is stored instead of the secret itself: `"file:/path"` for a
+  file with mode 0600, `"env:NAME"` for an environment variable, or `"credential:NAME"` for a systemd credential.
+- Relative paths start at the folder of `cluster.toml`. In a path, `{node}` is replaced by the name of the node.
+- You can leave out every key that is not marked *required*. If neither the column "default" nor the description gives a default, the
+  feature is off until you set the key.
 """
 TITLES: dict[type[Model], str] = {
     schema.ClusterTable: "[cluster]",
@@ -139,11 +146,16 @@ TITLES: dict[type[Model], str] = {
     schema.LogTable: "[log]",
 }
 INTRODUCTIONS: dict[type[Model], str] = {
-    HealthSettings: "Defaults of new services, also of those from `qdns`, the API and the dashboard. `qdns apply` changes them.",
-    Service: "A key that is missing here and set in `[health]` has the value from there; `ttl` has that of `[dns] default_ttl`.",
-    SecondaryZone: "A table of `[[zones]]` with the key `primary`.",
-    ClusterSettings: "This table and `[oidc]` fill an empty cluster. Afterwards use `qdns apply`, their commands or the dashboard.",
-    Part: "All keys of a health check, and:",
+    HealthSettings: "These are the defaults for new services, including services that you create with `qdns`, the API or the dashboard. "
+    "To change the defaults of a running cluster, edit this table and run `qdns apply`.",
+    FlapLimit: "An endpoint *flaps* when it keeps going down and up. The table `flap_limit` keeps such an endpoint out of DNS until it is stable.",
+    Service: "If a service leaves out a key that is set in `[health]`, it uses the value from `[health]`. "
+    "If it leaves out `ttl`, it uses `[dns] default_ttl`.",
+    SecondaryZone: "A `[[zones]]` table that has the key `primary` describes a secondary zone, which the cluster copies from another server.",
+    ClusterSettings: "This table and `[oidc]` are copied from the file only when the cluster starts empty. "
+    "To change them later, use `qdns apply`, `qdns settings set`, `qdns oidc set` or the dashboard.",
+    Part: "Each entry of `parts` is a health check of its own. It takes the keys above, and these two in addition:",
+    schema.EgressTable: "This table restricts the connections that nodes make for *limited clients*, such as users and tokens without the scope `admin`.",
 }
 
 

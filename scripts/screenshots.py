@@ -1,6 +1,6 @@
 """Photographs the dashboard of a running cluster with realistic data.
 
-    python -m scripts.screenshots --wait 3600          the pictures of the README, from three nodes
+    python -m scripts.screenshots --wait 3600          the pictures in docs/images, from three nodes
     python -m scripts.screenshots --out DIR --nodes 1 --width 1440 --width 390 --theme dark / /zones/example.com
     python -m scripts.screenshots --nodes 1 --serve    print the address, and run until Ctrl-C
 
@@ -32,9 +32,13 @@ import httpx
 from playwright.sync_api import sync_playwright
 
 IMAGES = Path(__file__).parent.parent / "docs" / "images"
-README_PICTURES = (
+DOCUMENTATION_PICTURES = (
     ("overview.png", "/?range=1h", "light"),
-    ("service-dark.png", "/services/www.example.com", "dark"),
+    ("service.png", "/services/www.example.com", "light"),
+    ("records.png", "/zones/example.com", "light"),
+    ("nodes.png", "/nodes", "light"),
+    ("traffic.png", "/traffic?range=1h", "light"),
+    ("activity.png", "/activity", "light"),
 )
 SITES = ("fra", "ams", "lhr")
 ZONES = ("example.com", "example.org", "example.net", "2.0.192.in-addr.arpa")
@@ -213,7 +217,7 @@ def photograph(url: str, pictures: list[tuple[Path, str, int, Any]], *, is_full_
 @click.option("--url", help="Address of a cluster that is already running.")
 def main(paths: tuple[str, ...], out: Path, nodes: int, **options: Any) -> None:
     """Run the command."""
-    pictures = [(IMAGES / name, path, 1440, theme) for name, path, theme in README_PICTURES if not paths]
+    pictures = [(IMAGES / name, path, 1440, theme) for name, path, theme in DOCUMENTATION_PICTURES if not paths]
     for path, width, theme in product(paths, options["widths"], options["themes"]):
         name = re.sub(r"[^\w.]+", "-", path).strip("-") or "home"
         pictures.append((out / f"{name}-{width}-{theme}.png", path, width, theme))

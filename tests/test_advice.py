@@ -20,10 +20,10 @@ class Advice:
     """As in ``Text.place``."""
 
 
-_OPERATIONS = "docs/reference/operations.md"
 _NODE = "node/cli/commands/node.py"
 _DAMAGE = [
-    f"{_OPERATIONS}:Damaged data directory",
+    "docs/reference/storage.md:Damaged data directory",
+    "docs/guides/troubleshoot-cluster.md:What can go wrong",
     "raft/errors.py:recovery_advice",
     "raft/errors.py:__init__",
     "raft/storage/compaction.py:_check_joins",
@@ -44,9 +44,9 @@ ADVICE = {
         ],
         [
             *_DAMAGE,
-            f"{_OPERATIONS}:Disks",
-            f"{_OPERATIONS}:Failures",
-            f"{_OPERATIONS}:Lost data directory",
+            "docs/reference/storage.md:Disks",
+            "docs/reference/failures.md:Failures",
+            "docs/reference/storage.md:Lost data directory",
             f"{_NODE}:create_node",
             f"{_NODE}:replace_node",
             f"{_NODE}:set_data_aside",
@@ -62,8 +62,7 @@ ADVICE = {
             "deploy/test_tutorial.py:test_tutorial",
         ],
         [
-            f"{_OPERATIONS}:Cluster members",
-            f"{_OPERATIONS}:Lost machine",
+            "docs/guides/replace-node.md:2. Create a token for the successor",
             "docs/security.md:Removed keys",
             "docs/tutorial.md:6. Replace a machine",
             f"{_NODE}:join_token",
@@ -75,7 +74,13 @@ ADVICE = {
     "use a machine again": Advice(
         ["cluster/test_join.py:test_machines_are_used_again_after_a_mishap"],
         [
-            f"{_OPERATIONS}:Use a machine again",
+            "docs/guides/add-node.md:What can go wrong",
+            "docs/guides/lost-majority.md:4. Grow back to three nodes",
+            "docs/guides/replace-node.md:3. Let the new machine join",
+            "docs/guides/replace-node.md:Use a machine again",
+            "docs/guides/replace-node.md:What can go wrong",
+            "docs/guides/restore-cluster.md:4. Let the other machines join",
+            "docs/guides/uninstall.md:What can go wrong",
             "node/cli/machine/installation.py:start_over_advice",
             "node/cli/machine/installation.py:require_unused",
         ],
@@ -83,7 +88,8 @@ ADVICE = {
     "remove a node, and let it join again": Advice(
         ["cluster/test_nodes_come_and_go.py:test_add_replace_and_remove_nodes"],
         [
-            f"{_OPERATIONS}:Cluster members",
+            "docs/reference/nodes.md:Cluster members",
+            "docs/guides/add-node.md:Remove a node",
             "docs/reference/sites.md:Halted replicas",
             f"{_NODE}:create_node",
             f"{_NODE}:delete_node",
@@ -100,16 +106,19 @@ ADVICE = {
             "cluster/test_nodes_come_and_go.py:test_add_replace_and_remove_nodes",
         ],
         [
-            f"{_OPERATIONS}:Offline CA",
-            f"{_OPERATIONS}:Replace the online CA",
+            "docs/reference/certificates.md:Offline CA",
+            "docs/reference/certificates.md:Replace the online CA",
             "docs/security.md:Stolen secrets",
             "node/cli/machine/ca.py:revoke",
         ],
     ),
+    "uninstall": Advice(
+        ["deploy/test_deb.py:test_install_and_remove"],
+        ["docs/guides/uninstall.md:3. Clean up the files and the user"],
+    ),
     "move a node": Advice(
         ["cluster/test_node_move.py:test_printed_steps_move_a_node"],
         [
-            f"{_OPERATIONS}:New address",
             "node/cli/commands/node_move.py:move_node",
             "node/cli/commands/node_move.py:_prepare",
         ],
@@ -122,10 +131,11 @@ ADVICE = {
         ],
         [
             *_DAMAGE,
-            f"{_OPERATIONS}:Data that was set aside",
-            f"{_OPERATIONS}:Different data",
-            f"{_OPERATIONS}:Failures",
-            f"{_OPERATIONS}:Lost majority",
+            "docs/reference/storage.md:Data that was set aside",
+            "docs/reference/storage.md:Different data",
+            "docs/reference/failures.md:Failures",
+            "docs/guides/lost-majority.md:2. Stop the survivor and preview the change",
+            "docs/guides/lost-majority.md:3. Continue as a cluster of one node",
             f"{_NODE}:force_new_cluster",
             "node/monitoring/replication_problems.py:find_consistency_problems",
             "raft/storage/force_new_cluster.py:force_new_cluster",
@@ -138,7 +148,7 @@ ADVICE = {
             "cluster/test_nodes_come_and_go.py:test_force_new_cluster",
         ],
         [
-            f"{_OPERATIONS}:Two clusters with one name",
+            "docs/reference/nodes.md:Two clusters with one name",
             "node/cluster/startup.py:describe_empty_majority",
             "node/monitoring/bootstrap_problems.py:_describe_clusters",
             "node/monitoring/bootstrap_problems.py:_compare",
@@ -151,8 +161,7 @@ ADVICE = {
             "cluster/test_replicas.py:test_voters_are_restored_while_the_replica_answers",
         ],
         [
-            f"{_OPERATIONS}:Lost majority",
-            f"{_OPERATIONS}:Restore from a replica",
+            "docs/reference/backups.md:Restore from a replica",
             "node/cluster/startup.py:describe_empty_majority",
             "raft/storage/force_new_cluster.py:_recover",
         ],
@@ -160,18 +169,23 @@ ADVICE = {
     "take the data of another node": Advice(
         ["cluster/test_upgrade.py:test_careless_and_skipped_versions_lose_no_write"],
         [
-            "docs/guides/upgrade.md:Versions that disagree",
+            "docs/reference/upgrades.md:Versions that disagree",
             f"{_NODE}:repair_node",
             "node/cluster/replay_guard.py:_differs",
         ],
     ),
     "start from the copy on another volume": Advice(
         ["failures/clusters/files.py:volume_changed"],
-        [f"{_OPERATIONS}:Disks", "raft/storage/journal.py:_open"],
+        ["docs/reference/storage.md:Disks", "raft/storage/journal.py:_open"],
     ),
     "restore one zone": Advice(
         ["dnssec/test_signed_cluster.py:test_a_deleted_zone_comes_back_from_a_backup"],
-        [f"{_OPERATIONS}:Restore one zone", "node/api/v1/zone_restore.py:put_backup"],
+        [
+            "docs/guides/restore-zone.md:1. Choose the backup",
+            "docs/guides/restore-zone.md:2. Restore the zone",
+            "docs/guides/restore-zone.md:What can go wrong",
+            "node/api/v1/zone_restore.py:put_backup",
+        ],
     ),
     "restore a backup": Advice(
         [
@@ -184,7 +198,8 @@ ADVICE = {
         ],
         [
             *_DAMAGE,
-            f"{_OPERATIONS}:Restore",
+            "docs/guides/restore-cluster.md:2. Stop all nodes and set their data aside",
+            "docs/guides/restore-cluster.md:3. Start one node from the backup",
             "docs/guides/upgrade.md:Going back",
             "node/cli/commands/backup.py:backup",
             "node/cli/commands/run.py:restore",
@@ -201,15 +216,12 @@ NO_ADVICE = {
     "deploy/debian/postinst": "-name __pycache__ -type d -prune -exec rm -rf",
     "deploy/debian/postrm": "purge ] && [ -d /var/lib/quorumdns",
     "deploy/debian/prerm": "-name __pycache__ -type d -prune -exec rm -rf",
-    "docs/reference/dns.md:UDP workers": "If you delete the data directory",
     "docs/guides/upgrade-kubernetes.md:What can go wrong": "delete pod ns-2`, which keeps its volume",
-    "docs/reference/health.md:Settings without effect": "when you remove a node",
-    f"{_OPERATIONS}:A public certificate for the dashboard": "delete `acme-backoff` in the data directory",
-    f"{_OPERATIONS}:First start": "`qdns restore` also needs",
-    f"{_OPERATIONS}:Two clusters with one name": "or `qdns restore`. The two clusters",
-    f"{_OPERATIONS}:When a node waits, restarts or ends": "or `qdns restore`, it exits",
-    f"{_OPERATIONS}:When the wait is longer": "After a [restore](#restore)",
+    "docs/reference/service-answers.md:Settings without effect": "when you remove a node",
+    "docs/reference/nodes.md:Two clusters with one name": "or `qdns restore`. The two clusters",
+    "docs/reference/failures.md:When a node waits, restarts or ends": "or `qdns restore`, it exits",
     "docs/reference/secondaries.md:Migration": "To move away",
+    "docs/index.md:Where to start": "[replace a node]",
     "docs/tutorial.md:Tutorial": "and replace a machine",
     f"{_NODE}:log_level": "is reset when the node",
     "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",

@@ -28,7 +28,7 @@ _KEYRING_HINT = 'generate a secret with openssl rand -hex 32, then set on all no
 _SECRET_FAULTS = {
     "tsig": ("/secret", "the secret is not base64"),
     "webhook": ("/url", "this is not an http or https URL"),
-    "chat": ("/url", "this URL does not belong to a supported service; see docs/reference/monitoring.md"),
+    "chat": ("/url", "this URL does not belong to a supported service; see docs/guides/notifications.md"),
 }
 
 

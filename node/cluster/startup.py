@@ -82,7 +82,7 @@ def describe_empty_majority(status: RaftStatus) -> str:
         # Voters that list a replica with data would never create the cluster for the backup.
         recovery = (
             f"run qdns backup create FILE --data DIR on the replica {holders[0]}, remove the replicas from the "
-            '[[nodes]] of the voters, and restore that backup, as "Restore from a replica" in docs/reference/operations.md says'
+            '[[nodes]] of the voters, and restore that backup, as "Restore from a replica" in docs/reference/backups.md says'
         )
         if candidates:
             recovery = f"start {', '.join(candidates)}; only if no voter has data, {recovery}"

@@ -16,6 +16,7 @@ import node.compat.powerdns.tsigkeys
 import node.compat.rrdnsd
 import node.dashboard.account
 import node.dashboard.activity
+import node.dashboard.api_reference
 import node.dashboard.audit
 import node.dashboard.classes
 import node.dashboard.cluster_settings

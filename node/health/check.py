@@ -137,7 +137,7 @@ class TlsRequirements(Spec, frozen=True):
     warn_expiry_ms: Annotated[
         Duration,
         Key(
-            "time before the certificate expires from which to warn; `0s`: never",
+            "warn this long before the certificate expires; `0s` turns the warning off",
             name="warn_expiry",
             public=True,
         ),
@@ -287,7 +287,9 @@ class Check(Spec, frozen=True):
     ] = ""
     command: str = ""
     """Name of a command in each node's configuration (exec)."""
-    parts: Annotated[tuple["Part", ...], Key("several checks in one", max_length=PARTS_MAX, option=None)] = ()
+    parts: Annotated[
+        tuple["Part", ...], Key("checks that are combined into this check", max_length=PARTS_MAX, option=None)
+    ] = ()
     min_passing: Annotated[
         MinPassing, Key("number of parts that must pass: `all`, `any` or a number", option=None, public=True)
     ] = 0
@@ -364,7 +366,9 @@ class Part(Spec, frozen=True):
 
     check: Annotated[Check, Inline]
     must_pass: Annotated[bool, Key("the whole check fails if this part fails", public=True)] = False
-    observe_only: Annotated[bool, Key("result for display only", public=True)] = False
+    observe_only: Annotated[
+        bool, Key("show the result of this part without letting it affect the check", public=True)
+    ] = False
 
     @staticmethod
     def short_form(text: str) -> dict[str, Any]:

@@ -25,7 +25,13 @@ class FlapLimit(Spec, frozen=True):
     """An endpoint whose verdict changes too often is held until it is steady."""
 
     changes: Annotated[
-        int, Key("number of changes within `per` that starts a hold", ge=2, le=CHANGES_MAX, public=True)
+        int,
+        Key(
+            "how many changes between up and down within `per` keep the endpoint out of DNS",
+            ge=2,
+            le=CHANGES_MAX,
+            public=True,
+        ),
     ] = 6
     per_ms: Annotated[
         Duration, Key("period in which changes are counted", name="per", ge=1_000, le=TIME_MS_MAX, public=True)

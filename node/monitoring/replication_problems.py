@@ -89,7 +89,7 @@ def _version_conflict(nodes: list[NodeStatus], sides: list[list[str]]) -> Status
     text = (
         f"the versions disagree: {groups} have different data after the same changes, and are not repaired; "
         "stop the upgrade, make a backup of each side with qdns backup create --stale, and report this bug; "
-        'then go back to the old version as "Versions that disagree" in docs/guides/upgrade.md says, with qdns node repair'
+        'then go back to the old version as "Versions that disagree" in docs/reference/upgrades.md says, with qdns node repair'
     )
     return problem_row("versions_disagree", "critical", text, "qdns upgrade status")
 

@@ -66,7 +66,7 @@ class Catalog(Spec, frozen=True):
         Listed,
         Typed("PATTERN"),
         Key(
-            "patterns of the members' names; `!` excludes, and the last match decides",
+            "name patterns of the zones to list; a leading `!` excludes zones, and the last matching pattern wins",
             label="Zones to include",
             hint="Patterns, separated by spaces. * !*.test is all zones except those below test",
             public=True,
@@ -77,7 +77,7 @@ class Catalog(Spec, frozen=True):
         Text(_read_groups, dict, dict[str, str]),
         Typed("PATTERN=GROUP", _typed_groups, _write_groups),
         Key(
-            "groups of members, by pattern; the last match decides",
+            "assigns the listed zones to groups by name pattern; the last matching pattern wins",
             label="Groups (optional)",
             hint="PATTERN=GROUP. Secondaries can give each group its own settings",
             name="group",

@@ -137,7 +137,7 @@ def _recover(
         raise RaftError(
             f"{settings.node} is a replica, and cannot become a voter. Run this on a voter. If no voter has data, run "
             f"`qdns backup create FILE --data {settings.data_dir}` here, and `qdns restore FILE` on a voter: "
-            'see "Restore from a replica" in docs/reference/operations.md.',
+            'see "Restore from a replica" in docs/reference/backups.md.',
             exit_code=EXIT_WRONG_SETUP,
         )
     lost = tuple(name for name in membership.voters if name != settings.node)

@@ -99,6 +99,15 @@ def test_alert_fires(tmp_path: Path, alert: str, series: str, bad: float, good: 
 
 MANY = (
     (
+        "QuorumdnsNodeDown",
+        (
+            ('qdns_raft_has_quorum{job="dns",instance="ns1"}', "1x4"),
+            ('up{job="dns",instance="ns1"}', "1x4 UPx120"),
+            ('up{job="other",instance="ns1"}', "0x120"),
+        ),
+        {"UP": ("0", "1")},
+    ),
+    (
         "QuorumdnsConfigDrift",
         (
             ('qdns_config_info{instance="ns1",hash="a"}', "1x120"),

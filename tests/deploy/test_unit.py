@@ -225,7 +225,7 @@ def test_unused_sockets_are_removed_from_the_store(tmp_path: Path) -> None:
 
 
 def test_only_a_restart_keeps_the_udp_workers() -> None:
-    """docs/guides/install.md describes this."""
+    """docs/reference/installation.md describes this."""
     lines = UNIT.read_text().splitlines()
     assert {"KillMode=process", "RestartKillSignal=SIGUSR1"} <= set(lines)
     assert "KillSignal=SIGTERM" in lines or not any(line.startswith("KillSignal=") for line in lines)

@@ -22,10 +22,10 @@ def run(line: str) -> None:
 def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After all steps of the section, in their order, every node accepts its files."""
     monkeypatch.chdir(tmp_path)
-    page = ROOT / "docs" / "reference" / "operations.md"
-    (create,) = blocks(page, "", heading="Certificates")
+    page = ROOT / "docs" / "reference" / "certificates.md"
+    (create,) = blocks(page, "", heading="Offline CA")
     run(create)
-    section = page.read_text().partition("\n### Offline CA\n")[2].partition("\n## ")[0]
+    section = page.read_text().partition("\n## Offline CA\n")[2].partition("\n## ")[0]
     steps = re.findall(r"`(qdns cert [^`]+)`", section)
     assert 6 == len(steps)
     nodes = ("ns1", "ns2", "ns3")

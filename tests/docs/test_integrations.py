@@ -5,19 +5,9 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import main
-from node.config.reader import load
 from tests.docs.commands import ROOT, blocks
-from tests.node.config.helpers import MINIMAL
 
 PAGE = ROOT / "docs" / "reference" / "integrations.md"
-
-
-def test_a_gdnsd_resource_as_a_service(tmp_path: Path) -> None:
-    (text,) = blocks(PAGE, "toml", heading="Migration from gdnsd")
-    (tmp_path / "cluster.toml").write_text(MINIMAL + text)
-    (service,) = load(tmp_path / "cluster.toml", {}).services
-    assert ["192.0.2.10", "192.0.2.11"] == [endpoint.address for endpoint in service.endpoints]
-    assert (50, "/health") == (service.fail_open.minimum, service.check.path)
 
 
 def test_an_rrdnsd_configuration_is_converted(

@@ -1,4 +1,4 @@
-"""docs/reference/monitoring.md lists all metrics, alerts and events. tests/live/docs/test_monitoring.py runs its commands."""
+"""The reference lists all metrics, alerts, problems and events. tests/live/docs/test_monitoring.py runs its commands."""
 
 import re
 import time
@@ -15,7 +15,8 @@ from tests.docs.metrics import table
 from tests.node.config.helpers import MINIMAL, accepted
 
 PAGE = ROOT / "docs" / "reference" / "monitoring.md"
-TEXT = PAGE.read_text()
+EVENTS_PAGE = PAGE.with_name("events.md")
+TEXT = "".join(page.read_text() for page in (PAGE.with_name("problems.md"), EVENTS_PAGE, PAGE))
 
 
 def section(heading: str) -> str:
@@ -79,7 +80,7 @@ def test_every_event_of_the_state_machine_has_a_name() -> None:
 
 
 def test_the_configurations_load(tmp_path: Path) -> None:
-    notify, statsd = blocks(PAGE, "toml")
+    notify, statsd = blocks(EVENTS_PAGE, "toml") + blocks(PAGE, "toml")
     for name in ("hook-url", "hook-secret", "slack-url", "mail-password"):
         (tmp_path / name).write_text("https://hooks.example.net/")
         (tmp_path / name).chmod(0o600)
@@ -93,5 +94,5 @@ def test_the_configurations_load(tmp_path: Path) -> None:
 )
 def test_the_signature_is_verified(secret: bytes, age_s: int, valid: bool) -> None:
     scope: dict[str, Any] = {}
-    exec(blocks(PAGE, "python")[0], scope)
+    exec(blocks(EVENTS_PAGE, "python")[0], scope)
     assert valid == scope["is_valid"](secret, signature(b"shared", b"{}", int(time.time()) - age_s), b"{}")

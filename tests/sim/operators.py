@@ -132,7 +132,7 @@ class Operators:
             self._bring_up_to_date(name)
 
     def _bring_up_to_date(self, name: str) -> None:
-        """Give an emptied node the current members, as docs/reference/operations.md says."""
+        """Give an emptied node the current members, as docs/reference/storage.md says."""
         cluster = self._cluster
         machine, members = cluster.machines[name], set(cluster.checker.members()) - {name}
         if machine.process is not None and not self._knows_its_past(name) and not members & {*machine.known}:

@@ -17,7 +17,7 @@ _COMMANDS = (
     r"node (?:replace|delete|remove|set-aside)\b|force-new-cluster|join-token --replace|qdns restore|\brm -\w*r|\bmv [-/]"
     r"|create a new cluster from|node repair --from|(?<![\w.-])(?:delete|remove) (?:the|this|that|its) (?:\w+ )?files?\b"
     r"|down (?:-v|--volumes)|volume (?:rm|prune)|kubectl delete|\{(?:recovery|rejoin|start_over)_advice\b"
-    r"|#(?:lost-machine|lost-data-directory|damaged-data-directory|lost-majority|restore|use-a-machine-again)\)"
+    r"|#(?:lost-data-directory|damaged-data-directory|use-a-machine-again)\)|\[(?:create a new cluster|restore)\]"
 )
 _ADVICE = re.compile(
     rf"(?<![\w.-])(?<!\ban )(?<!three )(?<!leave )(?:{_VERBS}) (?:[^\s.;:|,]+ ){{0,4}}?[`(]?(?:{_DATA})(?![\w'-])|{_COMMANDS}",

@@ -1,6 +1,7 @@
 """The recipe of docs/guides/anycast.md in a lab: ExaBGP beside each node, and BIRD on the router."""
 
 import contextlib
+import os
 import shutil
 import signal
 import subprocess
@@ -84,7 +85,14 @@ class Anycast:
 
     def stop(self) -> None:
         for speaker in self._speakers:
-            speaker.terminate()
+            # ExaBGP would wait forever for a health check that has missed its SIGTERM.
+            children = subprocess.run(
+                ["pgrep", "-P", str(speaker.pid)], check=False, capture_output=True
+            ).stdout
+            speaker.kill()
+            for child in children.split():
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(int(child), signal.SIGKILL)
         self.nodes.kill()
         for number in self.nodes.numbers:
             self.signal_workers(number, signal.SIGKILL)

@@ -24,7 +24,7 @@ class ClientClass(Spec, frozen=True):
         Listed,
         Typed("NETWORK", write="\n".join, is_lines=True),
         Key(
-            "its own networks; they come before those of maps",
+            "networks of the clients in this class; they take precedence over networks from maps",
             hint="They take priority over maps",
             option="--network",
             public=True,

@@ -460,7 +460,7 @@ class Target(Spec, frozen=True):
         # Targets are replicated in the clear, so reading drops the secret and only notes that there is one.
         Text(lambda text: text and HIDDEN, str),
         Key(
-            "the provider's token; in the file, a reference to it",
+            "the provider's token; in `cluster.toml`, give a reference such as `file:/path`",
             label="API token",
             hint="The API token from your provider",
             option=None,
@@ -481,17 +481,17 @@ class Target(Spec, frozen=True):
     ownership: Annotated[
         Literal["addresses", "name"],
         Key(
-            "records of a service's name that quorumdns manages at the target: its addresses, or all",
+            "`addresses` keeps addresses that others added to a pushed name; `name` removes them and conflicting CNAMEs",
             label="Records to replace at a service's name",
             hint="",
-            choice_labels=("Only addresses", "All records"),
+            choice_labels=("Only our addresses", "All addresses and CNAMEs"),
             public=True,
         ),
     ] = "addresses"
     fence: Annotated[
         bool,
         Key(
-            "TXT record at the target that prevents outdated updates",
+            "keep a TXT record at the target that stops delayed updates from overwriting newer ones",
             label="Prevent outdated updates",
             hint="Keeps a TXT record at the target for this",
             public=True,
@@ -500,7 +500,7 @@ class Target(Spec, frozen=True):
     withdrawal_percent_max: Annotated[
         Percent,
         Key(
-            "maximum share of records to remove within a minute; more wait for `qdns push release`",
+            "maximum share of records to remove within a minute; further removals wait until you run `qdns push release`",
             label="Hold large removals",
             hint="Wait for you before removing more than this share within a minute",
             name="max_withdrawal",

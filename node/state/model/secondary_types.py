@@ -37,11 +37,19 @@ class SecondaryZone(Spec, frozen=True):
     tls: Annotated[
         str,
         Typed("NAME"),
-        Key("name in the primaries' certificates; with it, transfers use TLS", label="TLS name", public=True),
+        Key(
+            "host name to expect in the primaries' certificates; setting it makes transfers use TLS",
+            label="TLS name",
+            public=True,
+        ),
     ] = ""
     is_catalog: Annotated[
         bool,
-        Key("the zone is a catalog, and its members come from the same primaries", name="catalog", public=True),
+        Key(
+            "treat the zone as a catalog, and transfer the zones that it lists from the same primaries",
+            name="catalog",
+            public=True,
+        ),
     ] = False
 
     @classmethod

@@ -63,7 +63,7 @@ class ClusterSettings(Spec, frozen=True):
         Name,
         Text(lambda text: from_text(text) if text else NO_NAME, lambda name: plain(name) if name else ""),
         Typed("ZONE"),
-        Key("zone whose name servers new zones get", public=True),
+        Key("existing zone from which new zones copy their name servers", public=True),
     ] = NO_NAME
 
     @property
@@ -98,7 +98,7 @@ class OidcRole(Spec, frozen=True):
     scopes: Annotated[
         tuple[ScopeText, ...],
         Listed,
-        Key("permissions; see [HTTP API](api.md)", min_length=1, max_length=SCOPES_MAX, public=True),
+        Key("permissions; see [scopes](access.md)", min_length=1, max_length=SCOPES_MAX, public=True),
     ]
     claim: Annotated[
         str,
@@ -139,7 +139,7 @@ class Oidc(Spec, frozen=True):
         tuple[OidcRole, ...],
         Typed("'CLAIM=VALUE: SCOPE'", _typed_roles, _write_roles, is_lines=True),
         Key(
-            "who gets which scopes; users without any cannot log in",
+            "rules that give scopes to users; a user who gets no scope cannot log in",
             min_length=1,
             max_length=50,
             option="--role",
@@ -152,11 +152,19 @@ class Oidc(Spec, frozen=True):
     request_scope: Annotated[
         str,
         Key(
-            "scopes to request from the provider; some need one more for groups", max_length=1_000, public=True
+            "scopes to request from the provider; some providers report a user's groups only with an additional scope",
+            max_length=1_000,
+            public=True,
         ),
     ] = "openid profile email"
     client_secret: ClassVar[
-        Annotated[str, Key(f"secret of the client; not in the file, but by `{SECRET_COMMAND}`", option=None)]
+        Annotated[
+            str,
+            Key(
+                f"secret of the client. It cannot be written in the file; set it with `{SECRET_COMMAND}`",
+                option=None,
+            ),
+        ]
     ] = ""
 
     @classmethod

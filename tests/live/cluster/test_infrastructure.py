@@ -47,7 +47,9 @@ def test_octodns_creates_a_zone(nodes: Nodes, tmp_path: Path) -> None:
     (tmp_path / "zones").mkdir()
     (tmp_path / "zones" / "example.com.yaml").write_text(ZONE)
     for number, result in zip(nodes.followers(), ("6 total changes", "No changes were planned"), strict=False):
-        (tmp_path / "config").write_text(titled(PAGE, "octodns.yaml").replace("127.0.0.1", Lab.address(number)))
+        config = titled(ROOT / "docs" / "guides" / "octodns.md", "octodns.yaml")
+        config = config.replace("https", "http").replace("example.org", "example.com")
+        (tmp_path / "config").write_text(config.replace("192.0.2.1", Lab.address(number)))
         assert result in user_shell(tmp_path)(
             f"QDNS_TOKEN={API_TOKEN} octodns-sync --config-file config --doit 2>&1"
         )

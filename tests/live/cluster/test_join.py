@@ -117,7 +117,7 @@ def restore_and_start(machines: Machines, number: int, backup: Path) -> None:
 
 
 def test_machines_are_used_again_after_a_mishap(machines: Machines) -> None:
-    """The steps of docs/reference/operations.md for a lost majority and a restore."""
+    """The steps of the documentation for a lost majority and a restore."""
     second, _ = create_cluster(machines)
     machines.run(2, f"{second} --name ns2")
     machines.run(1, "qdns zone create example.org --sign")
@@ -149,7 +149,7 @@ def test_machines_are_used_again_after_a_mishap(machines: Machines) -> None:
 
 
 def test_replica_has_changes_that_no_voter_has(machines: Machines) -> None:
-    """The steps of docs/reference/operations.md for the replicas after a lost majority, and for a restore from a replica."""
+    """The steps of the documentation for the replicas after a lost majority, and for a restore from a replica."""
     create_cluster(machines)
     machines.run(2, f"{machines.join_command(1, '--replica')} --name edge")
     machines.run(1, "qdns zone create example.org --sign")

@@ -80,8 +80,8 @@ def _check_public_certificate(machines: Machines) -> None:
 
 
 def test_new_ca_after_a_stolen_voter(machines: Machines) -> None:
-    page = (ROOT / "docs/reference/operations.md").read_text()
-    section = page.partition("### Replace the online CA\n")[2].partition("\n### ")[0]
+    page = (ROOT / "docs/reference/certificates.md").read_text()
+    section = page.partition("## Replace the online CA\n")[2].partition("\n## ")[0]
     remove, new_ca, issue_for_replica, drop_old_ca = re.findall(
         r"^\d\..*?`qdns ((?:cert|node) [^`]+)`", section, re.MULTILINE
     )

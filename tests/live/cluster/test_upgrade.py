@@ -249,7 +249,7 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
 
 
 def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
-    """Before the first release, the working tree stands in for it."""
+    """Without the git history, the working tree stands in for the release."""
     if tag := versions.find_last_release():
         old, new = versions.extract_release(tag, tmp_path / "release"), ROOT
     else:
@@ -329,7 +329,7 @@ def test_careless_and_skipped_versions_lose_no_write(tmp_path: Path) -> None:
 def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
     """Upgrade a majority behind a snapshot, and go back with the commands of the page."""
     nodes = cluster.nodes
-    section = (ROOT / "docs/guides/upgrade.md").read_text().split("## Versions that disagree")[1]
+    section = (ROOT / "docs/reference/upgrades.md").read_text().split("## Versions that disagree")[1]
     for number in (1, 2):
         api = f"http://{nodes.lab.address(number)}:{API_PORT}"
         section = section.replace(f"https://ns{number}.example.net:7380", api)

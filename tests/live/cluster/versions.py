@@ -9,6 +9,8 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
+CANDIDATE_COMMIT = "1b51be65"
+"""The commit that stands for 1.0.0rc1 in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1
 RULE_TEXT = "a TTL is at least 10 seconds"
@@ -52,9 +54,14 @@ def greet(_context, _request):
 
 
 def find_last_release() -> str | None:
-    """Return the git tag of the newest release. Release candidates do not count: their formats may change."""
+    """Return the tag of the newest release, or else the candidate's commit; None in a tree without history."""
     tags = [tag for tag in list_tags() or () if re.fullmatch(r"v\d+\.\d+\.\d+", tag)]
-    return max(tags, key=lambda tag: tuple(map(int, tag[1:].split("."))), default=None)
+    if tags:
+        return max(tags, key=lambda tag: tuple(map(int, tag[1:].split("."))))
+    lookup = subprocess.run(
+        ["git", "cat-file", "-e", CANDIDATE_COMMIT], cwd=ROOT, check=False, capture_output=True
+    )
+    return CANDIDATE_COMMIT if lookup.returncode == 0 else None
 
 
 def extract_release(tag: str, folder: Path) -> Path:

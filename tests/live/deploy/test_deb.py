@@ -11,7 +11,7 @@ import pytest
 
 from node.util.version import version
 from scripts.build_deb import LIBRARIES, PYTHONS
-from tests.docs.commands import QDNS
+from tests.docs.commands import QDNS, blocks
 from tests.live.deploy.conftest import CHECK_READER, check_demo, needs
 from tests.live.deploy.machines import boot
 from tests.live.release import MIRROR, run
@@ -90,7 +90,7 @@ def list_bytecode_tags(root: Path) -> list[str]:
 def test_install_and_remove(
     package: Path, system: str, tag: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    """Removal keeps the data."""
+    """Removal keeps the data, and so does the clean-up of docs/guides/uninstall.md."""
     root = tmp_path / "root"
     run("cp", "-a", request.getfixturevalue(system), root)
     shutil.copy(package, root / "quorumdns.deb")
@@ -109,6 +109,13 @@ def test_install_and_remove(
     inside(root, "dpkg", "--purge", "quorumdns")
     assert (root / "var/lib/quorumdns/journal").exists()
     assert "/var/lib/quorumdns\n" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
+
+    inside(root, "dpkg", "-i", "/quorumdns.deb")
+    for script in blocks(ROOT / "docs/guides/uninstall.md", "sh"):
+        inside(root, "sh", "-ec", script.replace("apt ", "apt --yes "))
+    assert "" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
+    inside(root, "getent", "passwd", "quorumdns", code=2)
+    assert "data" == (root / "root/quorumdns-old/data/journal").read_text()
 
 
 @pytest.mark.machines

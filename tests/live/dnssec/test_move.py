@@ -1,4 +1,4 @@
-"""Signed zones move here with their keys, as docs/reference/dnssec.md describes it: their DS stays valid all the time."""
+"""Signed zones move here with their keys, as docs/guides/move-signed-zone.md describes it: their DS stays valid all the time."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -2,11 +2,9 @@
 
 import shutil
 import signal
+import subprocess
 from collections.abc import Iterator
 
-import dns.edns
-import dns.message
-import dns.query
 import pytest
 
 from tests.support.anycast import ADDRESS, Anycast, anycast_cluster, missing
@@ -50,13 +48,6 @@ def expect_kept_route(anycast: Anycast, number: int) -> None:
         assert anycast.run(other, "announce")
 
 
-def answering_node() -> str:
-    """Ask the anycast address; dnspython refuses a response from another one."""
-    query = dns.message.make_query("example.org", "SOA", options=[dns.edns.GenericOption(dns.edns.NSID, b"")])
-    (nsid,) = dns.query.udp(query, ADDRESS, timeout=30).options
-    return nsid.to_wire().decode()
-
-
 def test_node_without_quorum_keeps_its_route(anycast: Anycast) -> None:
     nodes = anycast.nodes
     anycast.lab.isolate(1)
@@ -87,7 +78,8 @@ def test_nodes_without_answers_are_withdrawn(anycast: Anycast) -> None:
     nodes.kill(2)
     anycast.signal_workers(2, signal.SIGKILL)
     expect_routes(anycast, 3)
-    assert "ns3" == answering_node()
+    # dig ignores a response that does not come from the anycast address.
+    assert '("ns3")' in subprocess.check_output(anycast.block(3, "which-node").split(), text=True)
     anycast.signal_workers(1, signal.SIGCONT)
     nodes.signal(1, signal.SIGCONT)
     nodes.start(2)

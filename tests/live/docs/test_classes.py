@@ -1,4 +1,4 @@
-"""Run the examples of docs/reference/classes.md, and a validating resolver that sends client subnets."""
+"""Try the settings of docs/reference/classes.md with a validating resolver that sends client subnets."""
 
 import shutil
 from pathlib import Path
@@ -8,8 +8,8 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.docs.commands import ROOT, blocks, titled
-from tests.live.conftest import Shell, user_shell
+from tests.docs.commands import ROOT, titled
+from tests.live.conftest import user_shell
 from tests.live.dnssec.validators import Unbound
 from tests.support.ports import free_port
 from tests.support.process import Process
@@ -18,20 +18,6 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 PAGE = ROOT / "docs" / "reference" / "classes.md"
 CLIENTS = {"127.1.0.1": "10.0.0.5", "127.2.0.1": "192.0.2.53", "127.1.9.1": "10.0.0.5"}
-
-
-def test_the_examples(shell: Shell) -> None:
-    rest = "".join(shell(block) for block in blocks(PAGE, "sh"))
-    for expected in (
-        ";; NOERROR",
-        "10.0.0.5",
-        ";; NXDOMAIN",
-        "class us by the map regions",
-        "nyc is the first",
-        "fra is the first",
-    ):
-        assert expected in rest
-        rest = rest.partition(expected)[2]
 
 
 class SubnetResolver(Unbound):
@@ -53,7 +39,8 @@ def ask(port: int, client: str, *, tcp: bool = False) -> tuple[str, bool]:
 @pytest.mark.parametrize("udp_workers", [1, 0])
 def test_unbound_validates_and_caches_by_scope(tmp_path: Path, udp_workers: int) -> None:
     config = (
-        titled(PAGE, "cluster.toml").replace("10.0.0.0/8", "127.1.0.0/16")
+        titled(PAGE, "cluster.toml")
+        + titled(PAGE, "classes").replace("10.0.0.0/8", "127.1.0.0/16")
         + '[encryption]\nsecret = "file:secret"'
     )
     config = config.replace("[dns]", f'[dns]\nlisten = "127.0.0.1:{{port}}"\nudp_workers = {udp_workers}')

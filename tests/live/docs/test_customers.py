@@ -1,4 +1,4 @@
-"""A customer attacks a node that is set up as docs/reference/api.md says, without an [egress] table."""
+"""A customer attacks a node that is set up as docs/guides/customers.md says, without an [egress] table."""
 
 import json
 import re
@@ -13,7 +13,8 @@ import dns.update
 import pytest
 import requests
 
-from tests.docs.commands import ROOT, titled
+from tests.docs.commands import ROOT
+from tests.docs.transcripts import read_commands
 from tests.live.conftest import user_shell
 from tests.support.nodes import ask
 from tests.support.process import Process
@@ -21,7 +22,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("customers")]
 
-PAGE = ROOT / "docs" / "reference" / "api.md"
+PAGE = ROOT / "docs" / "guides" / "customers.md"
 ADMIN = "a1" * 20
 INTERNAL = {"db": "10.0.0.5", "pod": "100.64.0.5", "local": "127.0.0.1"}
 PUBLIC = "198.51.100.5"
@@ -58,10 +59,11 @@ class Hosting:
 
     def __init__(self, node: Process) -> None:
         self.node = node
-        recipe = self.run(titled(PAGE, "customer"))
-        (self.token,) = re.findall(r"qdns_shop_\w+", recipe)
+        steps = PAGE.read_text().partition("\n## 1. ")[2].partition("\n## Check the result")[0]
+        recipe = self.run("\n".join(command.text for command in read_commands(steps)))
+        self.token = (node.folder / "shop-token").read_text().strip()
         self.key = dns.tsig.Key("shop", re.findall(r"[A-Za-z0-9+/]{43}=", recipe)[0])
-        (self.checks_token,) = re.findall(r"qdns_\S+_\w{64}", self.run(titled(PAGE, "customer with checks")))
+        self.checks_token = (node.folder / "shop-checks-token").read_text().strip()
 
     def run(self, script: str) -> str:
         """Run a script as the operator."""

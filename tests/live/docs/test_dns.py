@@ -1,4 +1,4 @@
-"""Run the examples of docs/reference/dns.md: one node serves updates, secondaries, parent zones and resolvers."""
+"""Run the examples of docs/reference/dns.md: one node serves secondaries, parent zones and resolvers."""
 
 import contextlib
 import os
@@ -143,23 +143,6 @@ remote-control:
 {block}"""
     )
     return ["unbound", "-d", "-p", "-c", f"{folder}/unbound.conf"]
-
-
-@needs("nsupdate")
-def test_an_update_changes_the_zone(node: Process) -> None:
-    done = subprocess.run(
-        printed("an update"),
-        shell=True,
-        check=False,
-        capture_output=True,
-        text=True,
-        cwd=node.folder,
-        timeout=30,
-    )
-    assert (0, "") == (done.returncode, done.stderr)
-    query = dns.message.make_query("host1.lan.example.com", "A")
-    response = dns.query.udp(query, f"{NET}.2", timeout=30)
-    assert "192.0.2.7" == response.answer[0][0].to_text()
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import GUIDES
+from tests.docs.commands import GUIDES, ROOT
 from tests.docs.transcripts import FIRST_MACHINE, GuideCommand, read_commands, shows_output
 from tests.live.docs.guide_machines import GuideNetwork
 from tests.support.wait import wait_until
@@ -72,6 +72,8 @@ class GuideReader:
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.stem))
 def test_guide(page: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     text = page.read_text()
+    if "/.ci/tofu/" in text and not (ROOT / ".ci" / "tofu").exists():
+        pytest.skip("needs OpenTofu, which .ci/run installs")
     size = re.search(r"<!-- nodes (\d) -->", text)
     with ExitStack() as stack:
         reader = GuideReader(GuideNetwork(tmp_path_factory.mktemp("guide"), stack))

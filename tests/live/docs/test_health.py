@@ -1,4 +1,4 @@
-"""Run the commands of docs/reference/health.md, one block after another, with the demo's web servers as endpoints."""
+"""Run the commands of the reference for services, one block after another, with the demo's web servers as endpoints."""
 
 import pytest
 
@@ -10,17 +10,16 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 EXPECTED = (
     ("Service shop.example.com created", "Service shop.example.com changed", "fall 5"),
     ("Service static.example.com saved", "its addresses remain as records"),
+    ("shop.example.com/127.0.0.13 drained", "shop.example.com/127.0.0.12 forced up", "maintenance ended"),
     ("Service api.example.com created", '"follow_redirects": true', "ping"),
     ("Service jobs.example.com created", '"lease_s":60'),
-    ("Service pool.example.com created", "Endpoint pool.example.com/127.0.0.13 changed"),
-    ("shop.example.com/127.0.0.13 drained", "shop.example.com/127.0.0.12 forced up", "maintenance ended"),
-    ("shop.example.com A is answered with NOERROR", "maintenance"),
 )
 
 
 def test_commands(shell: Shell) -> None:
     shell("qdns zone create example.com --ns ns1.example.com")
-    examples = blocks(ROOT / "docs" / "reference" / "health.md", "sh")
+    reference = ROOT / "docs" / "reference"
+    examples = blocks(reference / "service-changes.md", "sh") + blocks(reference / "health.md", "sh")
     assert len(EXPECTED) == len(examples)
     for example, expected in zip(examples, EXPECTED, strict=True):
         script = example.replace("192.0.2.30", "127.0.0.12").replace("192.0.2.31", "127.0.0.13")

@@ -18,6 +18,7 @@ from tests.live.conftest import Shell, user_shell
 from tests.support.pebble import run_pebble
 from tests.support.ports import free_port
 from tests.support.process import Process
+from tests.support.servers import TSIG_SECRET
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
@@ -30,11 +31,6 @@ allow_transfer = ["key:octodns"]
 
 [encryption]
 secret = "file:tsig"
-
-[[tsig]]
-name   = "certbot"
-secret = "file:tsig"
-grant  = ["_acme-challenge.**.example.com TXT", "_acme-challenge.example.com TXT"]
 
 [[tsig]]
 name   = "octodns"
@@ -63,6 +59,14 @@ http:
 needs_web_servers = pytest.mark.skipif(not WEB_SERVERS.exists(), reason="needs Traefik and Caddy from .ci/run")
 
 
+def octodns_config() -> str:
+    """Return the configuration of the guide, adapted to the node of these tests."""
+    config = titled(ROOT / "docs" / "guides" / "octodns.md", "octodns.yaml")
+    return (
+        config.replace("https", "http").replace("192.0.2.1", "127.0.0.1").replace("example.org", "example.com")
+    )
+
+
 def needs(*programs: str) -> pytest.MarkDecorator:
     missing = [program for program in programs if not shutil.which(program)]
     return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}")
@@ -72,8 +76,7 @@ def needs(*programs: str) -> pytest.MarkDecorator:
 def _folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Start a node on the ports of the page; return its folder."""
     folder = tmp_path_factory.mktemp("integrations")
-    (secret,) = [line.split()[-1] for line in titled(PAGE, "rfc2136.ini").splitlines() if "_secret" in line]
-    node = Process(folder, "", {"tsig": secret})
+    node = Process(folder, "", {"tsig": TSIG_SECRET})
     node.api = 7380
     node.write(CONFIG)
     with node:
@@ -90,7 +93,7 @@ def _tokens(shell: Shell) -> None:
     """Create the page's tokens, after the administrator's, and the zone that they are for."""
     shell("qdns zone create example.com --ns ns1.example.com || test $? = 7")
     shell("(umask 077; qdns token create admin --scope admin > admin-token)")
-    shell(ADMIN + blocks(PAGE, "sh")[0])
+    shell(ADMIN + titled(PAGE, "token for lego"))
 
 
 @pytest.fixture(name="authority", scope="module")
@@ -115,17 +118,18 @@ def test_helixdns(shell: Shell) -> None:
 @pytest.mark.usefixtures("tokens")
 def test_octodns(folder: Path, shell: Shell) -> None:
     """The second run has nothing to change."""
-    (folder / "octodns.yaml").write_text(titled(PAGE, "octodns.yaml"))
+    (folder / "octodns.yaml").write_text(octodns_config())
     (folder / "zones").mkdir(exist_ok=True)
     (folder / "zones" / "example.com.yaml").write_text(
         "'':\n- {ttl: 60, type: ALIAS, value: www.example.com.}\n- {ttl: 3600, type: NS, values: [ns1.example.com.]}\n"
         "www: {ttl: 60, type: A, values: [192.0.2.1]}\n"
     )
-    (sync,) = blocks(PAGE, "sh", heading="octoDNS")
+    shell(ADMIN + 'qdns token create octodns --scope "records:write zone=example.com" > octodns-token')
+    sync = "QDNS_TOKEN=$(cat octodns-token) octodns-sync --config-file octodns.yaml --doit"
     shell(sync)
     assert "192.0.2.1\n" == shell("dig +short www.example.com @127.0.0.1")
     assert "192.0.2.1\n" == shell("dig +short example.com @127.0.0.1")
-    assert "No changes were planned" in shell(f"({sync.strip()}) 2>&1")
+    assert "No changes were planned" in shell(f"({sync}) 2>&1")
     # The next test reads the zone by transfer, and would try to delete the addresses of the ALIAS.
     shell(ADMIN + "qdns record remove example.com ALIAS www.example.com.")
 
@@ -134,7 +138,7 @@ def test_octodns(folder: Path, shell: Shell) -> None:
 @pytest.mark.usefixtures("tokens")
 def test_octodns_with_updates(folder: Path, shell: Shell) -> None:
     """The other provider that the page names reads the zone by transfer and writes it by updates."""
-    head, _, rest = titled(PAGE, "octodns.yaml").partition("\n    class: octodns_powerdns.PowerDnsProvider\n")
+    head, _, rest = octodns_config().partition("\n    class: octodns_powerdns.PowerDnsProvider\n")
     (folder / "bind.yaml").write_text(head + UPDATES + rest[rest.index("zones:") :])
     (folder / "zones").mkdir(exist_ok=True)
     (folder / "zones" / "example.com.yaml").write_text("www: {ttl: 60, type: A, values: [192.0.2.2]}\n")
@@ -222,16 +226,3 @@ def test_key_for_acme_sh(shell: Shell) -> None:
     for name in ("_acme-challenge.example.com", "_acme-challenge.shop.example.com"):
         shell(f"printf 'server 127.0.0.1\\nupdate add {name} 60 TXT proof\\nsend\\n' | nsupdate -k acme.key")
         assert '"proof"' in shell(f"dig +short {name} TXT @127.0.0.1")
-
-
-@needs("certbot", "pebble")
-def test_certbot(folder: Path, shell: Shell, authority: str) -> None:
-    if "dns-rfc2136" not in shell("certbot plugins --config-dir c --work-dir w --logs-dir l"):
-        pytest.skip("certbot's plug-in dns-rfc2136 is not installed")
-    ini = folder / "rfc2136.ini"
-    ini.write_text(titled(PAGE, "rfc2136.ini").replace("198.51.100.1", "127.0.0.1"))
-    ini.chmod(0o600)
-    options = "--config-dir c --work-dir w --logs-dir l --no-verify-ssl -n --agree-tos -m a@example.org"
-    waiting = "--dns-rfc2136-propagation-seconds 1"
-    shell(f"{titled(PAGE, 'certbot').strip()} {options} {waiting} --server {authority}")
-    assert (folder / "c" / "live" / "example.com" / "cert.pem").exists()

@@ -1,4 +1,4 @@
-"""Follow docs/reference/migration.md with real name servers."""
+"""Follow docs/reference/import-servers.md with real name servers."""
 
 import os
 import signal
@@ -20,7 +20,7 @@ from tests.support.wait import wait_until
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
-PAGE = ROOT / "docs" / "reference" / "migration.md"
+PAGE = ROOT / "docs" / "reference" / "import-servers.md"
 ZONE = """\
 $TTL 300
 @ SOA ns1 host 2026010101 3600 600 604800 60
@@ -111,7 +111,7 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         script = titled(PAGE, "import from PowerDNS").replace("192.0.2.53:8081", f"127.0.0.1:{server.api}")
         wait_until(lambda: is_open(server.api), "the API listens")
         assert "2 zones imported" in shell(script)
-        compare = titled(PAGE, "compare with PowerDNS").replace("192.0.2.53", f"127.0.0.1:{server.port}")
+        compare = f"qdns compare 127.0.0.1:{server.port}"
         assert "2 zones, 14 queries: no differences" in shell(compare)
         assert "2 zones: 2 unchanged" in shell("qdns import pdns/db --yes")
         script = titled(PAGE, "import from a dump of PowerDNS").replace(
@@ -131,80 +131,25 @@ def test_gdnsd(tmp_path: Path, shell: Shell) -> None:
     write_files(folder, {"config": gdnsd_options(tmp_path, address) + plugins, "zones/example.org": zone})
     with running(f"gdnsd -c {folder} start", tmp_path, address, ["example.org"]):
         assert "1 zone imported" in shell(titled(PAGE, "import from gdnsd"))
-        compare = titled(PAGE, "compare with gdnsd").replace("192.0.2.53", f"127.0.0.1:{address[1]}")
+        compare = f"qdns compare 127.0.0.1:{address[1]}"
         assert "no differences" in shell(compare)
         shell("qdns endpoint set web.example.org/192.0.2.2 --weight 9")
-        assert ": 1 difference" in shell(f"{compare.strip()} || test $? = 12")
+        assert ": 1 difference" in shell(f"{compare} || test $? = 12")
 
 
-ROUTE53 = """{"ResourceRecordSets": [
-{"Name": "example.org.", "Type": "SOA", "TTL": 900, "ResourceRecords": [{"Value": "a.example. b.example. 1 7200 900 1209600 60"}]},
-{"Name": "example.org.", "Type": "A", "AliasTarget": {"DNSName": "shop.example.org.", "EvaluateTargetHealth": true}},
-{"Name": "shop.example.org.", "Type": "A", "TTL": 300, "ResourceRecords": [{"Value": "127.0.0.81"}], "SetIdentifier": "a", "Failover": "PRIMARY", "HealthCheckId": "1"},
-{"Name": "shop.example.org.", "Type": "A", "TTL": 300, "ResourceRecords": [{"Value": "127.0.0.82"}], "SetIdentifier": "b", "Failover": "SECONDARY"},
-{"Name": "www.example.org.", "Type": "CNAME", "TTL": 300, "ResourceRecords": [{"Value": "web.example.net"}]}]}
-"""
-CHECKS = """{"HealthChecks": [
-{"Id": "1", "HealthCheckConfig": {"Type": "TCP", "IPAddress": "127.0.0.81", "Port": 1, "RequestInterval": 10, "FailureThreshold": 1}}]}
-"""
-ANSWERS = """\
-$TTL 300
-@ SOA a.example. b.example. 1 7200 900 1209600 60
-@ NS a.example.
-@ A 127.0.0.82
-shop A 127.0.0.82
-www CNAME web.example.net.
-"""
-"""What Route 53, whose primary is down, and Cloudflare answer."""
-CLOUDFLARE = """\
-example.org. 1 IN CNAME shop.example.org. ; cf_tags=cf-proxied:false
-shop.example.org. 1 IN A 127.0.0.82 ; cf_tags=cf-proxied:false
-example.org 3600 IN SOA a.example. b.example. 1 10000 2400 604800 3600
-www.example.org. 1 IN CNAME web.example.net. ; cf_tags=cf-proxied:false
-"""
 OCTODNS = """\
 providers:
   files: {class: octodns.provider.yaml.YamlProvider, directory: ./zones, default_ttl: 300}
 zones:
   example.org.: {sources: [files], targets: [route53]}
 """
-PROVIDER_FILES = {
-    "Route 53": {"route53/example.org.json": ROUTE53, "checks.json": CHECKS},
-    "Cloudflare": {"cloudflare/example.org.txt": CLOUDFLARE},
-    "octoDNS": {
-        "dns/config/production.yaml": OCTODNS,
-        "dns/zones/example.org.yaml": "www: {type: CNAME, value: web.example.net}",
-    },
-}
 
 
-class Provider(Named):
-    """BIND in the place of a provider's name server."""
-
-    def write(self) -> None:
-        super().write()
-        (self.folder / "zone").write_text(ANSWERS)
-
-
-@pytest.mark.parametrize("provider", PROVIDER_FILES)
-def test_providers(tmp_path: Path, shell: Shell, provider: str) -> None:
-    for name, text in PROVIDER_FILES[provider].items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    assert "1 zone imported" in shell(titled(PAGE, f"import from {provider}"))
+def test_octodns(tmp_path: Path, shell: Shell) -> None:
+    zone = "www: {type: CNAME, value: web.example.net}"
+    write_files(tmp_path / "dns", {"config/production.yaml": OCTODNS, "zones/example.org.yaml": zone})
+    assert "1 zone imported" in shell(titled(PAGE.with_name("import-providers.md"), "import from octoDNS"))
     assert "www 300 IN CNAME web.example.net.\n" in shell("qdns zone export example.org")
-    if provider == "octoDNS":
-        return
-    if Named.missing() or os.geteuid() != 0:
-        pytest.skip("the comparison needs BIND and root")
-    wait_until(lambda: "127.0.0.82" in shell("qdns query example.org A"), "the apex has the standby's address")
-    old = Provider(tmp_path / "old", "127.0.0.1", free_port(), "example.org")
-    old.start()
-    try:
-        compare = titled(PAGE, f"compare with {provider}").replace("192.0.2.53", f"127.0.0.1:{old.port}")
-        assert "no differences" in shell(compare)
-    finally:
-        old.stop()
 
 
 @pytest.mark.skipif(Named.missing() or os.geteuid() != 0, reason="needs BIND and root")
@@ -212,21 +157,18 @@ def test_bind(tmp_path: Path, shell: Shell) -> None:
     bind = Bind(tmp_path / "old", "127.0.0.1", free_port(), "")
     bind.start()
     try:
-        shell(titled(PAGE, "on the BIND machine").replace("-C /", f"-C {bind.folder}"))
-        output = shell(titled(PAGE, "import"))
-        assert "5 zones imported" in output
-        compare = titled(PAGE, "compare with BIND").replace("192.0.2.53", f"127.0.0.1:{bind.port}")
-        assert titled(PAGE, "compare") == titled(PAGE, "compare with BIND")
+        assert "5 zones imported" in shell("qdns import old/etc/bind/named.conf --root old --yes")
+        compare = f"qdns compare 127.0.0.1:{bind.port}"
         assert "no zone transfer" in shell(compare)
         assert "35 records" in shell(f"qdns import 127.0.0.1:{bind.port} --key old/etc/bind/key --yes")
-        compare = f"{compare.strip()} --key old/etc/bind/key"
+        compare = f"{compare} --key old/etc/bind/key"
         assert "5 zones, 35 queries: no differences" in shell(compare)
         shell(
             "qdns record set www.customer1.example A 192.0.2.81 && qdns record remove '*.customer2.example' CNAME"
         )
-        found = shell(f"{compare.strip()} || test $? = 12")
+        found = shell(f"{compare} || test $? = 12")
         assert "www.customer1.example." in found
         assert ": 2 differences" in found
     finally:
         bind.stop()
-    shell(f"{compare.strip()} || test $? = 4")
+    shell(f"{compare} || test $? = 4")

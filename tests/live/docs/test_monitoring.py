@@ -1,4 +1,4 @@
-"""Run the examples of docs/reference/monitoring.md."""
+"""Run the examples of docs/reference/events.md."""
 
 import json
 import threading
@@ -14,7 +14,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-PAGE = ROOT / "docs" / "reference" / "monitoring.md"
+PAGE = ROOT / "docs" / "reference" / "events.md"
 
 
 def test_events(shell: Shell) -> None:

@@ -1,4 +1,4 @@
-"""The voters get and renew their certificates from Pebble, with the setting of docs/reference/operations.md."""
+"""The voters get and renew their certificates from Pebble, with the setting of docs/guides/dashboard-certificate.md."""
 
 import re
 import shutil
@@ -44,7 +44,7 @@ def _machines(tmp_path: Path) -> Iterator[Machines]:
 
 
 def configure(machines: Machines, directory: str) -> None:
-    setting = titled(ROOT / "docs" / "reference" / "operations.md", "acme").removeprefix("[api]")
+    setting = titled(ROOT / "docs" / "guides" / "dashboard-certificate.md", "acme").removeprefix("[api]")
     setting = setting.replace("] }", f'], directory = "{directory}", ca = "../cert.pem" }}')
     (machines.folder / "secret").touch(0o600)
     (machines.folder / "secret").write_text(bytes(range(32)).hex())

@@ -8,6 +8,7 @@ import pytest
 
 from node.dns.worker.process import read_state, still_running
 from tests.docs.commands import README, ROOT, blocks
+from tests.docs.transcripts import read_commands
 from tests.live.conftest import Shell, user_shell
 from tests.support.wait import wait_until
 
@@ -38,15 +39,16 @@ def test_three_nodes_on_one_machine(tmp_path: Path) -> None:
 def test_quick_start(shell: Shell) -> None:
     """A failed web server leaves DNS and returns; the printed commands create what they say."""
     demo, own = blocks(README, "", heading="Quick start")
-    query, fail, show, _, recover = demo.splitlines()
+    show, recover = demo.splitlines()
+    before, fail, after = read_commands(README.read_text())
     addresses = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
 
     def answer() -> list[str]:
-        return sorted(shell(query).split())
+        return sorted(shell(before.text).split())
 
-    wait_until(lambda: addresses == answer(), "three addresses")
-    shell(fail.partition("&& sleep")[0])
-    wait_until(lambda: addresses[1:] == answer(), "the failed web server is withdrawn")
+    wait_until(lambda: before.shown_lines == answer(), "three addresses")
+    shell(fail.text.partition("&& sleep")[0])
+    wait_until(lambda: after.shown_lines == answer(), "the failed web server is withdrawn")
     assert "✕ down" in shell(show)
     shell(recover)
     wait_until(lambda: addresses == answer(), "the web server is back")

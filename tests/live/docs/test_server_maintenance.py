@@ -1,4 +1,4 @@
-"""Run the guides for patching and moving a server, for Kubernetes and for OpenTofu, with one node."""
+"""Run the guides for patching and moving a server and for Kubernetes, with one node."""
 
 import json
 import re
@@ -23,29 +23,26 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("guides")]
 
-TOFU = ROOT / ".ci" / "tofu"
-RESTAPI = TOFU / "plugins" / "registry.terraform.io" / "hashicorp" / "restapi"
-"""conda-forge files all providers under hashicorp."""
-
 
 class Guide:
     """A page with its own zone, and web servers in place of 192.0.2.7, 192.0.2.8 and 192.0.2.9."""
 
     def __init__(self, node: systems.System, page: str, number: int) -> None:
         self.node = node
-        self._page = ROOT / "docs" / "guides" / f"{page}.md"
+        self.page = ROOT / "docs" / "guides" / f"{page}.md"
         self._network = f"127.45.{number}"
         self.zone = f"{page}.test"
         self.port = free_port()
         self.servers = {host: WebServer(f"{self._network}.{host}", self.port) for host in (7, 8, 9)}
 
     def localize(self, text: str) -> str:
+        text = text.replace("203.0.113.10", "192.0.2.7")
         text = text.replace("example.com", self.zone).replace("192.0.2", self._network)
         text = text.replace("http://127.0.0.1:7380", self.node.api)
         return text.replace("https://{}", f"http://{{}}:{self.port}")
 
     def block(self, title: str) -> str:
-        return self.localize(titled(self._page, title))
+        return self.localize(titled(self.page, title))
 
     def run(self, script: str) -> str:
         """Run a script as the administrator. ``ssh`` only prints its arguments."""
@@ -109,16 +106,17 @@ def _guide(node: systems.System, request: pytest.FixtureRequest) -> Iterator[Gui
 
 @pytest.mark.parametrize("guide", [("patch-server", 1)], indirect=True)
 def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
+    page = (ROOT / "docs" / "guides" / "patch-server.md").read_text()
+    drain, undrain = re.findall(r"^\$ (qdns endpoint .* --wait .*)", page, re.MULTILINE)
     guide.run(
         "qdns service create www.example.com 192.0.2.7 192.0.2.8 --check 'https://{}/health' --ttl 3\n"
         "qdns record set example.com ALIAS www.example.com"
     )
     guide.wait_until_up("www.example.com")
-    assert re.search(rf"(?<!\.){guide.zone}", guide.step("dry run", 12)), "the ALIAS is listed"
     assert "ssh" not in guide.step("patch", 7)
 
     cached_until_s = guide.cached_until_s("example.com")
-    guide.step("drain")
+    guide.run(drain)
     assert cached_until_s <= time.monotonic()
     assert {8} == guide.hosts("example.com")
     guide.run("qdns endpoint drain '*/192.0.2.8' && exit 1; test $? = 7")
@@ -135,7 +133,7 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
         assert {8} == guide.hosts("example.com")
 
     with ThreadPoolExecutor() as pool:
-        script = pool.submit(guide.run, f"{ssh}{back}\n{guide.block('undrain')}")
+        script = pool.submit(guide.run, f"{ssh}{back}\n{undrain}")
         try:
             expect_another_round("while the server has yet to stop")
             guide.servers[7].stop()
@@ -151,16 +149,20 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("guide", [("move-server", 2)], indirect=True)
 def test_move_a_server(guide: Guide) -> None:
+    page = guide.page.read_text()
+    page = page.replace("203.0.113.11", "192.0.2.8").replace("{}:80", f"{{}}:{guide.port}")
+    convert, add, drain, remove, wait = re.findall(r"^\$ (qdns .*)", page, re.MULTILINE)[:5]
     guide.run("qdns record set shop.example.com A 192.0.2.7 --ttl 12")
     cached_until_s = guide.cached_until_s("shop.example.com")
-    guide.step("convert")
+    guide.run(convert)
     assert guide.cached_until_s("shop.example.com") <= time.monotonic() + 5
-    guide.step("add")
+    guide.run(add)
     assert {7, 8} == guide.hosts("shop.example.com")
-    guide.step("drain")
+    guide.run(drain)
     assert cached_until_s <= time.monotonic()
     assert {8} == guide.hosts("shop.example.com")
-    assert "ssh old-shop poweroff" in guide.step("remove")
+    guide.run(remove)
+    assert "safe to switch off" in guide.run(wait)
 
 
 class ExternalDns:
@@ -200,12 +202,12 @@ class ExternalDns:
 
 @pytest.mark.parametrize("guide", [("kubernetes", 3)], indirect=True)
 def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
-    guide.step("tokens")
+    guide.run("\n".join(re.findall(r"qdns token create .*", guide.page.read_text())))
     fra, nyc = ExternalDns(guide, "fra"), ExternalDns(guide, "nyc")
     assert (True, True, False) == (fra.synchronize(7), nyc.synchronize(8), fra.synchronize(7))
     foreign = {"dnsName": nyc.name, "recordType": "A", "targets": ["127.0.0.1"]}
     assert 403 == fra.call("POST", "/records", {"create": [foreign]}).status_code
-    guide.step("service")
+    guide.run("qdns service create www.example.com in.fra.example.com in.nyc.example.com --check 'https://{}/'")
     guide.wait_until_up("www.example.com")
     assert {7, 8} == guide.hosts("www.example.com")
 
@@ -216,55 +218,3 @@ def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
     guide.expect("www.example.com", 7, 8, 9)
     guide.servers[7].stop()
     guide.expect("www.example.com", 8, 9)
-
-    guide.step("drain")
-    assert {8} == guide.hosts("www.example.com")
-    guide.step("undrain")
-    assert {8, 9} == guide.hosts("www.example.com")
-
-
-@pytest.mark.skipif(not RESTAPI.exists(), reason="needs OpenTofu with restapi, which .ci/run installs")
-@pytest.mark.parametrize("guide", [("opentofu", 4)], indirect=True)
-def test_services_from_opentofu(guide: Guide, tmp_path: Path) -> None:
-    mirror = tmp_path / "plugins" / "registry.terraform.io" / "mastercard"
-    (mirror / "restapi" / "3.0.0").mkdir(parents=True)
-    for platform in (RESTAPI / "3.0.0").iterdir():
-        (mirror / "restapi" / "3.0.0" / platform.name).symlink_to(platform)
-    environment = guide.run(guide.block("token") + "declare -p REST_API_BEARER REST_API_URI | cat")
-    exports = "\n".join(line for line in environment.splitlines() if line.startswith("declare"))
-
-    def tofu(script: str) -> str:
-        return guide.run(
-            f"{exports}\ncd {tmp_path}; export PATH={TOFU}/bin:$PATH TF_CLI_ARGS=-no-color\n"
-            f"export TF_CLI_ARGS_init=-plugin-dir=plugins TF_CLI_ARGS_{{apply,destroy}}=-auto-approve\n{script}"
-        )
-
-    empty_plan = "tofu plan -detailed-exitcode"
-    (tmp_path / "main.tf").write_text(guide.block("main.tf"))
-    assert "1 added" in tofu(guide.block("apply") + empty_plan)
-    assert {7, 8} == guide.hosts("www.example.com")
-    assert exports.split('"')[1] not in (tmp_path / "terraform.tfstate").read_text()
-
-    # 5 is the default, which must not be a difference either.
-    changed = guide.block("main.tf").replace(f'"{guide.servers[7].address}", ', "").replace("= 10", "= 5")
-    (tmp_path / "main.tf").write_text(changed)
-    assert "1 changed" in tofu("tofu apply")
-    assert {8} == guide.hosts("www.example.com")
-
-    # A refused change must stay in the plan, and must not be taken for done.
-    (tmp_path / "main.tf").write_text(changed.replace(f'"{guide.servers[8].address}"', ""))
-    assert "409" in tofu(f"tofu apply && exit 1; {empty_plan} && exit 1; test $? = 2")
-    (tmp_path / "main.tf").write_text(changed)
-
-    drift = tofu(f"qdns service set www.example.com --ttl 7 --fall 9; tofu apply; {empty_plan}")
-    assert re.search(r"ttl += 7 -> 5", drift), drift
-    assert re.search(r"- fall += 9", drift), drift
-
-    (tmp_path / "terraform.tfstate").unlink()
-    assert "0 added, 1 changed, 0 destroyed" in tofu(guide.block("import") + empty_plan)
-
-    tofu("qdns service delete www.example.com --yes; tofu apply")
-    assert {8} == guide.hosts("www.example.com")
-    guide.step("wait")
-    assert "1 destroyed" in tofu(guide.block("destroy"))
-    assert set() == guide.hosts("www.example.com")

@@ -1,4 +1,4 @@
-"""Run the examples of docs/reference/zones.md."""
+"""Run the examples of docs/reference/zones.md and records.md."""
 
 import pytest
 
@@ -9,7 +9,9 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 
 def test_the_examples(shell: Shell) -> None:
-    output = "".join(shell(block) for block in blocks(ROOT / "docs" / "reference" / "zones.md", "sh"))
+    pages = [ROOT / "docs" / "reference" / name for name in ("zones.md", "records.md")]
+    output = "".join(shell(block) for page in pages for block in blocks(page, "sh"))
+    output += shell("dig +short host2.example.org @127.0.0.1 -p 9000")
     for expected in (
         "+ www 300 IN A 192.0.2.80",
         "Zone example.org imported",

@@ -1,4 +1,4 @@
-"""The table of failures in docs/reference/operations.md."""
+"""The table of failures in docs/reference/failures.md."""
 
 import re
 from dataclasses import dataclass
@@ -19,10 +19,7 @@ class Report:
 def read_failures() -> dict[str, list[Report]]:
     """Return the reports of each row, in their order, by the text of the first column; none if "nobody" is notified."""
     section = (
-        (ROOT / "docs" / "reference" / "operations.md")
-        .read_text()
-        .split("\n## Failures\n")[1]
-        .split("\n## ")[0]
+        (ROOT / "docs" / "reference" / "failures.md").read_text().split("\n## Failures\n")[1].split("\n## ")[0]
     )
     _head, _rule, *rows = (line for line in section.splitlines() if line.startswith("|"))
     failures = {}

@@ -77,11 +77,10 @@ def write_private(path: Path, text: str) -> None:
 
 
 def documented_config(program: str, folder: Path, token: str) -> str:
-    text = (ROOT / "docs/reference/integrations.md").read_text()
+    text = (ROOT / "docs/guides/home-router.md").read_text()
     config = re.findall(rf"For {program}, .*?```text\n(.*?)```", text, re.DOTALL)[0]
-    host = "127.0.0.1" if program == "ddclient" else "localhost"  # ddclient needs a dot in it
     listen = tomllib.loads((folder / "cluster.toml").read_text())["api"]["dyndns_listen"]
-    config = config.replace("NODE:8245", listen.format(address=host))
+    config = config.replace("NODE:8245", listen.format(address="127.0.0.1"))
     return config.replace("TOKEN", token).replace("/etc/quorumdns/tls", str(folder))
 
 

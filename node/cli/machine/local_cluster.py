@@ -122,13 +122,16 @@ _PF_EXITING = 4
 
 
 def _is_running(pid: int, words: Sequence[str]) -> bool:
-    """Check whether a process runs with this command."""
+    """Check whether a process runs with this command.
+
+    Other words may come first: the kernel puts an interpreter there, such as QEMU for a program of another processor.
+    """
     expected = [os.fsencode(word) for word in words]
     try:
         command = (PROC / f"{pid}/cmdline").read_bytes()
         if not command:
             return _is_exiting(pid)
-        return command.split(b"\0")[:-1] == expected
+        return command.split(b"\0")[:-1][-len(expected) :] == expected
     except OSError:
         if (PROC / "self").exists():  # the system has /proc, so the process is gone
             return False
@@ -138,7 +141,7 @@ def _is_running(pid: int, words: Sequence[str]) -> bool:
     except (OSError, subprocess.TimeoutExpired):
         return False
     state, _, command = listing.strip().partition(b" ")
-    return not state.startswith(b"Z") and command.strip() == b" ".join(expected)
+    return not state.startswith(b"Z") and (b" " + command).endswith(b" " + b" ".join(expected))
 
 
 def _is_exiting(pid: int) -> bool:

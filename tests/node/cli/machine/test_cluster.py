@@ -138,6 +138,23 @@ time.sleep(60)"""
     socket.create_server(("127.0.0.1", port)).close()
 
 
+@pytest.mark.parametrize("proc", ["/proc", "/nonexistent"])
+def test_process_is_found_behind_an_interpreter(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, proc: str
+) -> None:
+    """The kernel changes the command of a script as it does that of an emulated program."""
+    monkeypatch.setattr(local_cluster, "PROC", Path(proc))
+    script = tmp_path / "script"
+    script.write_text("#!/bin/sh\nkill -STOP $$\n")
+    script.chmod(0o755)
+    program = local_cluster.NodeProcess("a", (str(script), "run"), tmp_path / "pid", tmp_path / "log")
+    with program.start(tmp_path, {}) as process:
+        try:
+            assert process.pid == program.pid()
+        finally:
+            process.kill()
+
+
 def test_stale_pid_file(qdns: Qdns, cluster: LocalCluster) -> None:
     cluster.directory.mkdir(parents=True)
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other_process:

@@ -25,7 +25,7 @@ class DataSurvey:
     awaited: tuple[str, ...] = ()
     """Listed nodes that this empty node must meet before it creates a cluster."""
     empty_voters: tuple[str, ...] = ()
-    """Voters that have lost their data, if they are so many that the others are no majority."""
+    """Voters that have lost their data; only set if the remaining voters are not a majority."""
     holders: tuple[str, ...] = ()
     """With ``empty_voters``: the nodes that are known to have the data."""
     has_data_vanished: bool = False
@@ -53,7 +53,10 @@ class DataSurveyor:
         self._other_clusters: dict[str, tuple[float, ClusterSummary]] = {}
 
     def summarize(self) -> ClusterSummary | None:
-        """Return None without data, and while it is loaded: a large cluster would look empty."""
+        """Return the age and size of this node's data; None if it has no data or is still loading.
+
+        During loading, a large cluster would look empty.
+        """
         committed, applied_index = self._core.members.committed, self._core.engine.applied_index
         if committed is None or applied_index < self._stored_commit_index:
             return None

@@ -86,7 +86,7 @@ class Driver:
         self._loop = loop
         self._ended: asyncio.Future[None] = loop.create_future()
         self._is_woken = True
-        """Whether the next turn needs no timer. ``run`` makes the first."""
+        """Whether the next turn is already scheduled, and so needs no timer. ``run`` starts the first turn."""
         self._timer: asyncio.TimerHandle | None = None
         self._stop_at_s: float | None = None
         self._refusals: dict[str, str] = {}
@@ -235,7 +235,7 @@ class Driver:
         self._has_stopped = True
 
     def _turn(self) -> None:
-        """A callback: a task that waits with a timeout costs more than most ticks."""
+        """Run one turn. This is a callback, because a task that waits with a timeout costs more than most ticks."""
         self._is_woken = False
         if self._ended.done():
             return
@@ -398,7 +398,7 @@ class Driver:
         self.wake()
 
     def _status_key(self) -> tuple[Any, ...]:
-        """Return what the status must show soon; it may show the rest up to two ticks later."""
+        """Return the values whose changes must appear in the status promptly. Others may lag by two ticks."""
         core = self.core
         return (
             core.engine.role,
@@ -430,7 +430,7 @@ class Driver:
         return tuple((name, reason) for name, reason in self._refusals.items() if name in member_names)
 
     def _note_status(self) -> None:
-        """Update the status: at once for a new leader, term or halt, else as rarely as it may be."""
+        """Update the status: at once for a new leader, term or halt, and otherwise at a limited rate."""
         assert self._status_builder is not None
         now, key = now_s(), self._status_key()
         age_s = now - self._status_s

@@ -40,7 +40,10 @@ _LASTING_ERRORS: Final = frozenset(
 
 
 def exit_code_of(error: BaseException | None) -> int:
-    """Return the exit code for the cause of a failed start: wrong paths and permissions last, other system errors pass."""
+    """Return the exit code for the cause of a failed start.
+
+    Wrong paths and permissions count as permanent, and other system errors as temporary.
+    """
     may_pass = isinstance(error, OSError) and error.errno is not None and error.errno not in _LASTING_ERRORS
     return EXIT_TRY_AGAIN if may_pass else EXIT_WRONG_SETUP
 
@@ -69,7 +72,7 @@ def recovery_advice(node: str = "NODE") -> str:
     # The replacement comes first. It needs a majority, which proves that other nodes have the data.
     return (
         f"Stop this node, and run `qdns node replace {node}` on another one. When that has succeeded, run "
-        "`qdns node set-aside` here, and start this node. If the other voters are no majority, start them first; "
+        "`qdns node set-aside` here, and start this node. If the other voters are not a majority, start them first; "
         "only if they are lost for good, use `qdns node force-new-cluster` on one that is left. "
         "If there is no other voter, save what can be read with `qdns backup create FILE --data DIR`; then run "
         "`qdns node set-aside` and `qdns restore FILE`, with that or a newer backup. Do not put back an older copy of "
@@ -129,7 +132,7 @@ RefusalCode = Literal[
 MEMBER_CODES: Final[frozenset[RefusalCode]] = frozenset(
     {"not-a-member", "data-directory", "removed-key", "cluster-id"}
 )
-"""Refusals that only a node sends which knows the members of its cluster."""
+"""Refusals that a node sends only if it knows the members of its cluster."""
 
 _MUTUAL_CODES: Final[frozenset[RefusalCode]] = frozenset({"secret", "version", "cluster-id"})
 """Differences that read the same on both sides, whichever noticed them."""

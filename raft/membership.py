@@ -25,7 +25,11 @@ MEMBER_KEYS_MAX: Final = 16
 REMOVED_KEYS_MAX: Final = 2000
 """Beyond this number, the oldest removed key is forgotten."""
 JOINS_PER_NAME_MAX: Final = 50
-"""Each repeated join removes a key. Without this limit, one join token could push all others out of the list."""
+"""Maximum number of joins under one name.
+
+Each repeated join adds a removed key. Without this limit, one join token could push all other keys out of that
+list.
+"""
 
 MemberRole = Literal["voter", "learner", "replica"]
 """A learner becomes a voter once it has caught up; a replica never does."""

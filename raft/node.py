@@ -48,7 +48,7 @@ class RaftNode:
         self._lock = threading.Lock()
         """Guards ``_calls`` and ``_loop``, so that no call goes to a thread that has ended."""
         self._calls: list[Callable[[Driver], object]] = []
-        """Calls for the Raft thread; many cost one wake-up."""
+        """Queued calls for the Raft thread, which is woken only once for all of them."""
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._driver: Driver | None = None

@@ -300,7 +300,10 @@ class StateComparison:
         self._sides = sides
 
     def _is_opponent_silent(self, comparison: _Comparison) -> bool:
-        """Return whether a voter of an earlier dispute is only late. One that was stopped ends the dispute."""
+        """Return whether a voter that disagreed earlier is merely late with its digest.
+
+        If that voter was stopped instead, the dispute is over.
+        """
         silent = self._witnesses() - comparison.digests.keys()
         return any(not silent.isdisjoint(side) for side in self._sides)
 

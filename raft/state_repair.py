@@ -173,7 +173,10 @@ class StateRepair:
         try:
             remove_repair_request(self._data_dir)
         except OSError as error:
-            logger.warning("repair.request_kept", detail=f"the next start finds the request again: {error}")
+            logger.warning(
+                "repair.request_kept",
+                detail=f"cannot delete the repair request, so the next start will repeat it: {error}",
+            )
 
     # --- leadership ----------------------------------------------------------------------------------
 

@@ -113,7 +113,10 @@ class ClassView:
         return classes
 
     def differing(self, zones: Zones, name: Name, type_: int) -> set[int]:
-        """Return the classes whose answer to a query may differ from that for class 0; after an alias, for any type."""
+        """Return the classes whose answer to a query may differ from the answer for class 0.
+
+        At the target of a CNAME or DNAME, a difference in any record type counts.
+        """
         classes: set[int] = set()
         if not self:
             return classes
@@ -216,7 +219,7 @@ class _ClassNodes:
     ) -> None:
         """Add the records of the preferred site to ``own``, and their variants to ``choices``.
 
-        Records of the class, which ``own`` has already, come first.
+        The class's own records, which are already in ``own``, take precedence.
         """
         for rrset in node.plain:
             if rrset.type not in SERVICE_TYPES or rrset.type in own or rrset.disabled:
@@ -240,7 +243,7 @@ class _ClassNodes:
                 )
 
     def _sign(self, node: NameNode, rrset: RRset) -> tuple[bytes, ...]:
-        """Sign an RRset with the keys and times of the one that it replaces: so it is renewed with that one."""
+        """Sign an RRset with the keys and times of the RRset that it replaces, so that both are renewed together."""
         apex, keyring = self._zone.name, self._view.keyring
         models = [model for signed in signatures(node, rrset) for model in signed.rdatas]
         if keyring is None:

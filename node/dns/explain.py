@@ -324,7 +324,7 @@ def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> 
 
 
 def _signature_lines(node: NameNode, type_: int) -> Iterator[Line]:
-    """Yield the end of each signature of an RRset (RFC 4034 section 3.1)."""
+    """Yield the expiry time of each signature of an RRset (RFC 4034 section 3.1)."""
     signatures = enabled_rrset(node, RRSIG)
     for rdata in signatures.rdatas if signatures is not None else ():
         if int.from_bytes(rdata[:2], "big") == type_:
@@ -377,7 +377,7 @@ def _publisher_lines(state: State, publisher: Publisher) -> Iterator[Line]:
         yield Line(1, f"the addresses of {plain(name)} follow the health of a service")
     yield from fallback_lines(state, publisher)
     if zone not in state.zones or not is_within(name, zone):
-        yield Line(2, f"its zone {plain(zone)} is not answered here, the service is only pushed")
+        yield Line(2, f"its zone {plain(zone)} is not served by this cluster, so the service is only pushed")
 
 
 assert {kind.rcode for kind in AnswerKind} == set(_RCODES)

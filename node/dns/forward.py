@@ -35,7 +35,7 @@ def refusal_reason(exchange: Exchange) -> str | None:
     if not is_in(exchange.client.address, networks):
         return f"forward_for does not list the address {exchange.client.address}"
     if exchange.signature is not None or 128 <= question.type < 255 or question.type == OPT:
-        return "signed questions, and those for a zone, are not forwarded"
+        return "signed queries, zone transfers and other meta queries are not forwarded"
     return None
 
 

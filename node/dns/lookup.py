@@ -142,7 +142,7 @@ class _Walk:
         self.answers: list[RRset] = []
         self.authorities: list[RRset] = []
         self.expansions: list[Proof] = []
-        """Proofs that names do not exist for which wildcards answer. That for the queried name is the last one."""
+        """Proofs that the names answered by wildcards do not exist. The proof for the queried name comes last."""
         self.glue: tuple[RRset, ...] = ()
         self.additional: list[RRset] = []
         self.choice: Choice | None = None

@@ -40,7 +40,7 @@ class SelectionRule:
     configured: Mapping[int, list[Candidate]]
     published: Mapping[int, list[Candidate]]
     healthy: Mapping[tuple[int, str], list[Candidate]]
-    """By type and site: the published endpoints without those that stay although they are down."""
+    """By type and site: the published endpoints, except those that stay published although they are down."""
 
     def first_site(self, type_: int, class_sites: Sequence[str]) -> str | None:
         """Return the first preferred site that has a healthy endpoint with records of this type, or None."""
@@ -119,7 +119,10 @@ def _list_members(service_state: ServiceState) -> list[_Member]:
 
 
 def _candidates(service_state: ServiceState, members: Iterable[_Member]) -> dict[int, list[Candidate]]:
-    """Return the candidates by type. Each address is one, but those of another service are one answer."""
+    """Return the candidates by type.
+
+    Each address is a candidate, but all addresses that come from another service form a single candidate.
+    """
     is_cname = service_state.service.answer == "cname"
     by_type: dict[int, dict[str, Candidate]] = {}
     for address, endpoint, weight, site in members:
@@ -150,7 +153,7 @@ def _fit_to_slots(candidates: Sequence[Candidate]) -> list[Candidate]:
 
 
 def divide_weights(candidates: Sequence[Candidate]) -> Weights:
-    """Return whole weights with which these addresses of each host name together have the share of the name.
+    """Return integer weights that divide the share of each host name among its addresses.
 
     A name of weight 3 with two addresses, beside an address of weight 1, gives 3, 3 and 2.
     """

@@ -20,7 +20,7 @@ _GOLDEN = 0x9E3779B97F4A7C15
 _NETWORK_BYTES = {4: 3, 16: 7}
 """A /24 or a /56 counts as one client, by the size of the address."""
 _ROUNDS, _ROUNDS_PER_QUOTA = 64, 8
-"""An endpoint draws as many slots as its quota in 8 rounds. So all draws together are 8 times the slots."""
+"""The number of rounds in ``_assign``, and how many of them an endpoint needs to draw its quota of slots."""
 
 Weights = tuple[tuple[str, int], ...]
 """Endpoints, each with its weight."""
@@ -51,8 +51,8 @@ class Choice:
 def slot_of_turn(turn: int) -> int:
     """Return the slot for the response with this number.
 
-    Each 1,024 turns use all slots once, but start at another one. So a name that gets only every second turn,
-    because it shares its counter with another, still uses all slots equally often.
+    Each cycle of 1,024 turns uses every slot once, and each cycle starts at a different slot. So a name that
+    gets only every second turn, because it shares its counter with another, still uses all slots equally often.
     """
     return (turn + _spread(turn >> _SLOT_BITS)) % SLOTS
 
@@ -94,8 +94,8 @@ def count_slots(weights: Weights) -> dict[str, int]:
 def fill_slots(answered: Weights, configured: Weights) -> bytes:
     """Return for each slot the position of its endpoint in ``answered``, which has at most 256.
 
-    The slots first go to all ``configured`` endpoints, healthy or not. Then only those of the missing ones are
-    given away again. So a failure moves only the clients of the failed endpoint.
+    The slots first go to all ``configured`` endpoints, healthy or not. Then only the slots of the unpublished
+    endpoints are reassigned. So a failure moves only the clients of the failed endpoint.
     """
     owners: list[str | None] = [None] * SLOTS
     if answered != configured:

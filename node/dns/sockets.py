@@ -248,7 +248,10 @@ class SelfCheck:
         self.closed: tuple[str, ...] = ()
         """The addresses at which nothing listened during the last test. No flood explains that."""
         self.unassigned: tuple[str, ...] = ()
-        """The addresses that the machine lacked during the last test. They are not silent: a restart would not help."""
+        """The addresses that the machine lacked during the last test.
+
+        ``silent`` leaves them out, because restarting the node would not help.
+        """
         self._before_query = before_query
         self._datagram_count = datagram_count
         self._addresses = addresses

@@ -16,14 +16,14 @@ from node.util.token_bucket import TokenBucket
 SHARE = 0.25
 """The part of the main process's time for the messages that workers do not answer."""
 BURST_S = 0.25
-"""Seconds of work that a quiet time saves up."""
+"""Maximum seconds of unused budget that accumulate while there is little traffic."""
 TURN_S = 0.002
 """After this time, the event loop does its other work."""
 WAIVED_S = 0.005
 """An ordinary dynamic update is planned within this time. The most expensive one takes 20 times as long."""
 _LONG_JOB_S = 0.02
 _CHARGE_S_MAX = 0.05
-"""A garbage collection or a pause of the machine during one message must not stop the others for long."""
+"""Maximum charge for one message, so that a garbage collection or a paused machine does not block the rest."""
 
 Clock = Callable[[], float]
 Job = Callable[[], None]

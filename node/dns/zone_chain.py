@@ -28,7 +28,7 @@ _FIND_STEPS = 10
 """The steps that a search for an NSEC3 record costs in a ``Budget``, without its iterations."""
 
 cached_owner = lru_cache(maxsize=256)(hashed_owner)
-"""The answers of one name in the table repeat the same proofs for each type."""
+"""``hashed_owner`` with a cache, because the answers of one name repeat the same proofs for each type."""
 
 
 def has_chain(zone: Zone) -> bool:

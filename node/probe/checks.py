@@ -320,7 +320,7 @@ async def _run(
 async def _attempt(
     check: Check, fqdn: Name, address: str, timeout_s: float, resources: ProbeResources, resume: bool
 ) -> ProbeResult:
-    """Raises only ``_ContextLoading``."""
+    """Try the check once. Raises ``_ContextLoading``; all other errors become results."""
     clock_s = asyncio.get_running_loop().time
     started_s = clock_s()
     progress = Progress()

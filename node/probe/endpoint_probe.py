@@ -34,7 +34,7 @@ class ProbeConfig(NamedTuple):
 
     @property
     def vote_s(self) -> float:
-        """Seconds for which a vote holds without a new result: two probes may not run, or one may time out."""
+        """Seconds for which a vote is valid without a new result: enough for two missed probes or one timeout."""
         return max(3 * self.interval_s, self.interval_s + self.timeout_s) + _LATE_S
 
 
@@ -77,7 +77,7 @@ class EndpointProbe:
     limited_zone: Name | None = None
     """The zone of its service, if a limited client defined it."""
     share_zone: Name | None = None
-    """The zone whose share pays for it; set when it is due."""
+    """The zone whose share of the prober is charged for this probe; set when the probe is due."""
     due_s: float = 0.0
     next_regular_s: float = 0.0
     """Time of the next regular probe; additional probes do not change it."""

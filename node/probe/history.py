@@ -65,7 +65,7 @@ class Bar:
 
     @property
     def state(self) -> BarState:
-        """The worst state of the period. ``partial`` is up whenever it was seen, with over 5 % unknown."""
+        """The worst state of the period. ``partial`` means always up when observed, but over 5 % is unknown."""
         if self.down_s:
             return "down"
         if self.degraded_s:
@@ -95,7 +95,7 @@ class History:
         self._lock = threading.Lock()
         """Guards the periods and the rings of uptime. It is held for one of them at a time."""
         self._periods: dict[tuple[Name, str], tuple[int, int]] = {}
-        """The counter of the present state, and the time up to which the rings have it."""
+        """The counter for the current state, and the time up to which that state was added to the rings."""
         self._services: Mapping[Name, ServiceState] | None = None
         self._seen_s = 0
 
@@ -191,7 +191,7 @@ class History:
 
 
 def _has_other_endpoints(before: ServiceState, after: ServiceState) -> bool:
-    """The addresses of host names come and go without a new definition."""
+    """Return whether the endpoints may differ. Addresses of host names can change without a new definition."""
     if before.index != after.index:
         return True
     return bool(after.hosts) and dict(before.endpoints).keys() != dict(after.endpoints).keys()

@@ -43,7 +43,7 @@ class HistoryRecorder:
         self._files = {} if data_dir is None else {data_dir / "history" / name: tracks[name] for name in tracks}
         self._thread = ThreadPoolExecutor(1, "history")
         self._writing = threading.Lock()
-        """A save that was cancelled may still write when the last one begins."""
+        """Serializes saves, because a cancelled save may still be writing when the final one begins."""
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:

@@ -47,9 +47,12 @@ class IsolationDetector:
         self._can_compare: bool | None = None
         """The cached result of ``_has_witness``; None after an answer, and after the endpoints have changed."""
         self._blackout_from_s = self._blackout_until_s = float("-inf")
-        """The latest time in which all was silent: from the last answer before, to ``RECOVERY_S`` after the next."""
+        """Start of the latest blackout, a period in which no endpoint answered.
+
+        A blackout lasts from the last answer before the silence until ``RECOVERY_S`` after the next answer.
+        """
         self._blackout_seen_s = float("-inf")
-        """When all last fell silent."""
+        """When all endpoints last fell silent."""
 
     def watch(self, probe: EndpointProbe, *, is_reference: bool = False) -> None:
         """Count a probe as evidence about the network, unless its address is local."""

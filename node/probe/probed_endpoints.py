@@ -25,7 +25,7 @@ class Changes:
 
     new: list[EndpointProbe] = field(default_factory=list)
     gained: list[EndpointProbe] = field(default_factory=list)
-    """Those of ``new`` that a host name has gained."""
+    """The probes in ``new`` that are for new addresses of a host name."""
     removed: list[EndpointProbe] = field(default_factory=list)
     reconfigured: list[EndpointProbe] = field(default_factory=list)
     voted: list[EndpointProbe] = field(default_factory=list)

@@ -248,7 +248,7 @@ class Prober:
     async def run_trial(self, trial: Trial) -> dict[str, ProbeResult]:
         """Probe once each endpoint that this node would probe, and return the results by address.
 
-        The probes take the way of all others, so the egress policy and the share of the zone apply.
+        The probes are scheduled like regular ones, so the egress policy and the share of the zone apply.
         """
         endpoints = [
             endpoint
@@ -399,7 +399,8 @@ class Prober:
     def _update_addresses(self, probe: EndpointProbe) -> None:
         """Give a probe the addresses that this node found for its host name, or else those of the State.
 
-        The State has those of our own names, and those that stay published after a name has stopped resolving.
+        The State has the addresses of names in our own zones, and addresses that stay published after a name
+        has stopped resolving.
         """
         service = self._state().services.get(probe.fqdn)
         host = None if service is None else service.hosts.get(str(probe.target))

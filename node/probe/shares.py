@@ -1,4 +1,4 @@
-"""Gives each zone a fair share of the prober for the checks that limited clients define or give addresses.
+"""Gives each zone a fair share of the prober for checks whose definition or addresses limited clients control.
 
 A share has two parts: processor time, and connections that are open at once. Probes beyond it wait in their zone's
 queue, and the zones take turns. All shares together leave half of the prober to the checks of administrators.
@@ -29,11 +29,11 @@ _DEBT_S_MAX = 0.25
 _START_S = 0.000_25
 """Processor seconds that a connection is charged before it reads anything."""
 _CHARACTERS_PER_START = 1024
-"""Number of characters of a request that cost one more start; else a check could flood somebody's server."""
+"""A request is charged one more start for this many characters, so that a check cannot flood a server."""
 _OTHER_START_S = {"exec": 0.01, "push": 0.000_05}
 """Processor seconds that a probe is charged at its start, for kinds of checks without a connection."""
 _FREE_PER_OPEN = 4
-"""Number of connections that must be free for each one that a zone has, before it may open another.
+"""A zone may open a connection only while the free ones outnumber its open ones by more than this factor.
 
 Of 500, the first zone that takes all it can gets 100, the second 80, the third 64. So some remain for the next zone.
 """

@@ -1,4 +1,4 @@
-"""Single probes that a client asks for ("Test now"). They count for no vote and no history."""
+"""Single probes that a client asks for ("Test now"). They affect neither the votes nor the history."""
 
 from msgspec import Struct
 

@@ -25,7 +25,8 @@ VOTES_MAX = 250
 class _EntryLimit:
     """Decides which votes fit into one log entry.
 
-    The extra work of slow keys has a limit of its own, so that the votes of other zones do not wait behind it.
+    The extra work of signing with slow DNSSEC keys has a limit of its own, so that the votes of other zones do
+    not wait behind it.
     """
 
     def __init__(self, state: State) -> None:

@@ -40,7 +40,10 @@ _IDLE_MS, _DNSTAP_MS = 1500, 50
 """The longest sleep without and with dnstap."""
 _CLOSING_S = 0.3
 _SWITCH_INTERVAL_S = 0.0005
-"""During a flush, dnstap waits this long for the interpreter after each system call. Python's 5 ms fill the rings."""
+"""Seconds that dnstap waits for the interpreter lock after each system call during a flush.
+
+With Python's default of 5 ms, the rings would fill up.
+"""
 _SAMPLE_BYTES_MAX = 256 * 1024
 """Maximum size of the samples that one round takes from a line."""
 _WEIGHT_MAX = 1 << 26
@@ -92,7 +95,7 @@ def take_samples(memory: CaptureMemory, classes: dict[int, str], now_s: float) -
 
 
 def take_counts(memory: CaptureMemory) -> Counts:
-    """Return the responses since the last call, also that of an earlier collector."""
+    """Return the counts of responses since the last call, even if an earlier collector made that call."""
     counts: Counter[tuple[str, str]] = Counter()
     for line in memory.list_active_lines():
         for wire, rcode, count in line.take_counts():
@@ -119,10 +122,10 @@ def take_name_bits(memory: CaptureMemory, now_s: float) -> dict[int, bytes]:
 
 
 def save_pause(store: Store, samples: list[Sample], counts: Counts, began_s: float, now_s: float) -> None:
-    """Make up for the flushes since ``began_s``, so that the charts have neither a gap nor a peak.
+    """Make up for the flushes missed since ``began_s``, so that the charts have neither a gap nor a peak.
 
-    Counts have no time, but on a quiet node each query is a sample. The newest queries are left in the store for
-    its next flush, and so are all later ones when this raises ``StoreError``.
+    Counts have no timestamps, but samples do, and on a quiet node every query is sampled. The newest queries
+    are left in the store for its next flush, and so are all later ones when this raises ``StoreError``.
     """
     waiting, unsaved = deque(sorted(samples)), Counter(counts)
     flush_s = max(began_s, now_s - GAP_S_MAX)

@@ -36,7 +36,7 @@ WORD_DAY = 3
 """The day on which the collector has last emptied the previous day's field of bits."""
 
 LINE_ANSWERS, LINE_ZONES = 0, 1
-"""Words of a line: the number of its responses, and of its rows of counts after that for no zone."""
+"""Indexes of two words of a line: its number of responses, and its number of zones with a row of counts."""
 _LINE_ANSWERS_SEEN, _LINE_SAMPLES, _LINE_DNSTAP = 2, 3, 6
 """The collector's copy of ``LINE_ANSWERS``, and the first of three words of each ring."""
 _FIRST_LINE_WORD, _LINE_WORDS = 16, 16

@@ -24,7 +24,7 @@ SAMPLES_MAX = 500
 _CHARACTERS_MAX = 90_000
 """Space for the keys of a report, and half as much for its samples: other nodes accept only short responses."""
 _FLUSH_DELAY_S = 30
-"""Traffic counts for the time of its flush, which can be this much later."""
+"""Maximum seconds between a query and its flush. Traffic is recorded under the time of the flush."""
 _COUNTS = msgspec.json.Decoder(dict[str, dict[str, int]])
 
 
@@ -105,7 +105,7 @@ class _Reader:
         self._own_from_s = self._find_recreated_zones()
 
     def _find_recreated_zones(self) -> dict[str, int]:
-        """Return the earliest start of a period without traffic of a former zone, for zones that had one."""
+        """Return for each zone that was deleted and created again the time from which the traffic is its own."""
         created_s = self._question.created_s
         statement = "SELECT zone, first_s FROM zones WHERE zone IN (SELECT value FROM json_each(?))"
         rows = self._execute(statement, (json.dumps(list(created_s)),))

@@ -31,7 +31,10 @@ Tables = defaultdict[tuple[str, Topic], TopKeys]
 
 
 class StoreError(Exception):
-    """The figures since the previous flush are lost, or with a damaged file all. The message is for operators."""
+    """A flush failed, and the figures since the previous one are lost. The message is for operators.
+
+    If the file was damaged, all figures are lost.
+    """
 
 
 class _Batch:

@@ -57,7 +57,8 @@ class TopKeys:
 def fair_share(sizes: Sequence[int], budget: int) -> int:
     """Return how many keys each table may keep, from ``KEYS_MIN`` to ``KEYS_MAX``, so that all fit into the budget.
 
-    Small tables leave their rest to large ones: sizes of 20, 500 and 900 with a budget of 620 give 300.
+    Large tables get the space that small ones do not use: sizes of 20, 500 and 900 with a budget of 620 give
+    300.
     """
     for position, size in enumerate(sorted(sizes)):
         share = budget // (len(sizes) - position)

@@ -4,9 +4,10 @@ Every ``pong`` has the sender's wall clock, so a node reads the clock of each co
 needs no wall clock. The agreed time is for the contents of entries, and for the dates of certificates. Nodes that refuse
 each other for these dates still exchange their clocks, so a node with a wrong one learns the time without a connection.
 
-A wall clock is stored as its *origin*: the time that it showed when this node's monotonic clock was zero. So a jump of
-this node's wall clock changes no other reading, and the agreed time never follows it, not even until the next ``pong``.
-But the monotonic clock stands still while a machine is suspended. Then the jump is right, and only other nodes can tell.
+A wall clock is stored as its *origin*: the time that it showed when this node's monotonic clock was zero. So a
+jump of this node's wall clock changes no other reading, and the agreed time never follows it, not even until
+the next ``pong``. But the monotonic clock stands still while a machine is suspended. In that case the wall
+clock is right to jump, which only the clocks of other nodes can confirm.
 """
 
 import time
@@ -21,7 +22,7 @@ from raft.consensus.pysyncobj_adapter import Message, Node, now_s
 AGREEMENT_S: Final = 30.0
 """Maximum difference in seconds between clocks that agree."""
 OFFSET_S_MAX: Final = 5.0
-"""A clock that is further from those of the majority is wrong, and its node uses their time."""
+"""Maximum offset in seconds from the majority's clocks. Beyond it, a node uses the majority's time."""
 UNCONNECTED_S: Final = 10.0
 """Seconds for which the clock of a node without a connection counts. Nodes dial every 2 seconds."""
 
@@ -38,7 +39,10 @@ class ClockStatus:
     origin_s: float | None = None
     """Origin of the cluster's time; None for this machine's clock."""
     is_agreed: bool = True
-    """Whether a majority confirms the time now. If not, the last agreed time runs on; without one, the own clock counts."""
+    """Whether a majority confirms the time now.
+
+    If not, the node counts on from the last agreed time, or uses its own clock if there never was an agreement.
+    """
     is_disputed: bool = False
     """Whether the clocks of a majority are known, but too few of them agree."""
     offsets_s: Mapping[str, float] = field(default_factory=dict)
@@ -68,7 +72,7 @@ class Clocks:
         self._jumped_s = float("-inf")
         """When this node last noticed a jump of its own clock, by the monotonic clock."""
         self._confirmed_offset_s = 0.0
-        """Offset of this node's clock at the last agreement whose readings were all newer than that."""
+        """Offset of this node's clock at the last agreement whose readings were all newer than ``_jumped_s``."""
         self._status = ClockStatus()
         self._status_of: tuple[object, ...] = ()
         """The readings behind ``_status``. Clocks that run evenly keep their origins, so these rarely change."""
@@ -79,7 +83,8 @@ class Clocks:
     def on_handshake(self, name: str, clock_ms: int) -> None:
         """Note the clock of a member that cannot connect because of the dates of a certificate.
 
-        Its key may be old and stolen. So it cannot turn the time back beyond what this node thinks possible.
+        The member's key may be old and stolen, so a reading is ignored if it is behind both the agreed time and
+        this node's clock.
         """
         members, asked_s = self._members, now_s()
         node = next((node for node in members.voters | members.learners if node.id == name), None)
@@ -92,13 +97,13 @@ class Clocks:
         self._note_reading(node, clock_ms, asked_s)
 
     def forget(self, node: Node) -> None:
-        """The connection is lost."""
+        """Forget the clock of a node whose connection was lost."""
         if node != self._own:
             self._origins_s.pop(node, None)
             self._asked_s.pop(node, None)
 
     def _note_reading(self, node: Node, clock_ms: int, asked_s: float) -> None:
-        """Store a clock that was read between ``asked_s`` and now; change its origin no more than that proves.
+        """Store a clock that was read between ``asked_s`` and now, moving its origin as little as possible.
 
         A reply that waited for 20 s in a queue must not look like a clock that is 10 s behind.
         """

@@ -280,7 +280,8 @@ class Core:
         """Return the message after ``check_message``. Raises ``BadMessage``.
 
         A voter whose term is far ahead may be right: the cluster may have taken a large step before this node
-        joined. So this node takes the largest step, too, until it accepts that voter's messages.
+        joined. So this node raises its own term by the largest permitted step each time, until it accepts that
+        voter's messages.
         """
         try:
             return check_message(message, self.engine.term)
@@ -290,7 +291,7 @@ class Core:
             raise
 
     def _is_routine(self, node: Node, message: Message) -> bool:
-        """Return whether a message is only a sign of life, which makes nothing due."""
+        """Return whether a message only shows that its sender is alive, and so needs no tick."""
         if message["type"] == "next_node_idx":
             return self.sender.is_routine(node, message)
         return message["type"] in ("ping", "pong")

@@ -13,8 +13,10 @@ from raft.consensus.pysyncobj_adapter import CANDIDATE, FOLLOWER, LEADER, NEVER_
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S, Timeouts
 
 DEGRADED_TIMEOUTS = 3
-"""Election timeouts that leader and followers wait for each other in a degraded cluster. That covers a packet which is
-lost twice; otherwise the other voters cover it."""
+"""Number of election timeouts for which leader and followers wait for each other in a degraded cluster.
+
+This is long enough for a packet that is lost twice. In a healthy cluster, the other voters bridge such a gap.
+"""
 
 
 class Election:
@@ -31,7 +33,7 @@ class Election:
         self.count = 0
         """Elections that this process has started."""
         self.is_degraded = False
-        """The leader misses voters, and needs all others for a majority. It tells its followers."""
+        """Whether so many voters are missing that the leader needs all the rest. The leader tells its followers."""
         self.leader_contact_s = -inf
         self.stands_aside = False
         """This node votes, but starts no election: its state differs from the majority's."""
@@ -42,7 +44,7 @@ class Election:
         self._on_leader_changed = on_leader_changed
         self._ticked_s = now_s()
         self._was_paused = False
-        """This process did not run for a while, so received messages come before timeouts."""
+        """Whether this process did not run for a while. Received messages are then handled before timeouts."""
         self._announced_leader: Node | None = None
         self._hears_until_s = -inf
         self._disk_allowance_s = 0.0
@@ -83,7 +85,7 @@ class Election:
             self._adapt_leader_timeout()
 
     def allow_for_disk(self) -> None:
-        """Extend the running timers if the own disk has become slower. The leader's has probably, too."""
+        """Extend the running timers if this node's disk has slowed down, because the leader's probably has, too."""
         allowance_s = self._timeouts.own_disk_allowance_s
         growth_s, self._disk_allowance_s = allowance_s - self._disk_allowance_s, allowance_s
         if growth_s > 0:

@@ -156,7 +156,10 @@ class EntryReceiver:
         return self._outbox.send(node, message)
 
     def _send_term(self, node: Node) -> None:
-        """Reply to a leader with our term only. It acknowledges no round, or a later term could count it."""
+        """Reply to a leader with our term only.
+
+        The reply acknowledges no round, because the leader could count that acknowledgement in a later term.
+        """
         self._request = _NO_ROUND
         self._engine.send_reply(node)
 

@@ -23,7 +23,10 @@ logger = structlog.get_logger()
 INFLIGHT_BYTES_MAX: Final = 2 * 1024 * 1024
 """Maximum size of unacknowledged entries for one follower; a single message may be larger."""
 ANNOUNCE_S: Final = 0.01
-"""Minimum time between two new commit indexes for the followers, unless one of them waits. So they apply entries in runs."""
+"""Minimum seconds between two announcements of the commit index, unless a follower is waiting for one.
+
+The delay lets followers apply entries in batches.
+"""
 
 
 class EntrySender:
@@ -82,7 +85,7 @@ class EntrySender:
         self.send_at_once()
 
     def reset_progress(self, node: Node) -> None:
-        """Messages in flight to this node are lost, or will be repeated."""
+        """Forget the messages in flight to a node, because they were lost or will be repeated."""
         self._engine.stop_sending_to(node)
         self._inflight.pop(node, None)
         self._blocked.discard(node)
@@ -196,7 +199,7 @@ class EntrySender:
     # --- replies -----------------------------------------------------------------------------------
 
     def is_routine(self, node: Node, reply: Message) -> bool:
-        """Return whether a reply is only a sign of life, which makes nothing due."""
+        """Return whether a reply only shows that the follower is alive, and so needs no tick."""
         engine = self._engine
         return bool(
             reply["term"] == engine.term

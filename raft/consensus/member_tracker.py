@@ -63,7 +63,7 @@ class MemberTracker:
         """The other nodes that this one connects to: learners, replicas, and nodes that may be members."""
         self.connected: set[Node] = set()
         self.connection_count = 0
-        """The number of connections so far. Each may have another key."""
+        """The number of connections so far. A change means that a member may have connected with a new key."""
         self._configured = initial_membership(settings)
         self.log = MembershipLog(self._configured)
         self.data_dir_id: str = engine.log.data_dir_id
@@ -165,9 +165,10 @@ class MemberTracker:
     def accepts_data_dir(self, name: str, data_dir_id: str, members_index: int) -> bool:
         """Return whether a member may connect with this data directory.
 
-        It may have been replaced while this node was down. Then a later membership than any known here records its
-        new directory, and it may be the only node left that can send this membership. Nobody can check that claim.
-        So it does not count for a replica, from which no node takes members anyway.
+        The member may have been replaced while this node was down. Then a later membership than any known here
+        records its new directory, and it may be the only node left that can send this membership. Nobody can
+        check that claim. So the claim is not accepted from a replica, whose memberships other nodes ignore
+        anyway.
         """
         member = self._other_members().get(name)
         is_replica = member is not None and member.role == "replica"
@@ -248,11 +249,14 @@ class MemberTracker:
             self.reconfigure()
 
     def send_to_all(self) -> None:
-        """Send the committed membership to all: a node without a leader may find it among new members."""
+        """Send the committed membership to all connected nodes, because their leader may be a new member."""
         self._send_members(self.connected)
 
     def send_to_newcomers(self) -> None:
-        """Repeat it for nodes that connected before they were in a cluster: other members may not know their address."""
+        """Send the membership again to nodes that connected before they were in a cluster.
+
+        Other members may not know the addresses of these nodes.
+        """
         self._send_members([node for node in self.connected if not self._transport.cluster_id_of(node)])
 
     def _send_members(self, nodes: Iterable[Node]) -> None:
@@ -396,7 +400,11 @@ class MemberTracker:
         return not self.data_dir_id or member.data_dir_id == self.data_dir_id
 
     def _may_bootstrap(self) -> bool:
-        """Return whether all listed nodes are connected and belong to no cluster, or the operator does without some."""
+        """Return whether this node may create a cluster.
+
+        All listed nodes must be connected and belong to no cluster, unless the operator has allowed a start
+        without some of them.
+        """
         if self.cluster_exists or self.has_bootstrap_conflict:
             return False
         return not self._missing_names() or (

@@ -24,7 +24,7 @@ class MembershipChanges:
     def __init__(self, core: Core) -> None:
         self._core = core
         self._complete: tuple[Membership, int, str] | None = None
-        """A membership without learners in which all is recorded, with the number of connections and the own key then."""
+        """The membership, connection count and key of this node when ``run`` last found nothing left to do."""
 
     @property
     def is_pending(self) -> bool:
@@ -69,7 +69,10 @@ class MembershipChanges:
             )
 
     def _require_securable(self, changed: Membership) -> None:
-        """Raise ``RaftError`` for an address that needs more security: it would end every node that reads the entry."""
+        """Raise ``RaftError`` if the connection security is too weak for an address.
+
+        Every node that read a membership with this address would exit.
+        """
         for member in set(changed.members) - set(self._core.members.log.current.members):
             self._core.transport.check_member(member.name, member.address)
 
@@ -127,7 +130,7 @@ class MembershipChanges:
 
 
 def _due_record(member: RaftMember | None, data_dir_id: str, key_id: str) -> MembershipChange | None:
-    """Return the change that records what a member is connected with; None if there is nothing new."""
+    """Return the change that records a member's data directory ID and key; None if neither is new."""
     if member is None or not data_dir_id or member.data_dir_id not in ("", data_dir_id):
         return None
     if member.data_dir_id and key_id in ("", *member.key_ids):

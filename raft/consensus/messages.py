@@ -97,7 +97,7 @@ class _Pong(_Ping):
 
 class _Request(_Typed):
     number: Number
-    """The reply repeats it."""
+    """The number of the request, which the reply repeats."""
 
 
 class _Propose(_Request):

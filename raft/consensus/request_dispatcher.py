@@ -221,7 +221,7 @@ class RequestDispatcher:
             self._drop_forwarded(number)  # the connection broke, and part of the message may have been sent
 
     def on_disconnected(self, node: Node) -> None:
-        """If this node was the leader, its answers are lost."""
+        """Give up on the forwarded requests if the disconnected node was the leader."""
         if node is self.core.engine.leader:
             self._drop_all_forwarded()
 

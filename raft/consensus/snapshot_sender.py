@@ -57,8 +57,9 @@ class SnapshotSender:
     A follower gets the next chunk when little is waiting on its connection, so that heartbeats are not
     delayed. After the last chunk it gets time to restore the snapshot.
 
-    A transfer outlasts newer snapshots, and even the end of the log after it. The follower then gets another
-    snapshot, but has made progress. If the transfer started again instead, it might never end.
+    A transfer continues when newer snapshots are written, even if the entries after its snapshot are compacted.
+    The follower then gets another snapshot, but has made progress. If the transfer started again instead, it
+    might never end.
     """
 
     def __init__(self, store: SnapshotSource, backlog_bytes: Callable[[Node], int]) -> None:
@@ -105,7 +106,10 @@ class SnapshotSender:
         self._next_s[node] = now_s() + RESTORE_S + sending.total / RESTORE_BYTES_S
 
     def note_received(self, node: Node, size: int) -> None:
-        """The follower has so many bytes of a snapshot. While it gets more, or restores them, nothing is sent again."""
+        """Note how many bytes of a snapshot the follower has.
+
+        The snapshot is not sent again while the follower is receiving or restoring it.
+        """
         sending = self._sending.get(node)
         if sending is None:
             return

@@ -24,11 +24,11 @@ ELECTION_TIMEOUT_S: Final = 0.3
 HEARTBEAT_S: Final = 0.1
 """Minimum heartbeat interval. Heartbeats are most of what an idle node does."""
 ROUND_TRIP_S_MAX: Final = 0.5
-"""A longer round trip counts as this one: a node that replies late must not delay elections for long."""
+"""Upper limit for a measured round trip, so that a node that replies late cannot delay elections for long."""
 SLOW_SYNC_S: Final = 0.05
 """The minimum election timeout covers writes to disk up to this duration."""
 SYNC_S_MAX: Final = 2.0
-"""A longer write counts as this one: a leader whose disk hangs must be replaced."""
+"""Upper limit for a measured write to disk, so that a leader whose disk hangs is still replaced."""
 _SYNCS_IN_A_ROW: Final = 4
 """Number of writes to disk in an election: the candidate's term, the voter's term and vote, and one that was in progress."""
 _MEASUREMENTS: Final = 15
@@ -71,7 +71,7 @@ class Timeouts:
         self._outbox.send(node, ping)
 
     def forget(self, node: Node) -> None:
-        """The connection is lost; the next one may take another path."""
+        """Forget the measurements for a disconnected node, because its next connection may take another route."""
         self.round_trips_s.pop(node, None)
         self._measured_s.pop(node, None)
         self._peer_syncs_s.pop(node, None)
@@ -86,7 +86,7 @@ class Timeouts:
             self._peer_syncs_s.pop(node, None)
 
     def on_pong(self, node: Node, message: Message) -> None:
-        """Store a measurement. A peer that changes the time cannot leave the limits."""
+        """Store a measured round trip. It is kept within limits, because a peer could falsify the timestamp."""
         took_s = now_s() - message["sent_us"] / 1e6
         measured_s = self._measured_s.setdefault(node, deque(maxlen=_MEASUREMENTS))
         measured_s.append(min(max(took_s, 0.0), ROUND_TRIP_S_MAX))

@@ -156,7 +156,7 @@ class Connection(asyncio.Protocol):
         return not self.closed
 
     def ping(self) -> None:
-        """Send a sign of life, unless a message was one since the last call."""
+        """Send a ping, unless another message was sent since the last call."""
         if not self._has_sent:
             self._put(_PING)
         self._has_sent = False

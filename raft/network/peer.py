@@ -19,7 +19,7 @@ DIAL_MAX_S: Final = 2.0
 RETRY_MIN_S: Final = 0.2
 RETRY_MAX_S: Final = 2.0
 _YIELD_S: Final = 0.1
-"""The node that does not choose dials a little later: usually the other one has dialled by then."""
+"""Seconds by which the node that does not choose the connection delays dialling, to let its peer dial first."""
 _SUPERSEDED_MAX: Final = 64
 
 

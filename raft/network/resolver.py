@@ -39,11 +39,11 @@ class Resolution:
 
 
 class PeerResolver:
-    """Used in the event loop's thread only.
+    """Resolves the host names of peers. Used in the event loop's thread only.
 
-    If a lookup fails, the name's last answer stands in. Its ``hints`` follow every answer, which may be wrong. The
-    answers are kept in ``data_dir``, because a cluster may serve its own nodes' names. A wrong address lets no
-    stranger in: TLS and the hello identify a node.
+    If a lookup fails, the name's last answer stands in. The name's ``hints`` are appended to every answer,
+    because the answer may be wrong. The answers are kept in ``data_dir``, because a cluster may serve its own
+    nodes' names. A wrong address lets no stranger in: TLS and the hello identify a node.
     """
 
     def __init__(
@@ -159,7 +159,11 @@ def _read_answers(path: Path) -> dict[str, tuple[str, ...]]:
 
 
 def _is_answer(address: str) -> bool:
-    """No lookup returns a scope as in ``fe80::1%eth0``. It can be any text, and dialling fails badly on some."""
+    """Return whether a stored value could have come from a lookup.
+
+    No lookup returns a scope as in ``fe80::1%eth0``. A scope can be any text, and some make dialling fail
+    badly.
+    """
     return is_ip_address(address) and "%" not in address
 
 

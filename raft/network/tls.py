@@ -49,7 +49,7 @@ class CertificateStatus:
     problem: str
     """Reason why newer files are not in use; empty if they are."""
     ca_ends_at_s: float = math.inf
-    """The end of the CA that has issued it."""
+    """When the certificate of the issuing CA expires."""
 
 
 class Credentials(Protocol):
@@ -159,7 +159,7 @@ class FileCredentials:
         if named != own:
             raise RaftError(
                 f"The certificate {files.certificate} belongs to the {named.role} {named.node!r} of cluster "
-                f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own.",
+                f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own certificate.",
                 exit_code=EXIT_WRONG_SETUP,
             )
         return certificate

@@ -25,7 +25,7 @@ def require_empty_voter(settings: RaftSettings) -> None:
     """Raise ``RaftError`` unless this node has started, and could create a cluster. It may be running."""
     assert settings.data_dir is not None
     if settings.role != "voter" or not settings.may_bootstrap:
-        problem = "only joins a cluster, and creates none: run this on a voter whose file lists the first nodes"
+        problem = "only joins a cluster and cannot create one: run this on a voter whose file lists the initial members"
     elif not (settings.data_dir / "journal").exists():  # a directory that root creates is useless for the node
         problem = f"has no journal in {settings.data_dir}: start the node first"
     elif _has_entries(settings):
@@ -64,7 +64,7 @@ def request_bootstrap(settings: RaftSettings, timeout_s: float = TAKE_TIMEOUT_S)
         raise _unusable(settings, error) from None
     if is_withdrawn:
         raise RaftError(
-            f"{settings.node} creates no cluster: it does not run, or it has met a node with data. "
+            f"{settings.node} did not create a cluster: it is not running, or it has met a node with data. "
             "`qdns status` shows the next step.",
             exit_code=EXIT_WRONG_SETUP,
         )
@@ -80,7 +80,10 @@ def _remove(path: Path) -> bool:
 
 
 def _is_command_waiting(path: Path) -> bool:
-    """Return whether ``request_bootstrap`` has the lock of the file. If the file vanished, it would report success."""
+    """Return whether ``request_bootstrap`` holds the lock of the file.
+
+    That function would take the removal of the file for success.
+    """
     try:
         with path.open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)

@@ -40,7 +40,7 @@ class CommitFile:
         self._is_unsynced = threading.Event()
         self._has_ended = threading.Event()
         self._has_thread = threading.Lock()
-        """Taken for good by the first thread that gets to run."""
+        """Ensures that only one thread syncs: the first one to run takes this lock and never releases it."""
 
     def read(self) -> tuple[int, int] | None:
         """Return index and term; None if the file is missing, damaged, or from another data directory."""
@@ -62,7 +62,7 @@ class CommitFile:
             self._write()
 
     def repair(self) -> bool:
-        """Write the file again if it lacks what was written last; return whether it was lost, and is back."""
+        """Write the file again if it lacks the latest position; return whether a lost file was restored."""
         if self._descriptor is None or self._thread_descriptor < 0:
             return False
         if not self._has_thread.locked():

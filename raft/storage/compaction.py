@@ -31,8 +31,10 @@ TRAILING_BYTES = 16 * 1024 * 1024
 SENDING_BYTES = 64 * 1024 * 1024
 """Maximum size of the entries that stay in the log for a follower that catches up, or receives the snapshot before them."""
 SENDING_SNAPSHOTS = 2
-"""That limit grows by so many times the size of the snapshot. A link that is fast enough for the writes carries the
-snapshot in less time than the writes need to reach its size."""
+"""``SENDING_BYTES`` is increased by this multiple of the snapshot's size.
+
+If a link can keep up with the writes, it transfers the snapshot before the new entries grow to the same size.
+"""
 APPLIED_BYTES = 16 * 1024 * 1024
 """Take a snapshot after entries of this total size, however few: a restart applies them again."""
 QUIET_BYTES = 1024 * 1024

@@ -21,7 +21,7 @@ logger = structlog.get_logger()
 
 RETRY_MIN_S: Final = 1.0
 RETRY_MAX_S: Final = 30.0
-"""The time between two tries doubles up to this if the disk fails again soon, such as at each snapshot."""
+"""Longest time between two tries. The time doubles whenever the disk fails again soon after a recovery."""
 STABLE_S: Final = 60.0
 """Seconds that a disk must work until the time between two tries is ``RETRY_MIN_S`` again."""
 

@@ -364,8 +364,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def _other_volume(self) -> JournalLost:
         return JournalLost(
-            f"The directory {self._path.parent} is on another volume than at the start",
-            "Mount the former volume again, or restart the node if this one is right",
+            f"The directory {self._path.parent} is on another volume than when the node started",
+            "Mount the former volume again, or restart the node if the current volume is the right one",
         )
 
     def seal(self) -> None:
@@ -421,7 +421,7 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         if self._disk.size(self._volume_mark) is not None:
             raise RaftError(
                 f"{self._path.parent} has only a copy, which {node} wrote when the volume changed under it. Mount "
-                f"the former volume. Only if {node} has not run on that one since, you can use the copy instead: "
+                f"the former volume. You may use the copy instead only if {node} has not run on the former volume since. To do so, "
                 f"delete the file {self._volume_mark}.",
                 exit_code=EXIT_TRY_AGAIN,
             )

@@ -182,7 +182,7 @@ def scan(data: bytes, start: int, salt: bytes) -> Iterator[JournalRecord]:
 
 
 _OWN_SALT_BYTES: Final = _HEAD.size + SALT_BYTES
-"""The salt of a later batch is at least this far away from any record."""
+"""Bytes to skip when searching for a later batch, so that a damaged mark's own salt is not found."""
 _SHORT: Final = "the file ends inside a record"
 _KINDS: Final = {kind.value: kind for kind in RecordType}
 

@@ -17,16 +17,19 @@ from typing import Final
 
 FOLDER: Final = "set-aside"
 LOG_FILES: Final = ("commit", "snapshot", "journal")
-"""The files with the replicated data. The journal is the last to leave: without it, a node would start from the rest."""
+"""The files with the replicated data.
+
+The journal is moved last, because a node that finds no journal would start from the remaining files.
+"""
 BYTES_MAX: Final = 1024**3
 DISK_SHARE_MAX: Final = 0.1
 COPIES_MAX: Final = 20
 LOCK_NAME: Final = "journal.lock"
 JOURNAL_REPLACED: Final = "journal-replaced"
-"""The reason of a caller that replaces the journal by another file, so that the copy of it takes no space."""
+"""The ``reason`` to give when the journal is about to be replaced. Its copy then takes no extra space."""
 _STAYING: Final = (FOLDER, LOCK_NAME, "lost+found")
 _ROUTINE_REASONS: Final = ("torn-write", JOURNAL_REPLACED, "join-undone")
-"""These copies hardly ever have a write that exists nowhere else."""
+"""Copies with these reasons are deleted first, because they rarely hold a write that exists nowhere else."""
 _INCOMPLETE: Final = "incomplete"
 _NAME: Final = re.compile(r"(\d+)-\d{8}T\d{6}Z-(.+)")
 _DIRECTORY_MODE: Final = 0o700

@@ -50,7 +50,7 @@ def test_request_does_not_outlast_the_process(cluster: ThreeNodes, tmp_path: Pat
     cluster.start("ns1")
     request_bootstrap(cluster.settings["ns1"])
     cluster.stop("ns1")
-    with pytest.raises(RaftError, match="it does not run"):
+    with pytest.raises(RaftError, match="it is not running"):
         request_bootstrap(cluster.settings["ns1"], timeout_s=0.1)
     (tmp_path / "ns1" / FILE_NAME).touch()  # the command was killed
     cluster.start("ns1", "ns2")

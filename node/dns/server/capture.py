@@ -31,10 +31,10 @@ logger = structlog.get_logger()
 DIRECTORY = "stats"
 """The collector's directory in the data directory."""
 REPORT_S = 60.0
-"""Seconds for which a replaced collector or a dropped query is a problem."""
+"""Seconds for which a replaced collector or a dropped query is reported as a problem."""
 _PING_INTERVAL_S = 1.0
 _UNANSWERED_PINGS_MAX = 10
-"""The collector is replaced at this number. It is generous: the collector waits for the disk."""
+"""Unanswered pings after which the collector is replaced. The limit is generous because disks can be slow."""
 _STARTING_PINGS = 20
 _BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.25, 10.0
 _STOP_S = 3.0
@@ -42,7 +42,7 @@ _HUNG_S = _UNANSWERED_PINGS_MAX * _PING_INTERVAL_S
 _QUIET_S = 60.0
 """The collector pauses after this time without a query of a client: its process ends, which frees 8 MB."""
 _PAUSE_S_MAX, _PAUSE_ANSWERS_MAX = 300.0, 2000
-"""After this time or this many test queries, it runs briefly to save them and to delete expired figures."""
+"""A paused collector runs briefly after this time or this many test queries, to save and expire figures."""
 _POLL_S = 0.01
 _REPLY_BYTES_MAX = 4096
 _ERRORS = {
@@ -80,7 +80,7 @@ class Capture:
         self.memory.words[WORD_DNSTAP_INTERVAL] = 0 if dnstap is None else dnstap.sample
 
     def record(self, packet: bytes, client: QueryClient, view: View, result: Send, response: bytes) -> None:
-        """Record a query with its result. ``response`` is what the rate limit has left of that."""
+        """Record a query with its result. ``response`` is the message that is sent after rate limiting."""
         if result.opcode != QUERY:
             return
         name, type_ = result.name, result.type or 0
@@ -139,7 +139,7 @@ class Capture:
         return time.monotonic() - began_s
 
     async def _run_collector(self, paused_s: float, *, is_last: bool = False) -> str:
-        """Return how a collector has failed, or an empty text if it has done its work. The last one only saves."""
+        """Run one collector; return why it failed, or an empty text. The last collector only saves the data."""
         with contextlib.ExitStack() as stack:
             try:
                 link, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -173,7 +173,7 @@ class Capture:
     async def _ping(self, link: socket.socket, process: "subprocess.Popen[bytes]") -> bool:
         """Return True when the collector is no longer needed, and False when it has ended or hangs.
 
-        Pings count, not seconds: this process may not have run.
+        This counts unanswered pings instead of seconds, because the main process itself may have been paused.
         """
         unanswered, has_flushed = -_STARTING_PINGS, False
         while unanswered < _UNANSWERED_PINGS_MAX and process.poll() is None:

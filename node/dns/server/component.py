@@ -321,7 +321,7 @@ class DnsComponent:
         if self._certificate is not None:
             self._certificate.reload(settings.tls)
             if settings.tls is not None and settings.tls.ca not in (None, self._certificate.files.ca):
-                detail = "no transfers until a reload can use transfer_ca"
+                detail = "no transfers until you correct transfer_ca and reload"
                 logger.error("certificate.refused", detail=detail)
                 faults.begin(Fault("transfers_refused", "critical", f"secondaries get {detail}"))
                 access = replace(settings.respond.access, transfer_keys=frozenset(), transfer_networks=())

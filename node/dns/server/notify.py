@@ -182,7 +182,7 @@ class NotifySender:
             self.zones_changed([name])
 
     def _announce(self, name: Name, *, is_change: bool) -> int:
-        """Queue a zone for its secondaries; return their number, in which all of its NS records count as one."""
+        """Queue a zone for its secondaries, and return their number. All servers in NS records count as one."""
         state, settings = self.state(), self.settings
         configured = configured_targets(state, name, settings)
         for target in configured:

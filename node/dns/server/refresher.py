@@ -59,15 +59,21 @@ TRANSFERS_PER_PRIMARY_MAX = 8
 REQUESTS_MAX = 1_000
 """Maximum number of zones in one request for a refresh."""
 REQUEST_PAUSE_S = 0.1
-"""A NOTIFY can be forged, so a flood of them must cause few log entries."""
+"""Pause between two requests for a refresh, so that a flood of forged NOTIFYs causes few log entries."""
 UNREACHABLE_S = 10.0
 """After a primary has timed out, other zones skip it for this time."""
 DELETIONS_ALLOWED = 5
 """A catalog may lose more members at once only if at least half of them stay (RFC 9432 section 6)."""
 CONFIRMATIONS_S = 60.0
-"""Refreshes without news wait this long for the log. If the leader fails, a zone can expire that much too early."""
+"""Seconds for which refreshes that found no change are collected before they are written to the log.
+
+If the leader fails meanwhile, a zone can expire this much too early.
+"""
 GRACE_S = 5.0
-"""An overdue zone waits this long for a running refresh: its timers may be equal, or the cluster was stopped."""
+"""Seconds for which a running refresh delays the expiry of a zone.
+
+This matters if the zone's refresh and expire timers are equal, or if the cluster was stopped.
+"""
 _SCAN_PAUSE_S = 0.02
 _RETRY_S = 1.0
 
@@ -107,7 +113,7 @@ class Refresher:
         self._overdue_since_s: dict[Name, float] = {}
         self._rates = WriteRates()
         self._entry_slots: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        """By primary. Each has one entry with records in the log at a time, because health votes wait behind them."""
+        """Limits each primary to one pending log entry with records, because health votes wait behind these."""
 
     def notified(self, zone: Name) -> None:
         """Request a refresh, as soon as the log takes it."""

@@ -160,7 +160,7 @@ def _networks(entries: Iterable[Allowed]) -> tuple[Network, ...]:
 
 
 def _cookie_master(config: Config, secret: bytes | None) -> bytes | None:
-    """Derive the key from the cluster's secret; without one, entry node has its own."""
+    """Derive the master key for cookies from the cluster's secret. Without a secret, use a random key."""
     if not config.dns.cookies or config.dns.cookie_secret:
         return None
     if secret is None:

@@ -9,7 +9,7 @@ from node.util.faults import Fault, faults
 logger = structlog.get_logger()
 
 REPORT_S = 60.0
-"""Seconds for which shedding is a problem, and minimum seconds between two log lines."""
+"""Seconds for which shedding is reported as a problem, and minimum seconds between two log lines."""
 
 
 class SheddingReport:

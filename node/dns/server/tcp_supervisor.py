@@ -214,7 +214,7 @@ class TcpSupervisor:
         await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, relay)
 
     async def _ping(self, process: "subprocess.Popen[bytes]") -> None:
-        """Kill a worker that hangs. Pings count, not seconds: it may be this process that did not run."""
+        """Kill a worker that hangs. Count pings instead of seconds, because this process may have been paused."""
         while self._unanswered < _UNANSWERED_PINGS_MAX:
             self._unanswered += 1
             self._send(ipc.PING, {})

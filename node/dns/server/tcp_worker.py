@@ -33,7 +33,7 @@ READER = layout.READERS_MAX - 1
 TRANSPORTS = ("tcp", "tls")
 """The transports, in the order of their lines of counters."""
 RELAY_S = 0.0003
-"""About the time that the main process needs to accept and to close a relay."""
+"""Estimated seconds that the main process needs to accept and close a relay."""
 _RELAY_SHARE = 0.75 * SHARE
 """New relays must leave the main process time for messages."""
 
@@ -101,7 +101,7 @@ class _Client(StreamConnection):
         return super()._must_wait() or (self._relay is not None and self._relay.is_full)
 
     def _accept(self, frame: bytes) -> None:
-        """Only a new relay waits for its turn here. Messages wait in the main process."""
+        """Relay a message. Opening a relay waits for its turn here; messages are queued in the main process."""
         if self._to_main is None:
             super()._accept(frame)
         else:
@@ -169,7 +169,7 @@ class _Client(StreamConnection):
 
 class _QuietCertificate(Certificate):
     def _log(self, problem: BadCertificate | None) -> None:
-        """The main process reads the same files, and logs it."""
+        """Log nothing, because the main process reads the same files and logs their problems."""
 
 
 class _TcpWorker:
@@ -206,7 +206,7 @@ class _TcpWorker:
                         return
 
     def _use_certificate(self, fds: list[int]) -> None:
-        """Load copies of the files: the sandbox keeps this process from the files themselves."""
+        """Load the certificate from copies of its files, because the sandbox blocks access to the originals."""
         files = CertificateFiles(*(ipc.PROC / f"self/fd/{fd}" for fd in fds))
         if self._certificate is None:
             self._certificate = _QuietCertificate(files)

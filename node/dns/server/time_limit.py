@@ -32,7 +32,7 @@ DEBT_S_MAX = 2.5
 STEPS_IN_DEBT_MAX = 1_000
 """This budget is enough for a denial with 50 iterations of NSEC3, for 100 MX records, or for 1,000 addresses."""
 _CHARGE_S_MAX = 0.2
-"""A long garbage collection or a pause of the machine during one query must not put its zone above the limit."""
+"""Maximum charge for one query, so that a garbage collection or a paused machine does not penalize a zone."""
 _READ_BYTES = HEADER_BYTES + NAME_BYTES_MAX + 4
 """Only the question is read: to parse all of a long message may be expensive, too."""
 _PROBLEM_S = 60.0

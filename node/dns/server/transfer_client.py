@@ -189,7 +189,10 @@ class IncomingTransfer:
             )
 
     def iter_changes(self) -> Iterator[Change]:
-        """Yield once what turns the zone into the primary's version. Deletions come first: they make way for a CNAME."""
+        """Yield the changes that turn the zone into the primary's version. Call this only once.
+
+        Deletions come first, because they may make way for a CNAME.
+        """
         zone, rrsets = self.zone, self._rrsets
         if not self.has_version:
             return

@@ -174,7 +174,7 @@ class _WatchedZone:
         return self._tracker.without_cuts_above(name, node)
 
     def get(self, name: Name, type_: int) -> object:
-        """Return the NSEC or NSEC3 of a name. Its next change affects the answer, even if the name is above."""
+        """Return the NSEC or NSEC3 of a name, and record a dependency even if the name is an ancestor."""
         node = self.node(name)
         self._tracker.add_target(name)
         return None if node is None else node.get(type_)
@@ -187,7 +187,7 @@ COVERS_SOA = SOA.to_bytes(2, "big")
 
 
 def has_same_traits(before: Zone, after: Zone) -> bool:
-    """Say whether the properties stay that all answers of a zone depend on."""
+    """Say whether two versions of a zone agree in the properties that all of its answers depend on."""
     return _traits(before) == _traits(after)
 
 

@@ -156,7 +156,7 @@ class Heap:
     def _extend(self, size: int) -> int:
         if self.end + size > layout.MAPPED_BYTES:
             raise TableFull(
-                f"the serving table cannot grow beyond {layout.MAPPED_BYTES} bytes; split the zones over clusters"
+                f"the answer table cannot grow beyond {layout.MAPPED_BYTES} bytes; split the zones over clusters"
             )
         offset = self.end
         self.end += size

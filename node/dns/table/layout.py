@@ -178,7 +178,7 @@ TYPE_DEFAULT = 0
 """Type of the entry for all types without an entry of their own."""
 
 ZONES_HEAD = struct.Struct("<I")
-"""Number of zones that follow. It is the exception that changes in place: new zones go into the free end of the block."""
+"""Number of zones that follow. Unlike other blocks, this one changes in place: new zones are appended."""
 ZONE_HEAD = struct.Struct("<IIBBHHBBHB")
 """Zone number, serial word, whether workers answer for it, apex size, flags of NODATA and of NXDOMAIN, number of
 templates, whether the chain is NSEC3, its iterations, size of its salt. Then follow the apex, the salt, and the

@@ -19,11 +19,14 @@ CHANGE_STEPS_MAX = 500_000
 TURN_STEPS_MAX = 100_000
 """Steps after which the rendering of deferred names makes way for new changes."""
 ZONE_BYTES_MAX = 64 * 2**20
-"""Size of a zone's blocks with variants from which it gets no further ones."""
+"""Once a zone's blocks with variants reach this total size, no more of its names get variants."""
 TARGET_STEPS_MAX = 10_000_000
-"""Steps for the variants of a zone's CNAMEs to one of its names, from which further CNAMEs to it get none."""
+"""Once the CNAMEs to one target have cost this many steps, further CNAMEs to it get no variants."""
 _READMISSION_STEPS = 300
-"""Steps to render a CNAME that has waited for its target. They end a turn even if it has no variants any more."""
+"""Steps charged for rendering a CNAME that was refused earlier.
+
+They count even if the CNAME no longer has variants, so that every turn ends.
+"""
 _LACKS_VARIANTS = "table_lacks_variants"
 
 
@@ -77,7 +80,7 @@ class VariantLimits:
     def begin_name(self, zone: Name, name: Name) -> None:
         """Forget the name's block, and decide whether the next one may have variants.
 
-        A name that has begun is finished, or an expensive one would never be rendered.
+        Once started, a name is always rendered completely. Otherwise an expensive name would never be finished.
         """
         if zone in self._sizes:
             self._zone_bytes[zone] -= self._sizes[zone].pop(name, 0)

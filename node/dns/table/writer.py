@@ -383,7 +383,7 @@ class TableWriter:
     def _add_chain(
         self, before: Zone, after: Zone, changed: Changed | None, stale: Stale, pause: Pause
     ) -> None:
-        """Give a zone its chain in place: while a zone is written again, its failed endpoints would stay in DNS."""
+        """Add a chain to a zone in place, because rewriting the whole zone would delay its failovers."""
         apex = after.name
         self._chains[apex] = ChainWriter(self.heap, self._cells[apex] + 1)
         self._change(before, after, changed, stale, [], pause)

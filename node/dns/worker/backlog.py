@@ -89,7 +89,8 @@ def _read_opt(packet: bytes, question: bytes) -> bytes:
 def shed_response(packet: bytes) -> bytes:
     """Return a truncated response, so that the client asks over TCP; it is never longer than the query.
 
-    All but queries get nothing, so their senders repeat them. They could take NOERROR with TC for success.
+    Messages other than queries get no response, so that their senders retry. Such a sender could mistake
+    NOERROR with TC for success.
     """
     question = read_question(packet)
     if not question or not is_query(packet) or packet[2] & 0x78:

@@ -167,7 +167,7 @@ class NativeReader:
     def __init__(self, library: ctypes.PyDLL | None = None) -> None:
         library = library or load_library()
         if library is None:
-            raise OSError(f"there is not a compiled reader at {LIBRARY}")
+            raise OSError(f"there is no usable compiled reader at {LIBRARY}")
         self._answer_by, self._serve_by = library.native_answer, library.native_serve
         self._answer_stream_by, self._refresh_by = library.native_answer_stream, library.native_refresh
         self._reader = _Reader()

@@ -103,7 +103,7 @@ class UdpWorker:
         return self._table is not None and expiry.has_expired(self._table.words)
 
     def fail(self, text: str) -> None:
-        """Say why this worker ends. The connection is the better way: an adopted worker's stderr has no reader."""
+        """Report why this worker ends, over the connection if possible: nobody reads an adopted worker's stderr."""
         if self._link is None:
             print(text, file=sys.stderr)  # noqa: T201 - the main process logs it
         self._send(ipc.FAILED + text.encode()[-ipc.TEXT_BYTES_MAX :])

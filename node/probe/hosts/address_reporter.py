@@ -23,9 +23,13 @@ _ADDRESSES_PER_REPORT = 8
 PAUSE_S = 1.0
 """Minimum seconds between two proposals."""
 WITHDRAW_AFTER_S = 180.0
-"""Seconds of failing lookups after which this node's old result ends, even if no voter contradicts it."""
+"""Seconds of failing lookups after which this node withdraws its result, even if no voter contradicts it."""
 WITHDRAW_CONTRADICTED_AFTER_S = 15.0
-"""The same if a voter does. One lost packet must not end it: that changes a CDN's addresses, or lets a liar decide."""
+"""Seconds of failing lookups after which this node withdraws a result that another voter contradicts.
+
+One lost packet must not be enough, because a withdrawal can change the published addresses of a CDN, or leave
+the decision to a node with false answers.
+"""
 _COMPARED_MAX = 250
 """Number of publishers that are compared before other tasks get a turn."""
 

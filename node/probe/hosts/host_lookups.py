@@ -1,7 +1,8 @@
-"""Looks up the host names of all services and ALIAS records, each name once and again after its TTL. Only voters do.
+"""Looks up the host names of all services and ALIAS records, each name once and again after its TTL.
 
-What a name gives one of these publishers is derived from the answers when it is needed: that of a limited client gets
-only the addresses that it may reach, and a name that leads back to the publisher gives it none.
+Only voters look up names. The addresses for each publisher (a service or an ALIAS) are derived from the answers
+on demand. A publisher of a limited client gets only the addresses that the client may reach. A publisher gets
+no addresses from a name that leads back to itself.
 """
 
 import asyncio
@@ -43,13 +44,13 @@ _CONTRADICTION_S = 2 * INTERVAL_S_MAX
 NO_PERMITTED_ADDRESS = "it has no address that [egress] permits for names that limited clients can write"
 
 _Queue = Literal["new", "working", "failing"]
-"""Names wait only for others with the same past, so those that hang do not delay those that work."""
+"""Names are queued by the outcome of their earlier lookups, so that hanging names do not delay working ones."""
 
 logger = structlog.get_logger()
 
 
 class HostResult(NamedTuple):
-    """What a host name gives one publisher."""
+    """The result of looking up a host name, as it applies to one service or ALIAS."""
 
     addresses: tuple[str, ...] | None
     """As ``limit_addresses`` returns them; empty if the name has none, None if this node does not know."""
@@ -78,7 +79,7 @@ class HostLookup:
     publishers: dict[Name, Name] = field(default_factory=dict)
     """The services and ALIAS records that use it, with their zones."""
     waits_in: frozenset[Name] = frozenset()
-    """The zones for whose turn it waits now."""
+    """The zones in whose queues this lookup is waiting."""
     families: dict[int, RotationFilter] = field(default_factory=dict)
     """By record type. A family is missing until it has had a result."""
     ttls: dict[int, TtlEstimate] = field(default_factory=dict)
@@ -91,7 +92,7 @@ class HostLookup:
     failures: int = 0
     """Number of lookups in a row with an ``error``."""
     outages: dict[Family, _Outage] = field(default_factory=dict)
-    """For each ``family`` of a service whose lookups fail and find no address."""
+    """The current outages, by the ``family`` setting of services. In an outage, lookups fail and find no address."""
 
     @property
     def queue(self) -> _Queue:
@@ -145,7 +146,7 @@ class HostLookup:
 def _hides_failures(stored: HostState) -> bool:
     """Return whether a failed lookup must look like NXDOMAIN: SERVFAIL would reveal an internal zone to a limited client.
 
-    A name with addresses is exempt, as an outage of the resolvers must not end them.
+    A name that has addresses is exempt, because an outage of the resolvers must not remove its addresses.
     """
     return stored.is_limited and not stored.addresses
 
@@ -341,7 +342,9 @@ class HostLookups:
         is_limited: bool,
         sources: Sequence[Name],
     ) -> HostResult:
-        """Return what a name gives a publisher. ``former`` has the addresses for a family that has had no result.
+        """Return the result of a lookup for one publisher.
+
+        ``former`` has the addresses to use for a family that has had no result yet.
 
         ``sources`` are the names of our zones whose CNAME, DNAME or delegation led to the name.
         """

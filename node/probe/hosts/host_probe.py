@@ -1,4 +1,4 @@
-"""Probes of host names. The target of a CNAME passes if one of the addresses that this node finds for it does."""
+"""Probes of host names. The target of a CNAME passes if any address that this node finds for it passes."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -23,7 +23,8 @@ _FAMILY_TRIES_MAX = 16
 def with_host(check: Check, host: str) -> Check:
     """Return the check with an endpoint's name for the Host header and TLS, where it names no host itself.
 
-    ``https://{}/`` then means what it says. Route 53 does the same, and a CDN serves no other name on its certificate.
+    A check of ``https://{}/`` then asks for the endpoint's own name. Route 53 does the same, and a CDN serves
+    no other name on its certificate.
     """
     if check.parts:
         parts = (msgspec.structs.replace(part, check=with_host(part.check, host)) for part in check.parts)
@@ -84,7 +85,7 @@ async def _run_until_up(
 
 
 def _sum_up(results: dict[str, ProbeResult]) -> ProbeResult:
-    """Return the failure that says most. Addresses that this node cannot probe, as without IPv6, do not count."""
+    """Return the most informative failure. Ignore addresses that this node cannot probe, such as for lack of IPv6."""
     address = max(results, key=lambda address: (results[address].tried, results[address].answered))
     evidence = f"{address}: {results[address].evidence}"
     if len(results) > 1:

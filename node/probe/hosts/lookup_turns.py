@@ -11,8 +11,8 @@ from node.zone.name import Name
 class LookupTurns:
     """Limits the lookups that run at once. Use it in one event loop.
 
-    A zone starts another one only while it has fewer than are free. Of 64, the first zone whose names hang gets 32, the
-    second 16 and the third 8. So some remain for the next zone.
+    A zone may start a lookup only while it occupies fewer places than remain free. Of 64 places, the first zone
+    whose names hang gets 32, the second 16 and the third 8. So some remain for the next zone.
     """
 
     def __init__(self, count: int) -> None:
@@ -23,7 +23,7 @@ class LookupTurns:
 
     @contextlib.asynccontextmanager
     async def turn(self, zones: Collection[Name]) -> AsyncIterator[None]:
-        """Wait until one of these zones may start a lookup. So no zone can delay a name by using it, too."""
+        """Wait until any of these zones may start a lookup, so that a busy zone cannot delay a shared name."""
         granted: asyncio.Future[Name] = asyncio.get_running_loop().create_future()
         for zone in zones:
             self._waiting.setdefault(zone, {})[granted] = None

@@ -28,12 +28,16 @@ _USUAL_TTLS = (
     LOOKUP_TTL_MAX,
 )
 _JITTER_S = 2
-"""Seconds by which two answers with the same meaning can differ: resolvers round, and we ask after their cache expired."""
+"""Seconds by which TTLs may differ and still count as equal, because of rounding and the timing of lookups."""
 _SAMPLES_MAX = 64
-"""A resolver with many caches gives any part of the TTL. Among this many answers, one has more than 3/4 of it."""
+"""Number of TTLs that are remembered.
+
+A resolver with many caches returns a random fraction of the TTL. Among this many answers, one is almost certain
+to have more than 3/4 of the full TTL.
+"""
 _STEADY_SAMPLES = 3
 _STEADY_VALUES_MAX = 6
-"""A resolver with one cache gives few different values, also if the TTL has changed."""
+"""A resolver that returns at most this many different TTLs is assumed to have a single cache."""
 
 
 def _round_ttl(ttl_s: int) -> int:
@@ -74,8 +78,9 @@ class TtlEstimate:
     def ttl(self, former: int | None = None) -> int:
         """Return the TTL in seconds; call ``update`` first.
 
-        ``former`` is what this node reported last, perhaps before a restart. A clearly larger TTL replaces it at once. A
-        smaller one may only be counted down, so it needs three equal answers, or very many if they vary or are close to it.
+        ``former`` is what this node reported last, perhaps before a restart. A clearly larger TTL replaces it
+        at once. A smaller TTL might just be the countdown of a cache. So it takes three equal answers to lower
+        the estimate, or ``_SAMPLES_MAX`` answers if they vary or are close to ``former``.
         """
         steady, largest = self._steady_samples(), max(self._samples)
         if former is None:

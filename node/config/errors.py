@@ -3,7 +3,6 @@
 ``render`` writes them the way rustc does, ``to_json`` for editors and CI annotations.
 """
 
-import difflib
 import json
 import re
 from collections.abc import Iterable, Mapping
@@ -110,6 +109,8 @@ def path_text(path: Iterable[str | int]) -> str:
 def did_you_mean(word: str, choices: Iterable[str]) -> str:
     """Return a hint with the closest known word, and with all of them if there are at most 24."""
     words = list(choices)
+    import difflib  # noqa: PLC0415 - an idle node does not need it
+
     close = difflib.get_close_matches(word, words, n=1, cutoff=CLOSEST_RATIO)
     listed = f"one of: {', '.join(words)}" if words and len(words) <= 24 else ""
     if not close:

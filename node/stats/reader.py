@@ -2,13 +2,12 @@
 
 import contextlib
 import json
-import sqlite3
 from collections.abc import Iterator
 from functools import lru_cache
 from heapq import nlargest
 from operator import itemgetter
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from msgspec import Meta, Struct
@@ -17,6 +16,9 @@ from node.stats.database import ALL_ZONES, FILE_NAME, OPEN, TIERS, Tier, Topic
 from node.stats.samples import DAY_S, NAME_BITS, Sample
 from node.stats.top_keys import KEYS_MAX
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
+
+if TYPE_CHECKING:
+    import sqlite3
 
 STALE_S = 60
 """Figures are out of date if the collector has not written for this long."""
@@ -83,6 +85,8 @@ def read_report(directory: Path, node: str, question: TrafficQuestion, *, is_pau
 
     While the collector ``is_paused``, the time since its last flush counts as time without queries.
     """
+    import sqlite3  # noqa: PLC0415 - an idle node does not need it
+
     path = directory / FILE_NAME
     try:
         with contextlib.closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True)) as connection:
@@ -94,7 +98,7 @@ def read_report(directory: Path, node: str, question: TrafficQuestion, *, is_pau
 
 
 class _Reader:
-    def __init__(self, connection: sqlite3.Connection, question: TrafficQuestion) -> None:
+    def __init__(self, connection: "sqlite3.Connection", question: TrafficQuestion) -> None:
         self._execute = connection.execute
         self._question = question
         # Periods share names, and the counts and the top names read the same 31 periods.

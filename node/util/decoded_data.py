@@ -1,6 +1,5 @@
 """Reads decoded JSON as a model, with errors for people."""
 
-import difflib
 from typing import TypeVar
 
 from node.util import validation
@@ -55,5 +54,7 @@ def _message(fault: DocumentError) -> str:
         return f"the body {fault.message}"
     if fault.code != "unknown-key":
         return fault.message + (f"; it can be {', '.join(map(str, fault.choices))}" if fault.choices else "")
+    import difflib  # noqa: PLC0415 - an idle node does not need it
+
     close = difflib.get_close_matches(str(fault.given)[:_ERROR_CHARACTERS_MAX], fault.choices, 1)
     return fault.message + (f"; did you mean {close[0]}?" if close else "")

@@ -2,9 +2,10 @@
 
 import functools
 import importlib.metadata
-import tomllib
 import zlib
 from pathlib import Path
+
+import tomli
 
 _ROOT = Path(__file__).parents[2]
 _PROJECT_FILE = _ROOT / "pyproject.toml"
@@ -16,7 +17,7 @@ def version() -> str:
     """Return the version of the running code, such as ``1.0.0``; ``unknown`` if nothing says it."""
     # In a checkout, the installed metadata has the version from before the last "git pull".
     try:
-        project = tomllib.loads(_PROJECT_FILE.read_text(encoding="utf-8"))["project"]
+        project = tomli.loads(_PROJECT_FILE.read_text(encoding="utf-8"))["project"]
         if project["name"] == "quorumdns":
             return str(project["version"])
     except (OSError, KeyError, ValueError):

@@ -162,7 +162,8 @@ def _prepare_process() -> None:
     with contextlib.suppress(AttributeError):
         for parameter in (_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD):
             ctypes.CDLL(None).mallopt(parameter, _KEPT_BYTES_MAX)
-    import_without("structlog", ("rich",))  # it is for a kind of tracebacks that we do not use
+    # These are for a kind of tracebacks, for Windows and for a kind of threads that we do not use.
+    import_without("structlog", ("rich", "colorama", "greenlet"))
     import_requests()
 
 

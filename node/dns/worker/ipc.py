@@ -70,8 +70,10 @@ def version() -> str:
     package = Path(__file__).parent.parent
     outside = ("stats/memory.py", "util/native_library.py", "util/shared_words.py")
     paths = (*package.rglob("*.py"), *package.rglob("*.so"), *(package.parent / name for name in outside))
-    code = b"".join(path.read_bytes() for path in sorted(paths))
-    return f"{FORMAT}.{layout.FORMAT}.{crc32(code):08x}"
+    checksum = 0
+    for path in sorted(paths):
+        checksum = crc32(path.read_bytes(), checksum)
+    return f"{FORMAT}.{layout.FORMAT}.{checksum:08x}"
 
 
 def pack_packet(kind: bytes, number: int, sender: Sender, packet: bytes) -> bytes:

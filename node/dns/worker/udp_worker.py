@@ -7,6 +7,7 @@ stays small.
 
 import contextlib
 import gc
+import io
 import json
 import mmap
 import os
@@ -15,7 +16,6 @@ import signal
 import socket
 import sys
 import time
-import traceback
 from pathlib import Path
 from typing import Any
 
@@ -285,6 +285,13 @@ class UdpWorker:
             send_one(bound, response, sender)
 
 
+def _format_traceback(error: Exception) -> str:
+    """Let the interpreter format it: the module ``traceback`` takes memory, and the sandbox may forbid a late import."""
+    with contextlib.redirect_stderr(io.StringIO()) as output:
+        sys.__excepthook__(type(error), error, error.__traceback__)
+    return output.getvalue()
+
+
 def main(arguments: list[str]) -> int:
     """Run a worker. Arguments: directory, number, identity, seconds to live without a main process or ``-``."""
     directory, number, identity, life = arguments
@@ -301,8 +308,8 @@ def main(arguments: list[str]) -> int:
     except BadTable as error:
         worker.fail(str(error))
         return 3
-    except Exception:
-        worker.fail(traceback.format_exc())
+    except Exception as error:
+        worker.fail(_format_traceback(error))
         return 70
     return 0
 

@@ -27,7 +27,7 @@ def loaded_modules(script: str) -> set[str]:
 
 def test_imports_of_idle_node() -> None:
     unused = {"acme", "aiosmtplib", "apprise", "authlib", "jinja2", "maxminddb", "prometheus_client"}
-    unused |= {"charset_normalizer", "rich"}
+    unused |= {"charset_normalizer", "colorama", "difflib", "greenlet", "rich", "sqlite3", "tomllib"}
     unused |= {"dns.dnssec", "dns.message", "dns.query", "dns.resolver", "dns.zone"}
     assert set() == unused & loaded_modules(_IDLE_NODE)
 
@@ -37,3 +37,17 @@ def test_imports_of_small_processes(module: str) -> None:
     """``dataclasses`` alone takes more than 1 MB in each of them."""
     unused = {"asyncio", "dataclasses", "logging", "ssl", "subprocess"}
     assert set() == unused & loaded_modules(f"import {module}")
+
+
+def test_udp_worker_reports_a_crash_without_the_traceback_module() -> None:
+    assert "traceback" not in loaded_modules("import node.dns.worker.udp_worker")
+    script = """
+from pathlib import Path
+from node.dns.worker import sandbox, udp_worker
+udp_worker.UdpWorker.run = lambda _: (sandbox.enter(Path("/"), needs_open=False), 1 / 0)
+udp_worker.main(["/", "0", "identity", "-"])
+"""
+    words = [sys.executable, "-c", script]
+    report = subprocess.run(words, check=False, capture_output=True, text=True, timeout=60).stderr
+    assert ", in main" in report
+    assert report.rstrip().endswith("ZeroDivisionError: division by zero")

@@ -17,7 +17,7 @@ import urllib3
 from node.cli.api_address import shown
 from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure, RefusedDryRun
 from node.cli.output import Json
-from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER
+from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER, ZONE_FIELD, ZONE_OPTION
 
 TRIES_MAX = 3
 PAUSE_S = 0.3
@@ -141,7 +141,8 @@ def _refused(problem: Json) -> Exception:
         return ReadOnly(detail)
     if code == "not_ready":
         return NotReady(detail)
-    hint = _HINTS.get(code) or str(problem.get("hint") or "").replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION)
+    hint = _HINTS.get(code) or str(problem.get("hint") or "")
+    hint = hint.replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION).replace(ZONE_FIELD, ZONE_OPTION)
     if problem.get("refusals"):
         return RefusedDryRun(problem, hint)
     errors = problem.get("errors") or []

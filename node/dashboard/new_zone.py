@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Handler, Proposal, Reply, Request
-from node.api.http.names import read_name
+from node.api.http.names import read_name, require_zone_name
 from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import state_after, with_state
 from node.api.v1.responses import write_response
@@ -45,6 +45,7 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
     if not sent.get("name"):
         raise invalid_body([("/name", "enter the name of the zone")])
     apex = read_field("name", lambda: read_name(sent["name"]))
+    read_field("name", lambda: require_zone_name(context.state(), apex))
     if apex in context.state().zones:
         raise invalid_body([("/name", f"{plain(apex)} already exists")])
     if sent.get("file"):

@@ -15,6 +15,7 @@ from node.monitoring.delegations import delegation_status
 from node.state.name_servers import default_name_servers, is_internal
 from node.state.state import parent_zone
 from node.zone.name import plain
+from node.zone.reverse import is_reverse
 
 
 @page("/zones/{zone}/delegation", accepts_zone_scopes=True)
@@ -40,5 +41,6 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
         "delegation.html.j2", context, request, state, zone, command="qdns zone list -o wide", tab="delegation",
         status=status, badge=status and DELEGATION_BADGES[status.state], servers=fields, is_signed=zone.is_signed,
         has_registrar=has_registrar, has_glue=any(server.glue is not None for server in servers),
+        is_reverse=is_reverse(zone.name),
         defaults=[] if any(server.name in defaults for server in servers) else defaults,
     )  # fmt: skip

@@ -5,6 +5,9 @@ from typing import Literal
 ALLOW_EMPTY_OPTION = "--allow-empty"
 ALLOW_EMPTY_PARAMETER = "?allow_empty=true"
 """How hints name the permission to make an answer worse: for ``qdns``, and for other clients of the API."""
+ZONE_OPTION = "add --zone ZONE"
+ZONE_FIELD = 'set "zone"'
+"""How hints ask for the zone of a service: for ``qdns``, and for other clients of the API."""
 
 
 OverrideKind = Literal["drain", "up", "down"]

@@ -1,5 +1,7 @@
 """Names, types and zones in paths and bodies."""
 
+import ipaddress
+import re
 from collections.abc import Iterable
 from functools import lru_cache
 from heapq import nsmallest
@@ -19,10 +21,13 @@ from node.zone.name import (
     sort_key,
     to_text,
 )
+from node.zone.reverse import reverse_zones
 from node.zone.rrset import BadRdata, rdata_from_input, type_from_text
 from node.zone.zone import Zone
 
 _SHOWN_ZONES_MAX = 5
+_URL = re.compile(r"://|[/:][^.]*$")
+"""A scheme, or a path or port after the last dot. Other labels may have a slash (RFC 2317)."""
 
 
 @lru_cache(maxsize=256)  # most requests name one of a few zones
@@ -32,6 +37,28 @@ def read_name(text: str, origin: Name | None = None) -> Name:
         return from_text(text, origin) if text == "@" else from_text(text)
     except BadName as error:
         raise Problem("invalid", f"{text!r} is not a valid name: {error}") from None
+
+
+def require_zone_name(state: State, apex: Name) -> None:
+    """Raise ``Problem`` if a new zone would be named after an IP address, a network or a URL."""
+    if apex in state.zones:
+        return
+    # The advice is part of the detail, because fields of forms show no hints.
+    text = plain(apex)
+    if network := _as_network(text.partition("%")[0]):
+        first, *others = reverse_zones(network)
+        zones = f"the zones {first} to {others[-1]}" if others else f"the zone {first}"
+        what = "a network" if "/" in text else "an IP address"
+        raise Problem("invalid", f"{text} is {what}, not a zone name; for reverse DNS, create {zones}")
+    if _URL.search(text):
+        raise Problem("invalid", f"{text} is not a zone name; enter only the domain, such as example.com")
+
+
+def _as_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    try:
+        return ipaddress.ip_network(text, strict=False)
+    except ValueError:
+        return None
 
 
 def read_host(text: str, zone: Name) -> Name:

@@ -8,7 +8,7 @@ from functools import partial
 from node.api.context import ApiContext
 from node.api.http.body_data import read_data
 from node.api.http.http_types import Parameter, Proposal, Request
-from node.api.http.names import named_zone, read_name
+from node.api.http.names import named_zone, read_name, require_zone_name
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import read_flag
 from node.api.http.request_body import read_named
@@ -30,6 +30,7 @@ from node.zone.name import plain
 def put_source(context: ApiContext, request: Request) -> Proposal:
     """Create a secondary zone, or change its primaries."""
     name = read_name(request.values["zone"])
+    require_zone_name(context.state(), name)
     source = read_data(SecondaryZone, read_named(request, plain(name)))
     if source.tsig and source.tsig not in {key.name for key in context.tsig_keys()}:
         raise invalid_body([("/tsig", f"there is no TSIG key {source.tsig[:80]}; create it: qdns tsig create")])

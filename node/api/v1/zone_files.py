@@ -20,7 +20,7 @@ from node.api.http.http_types import (
     Request,
     json_response,
 )
-from node.api.http.names import named_zone, read_name
+from node.api.http.names import named_zone, read_name, require_zone_name
 from node.api.http.problem_details import Problem, refusal_problem, translate_import_refusal
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
@@ -194,6 +194,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
     Records of services and leased records stay.
     """
     apex, if_serial = read_name(request.values["zone"]), request.query.get("if_serial")
+    require_zone_name(context.state(), apex)
     async with import_slot(context, request):
         for attempt in range(ATTEMPTS_MAX):
             state = context.state()

@@ -15,7 +15,7 @@ from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
 from node.api.http.http_types import Parameter, Request, json_response
-from node.api.http.names import read_name
+from node.api.http.names import read_name, require_zone_name
 from node.api.http.problem_details import Problem, refusal_problem, translate_import_refusal
 from node.api.http.query_params import read_flag
 from node.api.http.routes import ALLOW_EMPTY, FLAG, Route
@@ -178,6 +178,7 @@ def _plan_all(state: State, request: Request) -> tuple[list[ZoneImportPlan], dic
             raise Problem("bad_request", f"line {number}: {error}") from None
         apex = read_name(given.zone)
         zone_files.require_any_scope(request.identity, apex)
+        require_zone_name(state, apex)
         if apex in planner.plans or number > IMPORTS_MAX:
             why = "is listed twice" if apex in planner.plans else f"exceeds the limit of {IMPORTS_MAX} zones"
             raise Problem("invalid", f"line {number}: {given.zone} {why}")

@@ -10,7 +10,14 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict
-from node.api.http.names import default_settings, named_zone, read_contact, read_host, read_name
+from node.api.http.names import (
+    default_settings,
+    named_zone,
+    read_contact,
+    read_host,
+    read_name,
+    require_zone_name,
+)
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
 from node.api.http.request_body import read_model
@@ -95,6 +102,7 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     apex = read_name(request.values["zone"])
     body = read_model(ZoneBody, request)
     state = context.state()
+    require_zone_name(state, apex)
     is_new = apex not in state.zones or "if-none-match" in request.headers
     if body.sign and not is_new:
         raise Problem("conflict", f"{plain(apex)} already exists", f"qdns dnssec sign {plain(apex)}")

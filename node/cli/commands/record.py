@@ -266,7 +266,8 @@ def _put_rrset(
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
     if before is not None and reply.get("changed", True):
-        notes.insert(0, f"was: {', '.join(before.rdatas)}")
+        old_ttl = "" if chosen_ttl == before.ttl else f" with TTL {before.ttl}"
+        notes.insert(0, f"was: {', '.join(before.rdatas)}{old_ttl}")
     report(
         session.out,
         "created" if is_new else "set",

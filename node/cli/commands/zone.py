@@ -420,8 +420,17 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
 
 def _show_delegation(session: Session, name: str, delegation: Delegation) -> None:
     """Print what the registrar needs, and what is missing for that."""
-    servers = delegation.nameservers
-    session.remark("Enter these name servers at your registrar:")
+    from node.state.name_servers import is_internal
+    from node.zone.name import from_text
+    from node.zone.reverse import is_reverse
+
+    apex, servers = from_text(name), delegation.nameservers
+    if not is_reverse(apex):
+        session.remark("Enter these name servers at your registrar:")
+    elif is_internal(apex):
+        session.remark("Let your resolvers forward the zone to these name servers:")
+    else:
+        session.remark("Ask the provider of your IP addresses to delegate the zone to these name servers:")
     width = max(len(server.name) for server in servers)
     for server in servers:
         session.out.verbatim(f"  {server.name:<{width}}  {' '.join(server.glue or ())}".rstrip())

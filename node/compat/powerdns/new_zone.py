@@ -1,7 +1,7 @@
 """The commands that create a zone."""
 
 from node.api.context import ApiContext
-from node.api.http.names import default_settings
+from node.api.http.names import default_settings, require_zone_name
 from node.api.http.problem_details import Problem
 from node.compat.powerdns.bodies import ZoneCreation
 from node.compat.powerdns.changes import as_deleted, read_absolute_name, read_rrsets
@@ -21,6 +21,7 @@ _GENERATED_RECORDS_MAX = 100_000
 def creation_steps(context: ApiContext, apex: Name, body: ZoneCreation) -> list[Step]:
     """Return the commands that create a zone with its settings. Raises ``Problem``."""
     state = context.state()
+    require_zone_name(state, apex)
     changed = {"soa_edit_api": "DEFAULT"} | changed_settings(DEFAULTS | {"name": to_text(apex)}, body)
     if changed.get("kind") == "Slave":
         if body.rrsets or body.zone or body.nameservers:

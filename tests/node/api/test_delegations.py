@@ -389,3 +389,13 @@ def test_parent_that_may_not_be_asked(api: Api, internet: Internet, monkeypatch:
     monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=[["127.0.0.1"]]))
     internet.check()
     assert re.search("may not ask .*127.0.0.1", api.get("/v1/zones").text)
+
+
+def test_add_reverse_zone(api: Api) -> None:
+    for fields in ({}, {"file": "1 60 PTR first.com."}):
+        assert (
+            "create the zone 2.0.192.in-addr.arpa" in send(api, "/new-zone", name="192.0.2.0/24", **fields).text
+        )
+    page = text(api.get(send(api, "/new-zone", name="2.0.192.in-addr.arpa").headers["location"]).text)
+    assert "provider of your IP addresses" in page
+    assert "registrar" not in page

@@ -169,21 +169,21 @@ def check_nodes(session: Session, config: "Config | None", status: ClusterStatus
             yield _check_port(f"API of {name}", row.api.partition("://")[2])
         elif row.api and session.client.withholds_token(row.api):
             yield _check_port(f"API of {name}", row.api.partition("://")[2])
-            text = f"your token is not sent to {row.api}"
-            yield CheckResult(f"clock of {name}", "skipped", text, "list that URL in --api or qdns login")
+            yield _check_reported_clock(row)
         elif row.api:
-            yield from _check_api(session, name, row.api)
+            yield from _check_api(session, row, row.api)
         if name in raft_addresses:
             yield _check_port(f"Raft port of {name}", raft_addresses[name])
 
 
-def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
+def _check_api(session: Session, row: NodeStatus, url: str) -> Iterator[CheckResult]:
+    name = row.name
     begun_s = time.time()
     try:
         answer = session.client.at(url).read(NodeStatus, "/v1/status", scope="local")
     except Failure as failure:
         if failure.code is ExitCode.FORBIDDEN:
-            yield from _refused_api(name, url, failure, has_token=session.client.has_token_for(url))
+            yield from _refused_api(row, url, failure, has_token=session.client.has_token_for(url))
             return
         # The fact about an unreachable node is "URL  reason".
         reason = failure.facts[0].partition("  ")[2] if failure.facts else failure.message
@@ -194,23 +194,33 @@ def _check_api(session: Session, name: str, url: str) -> Iterator[CheckResult]:
     yield CheckResult(f"API of {name}", "ok", f"{url} answers")
     clock_ms = answer.clock_ms
     if isinstance(clock_ms, int):
-        offset_s = clock_ms / 1000 - middle_s
-        direction = "ahead of" if offset_s > 0 else "behind"
-        text = f"{abs(offset_s):.1f} s {direction} this machine's"
-        if abs(offset_s) > CLOCK_OFFSET_MAX_S:
-            yield CheckResult(f"clock of {name}", "warning", text, "synchronize both clocks with NTP")
-        else:
-            yield CheckResult(f"clock of {name}", "ok", text)
+        yield _check_clock(name, clock_ms / 1000 - middle_s, "this machine's")
 
 
-def _refused_api(name: str, url: str, failure: Failure, *, has_token: bool) -> Iterator[CheckResult]:
+def _check_clock(name: str, offset_s: float, reference: str) -> CheckResult:
+    text = f"{abs(offset_s):.1f} s {'ahead of' if offset_s > 0 else 'behind'} {reference}"
+    if abs(offset_s) > CLOCK_OFFSET_MAX_S:
+        return CheckResult(f"clock of {name}", "warning", text, "synchronize the clocks with NTP")
+    return CheckResult(f"clock of {name}", "ok", text)
+
+
+def _check_reported_clock(row: NodeStatus) -> CheckResult:
+    """Check the clock of a node that qdns has no token for, by what the cluster has measured."""
+    if row.clock_offset_s is None:
+        text = "the node that answered has not measured it"
+        return CheckResult(f"clock of {row.name}", "skipped", text, f"qdns node show {row.name}")
+    return _check_clock(row.name, row.clock_offset_s, "the cluster's time")
+
+
+def _refused_api(row: NodeStatus, url: str, failure: Failure, *, has_token: bool) -> Iterator[CheckResult]:
+    name = row.name
     if has_token:
         hint = "compare the [[api.tokens]] of the nodes"
         yield CheckResult(f"API of {name}", "warning", f"{url}: {failure.message}", hint)
         return
     # On a node, qdns uses the Unix socket, and so has no token for the others.
     yield CheckResult(f"API of {name}", "ok", f"{url} answers")
-    yield CheckResult(f"clock of {name}", "skipped", failure.message, failure.hint)
+    yield _check_reported_clock(row)
 
 
 def _check_port(subject: str, address: str) -> CheckResult:

@@ -123,6 +123,18 @@ def test_node_that_wants_a_token_is_not_behind_a_firewall(
     assert not any("firewall" in result.hint for result in results)
 
 
+@pytest.mark.parametrize(
+    ("offset_s", "verdict", "text"), [(0.2, "ok", "0.2 s ahead of"), (-60.0, "warning", "60.0 s behind")]
+)
+def test_clocks_are_checked_without_a_token(serve: Serve, offset_s: float, verdict: str, text: str) -> None:
+    node = serve({"GET /v1/status": problem(401, "unauthorized", "a token is required")})
+    row = {"name": "ns2", "api": node.url, "clock_offset_s": offset_s}
+    status = decode(ClusterStatus, complete(ClusterStatus, nodes=[row]))
+    client = Client((node.url,), token=None, timeout_s=30, environ={})
+    _, clock = check_nodes(Mock(client=client), None, status)
+    assert (verdict, f"{text} the cluster's time") == (clock.verdict, clock.text)
+
+
 def test_doctor_with_invalid_configuration(qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QDNS_API", free_url)
     Path("cluster.toml").write_text("[dsn]\n[clutser]\n")

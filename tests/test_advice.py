@@ -66,6 +66,7 @@ ADVICE = {
             "docs/security.md:Removed keys",
             "docs/tutorial.md:6. Replace a machine",
             f"{_NODE}:join_token",
+            f"{_NODE}:show_node",
             "node/daemon/start_guards.py:refuse_second_cluster",
             "node/state/apply/join_tokens.py:_refuse_name",
             "node/state/apply/join_tokens.py:_refuse_taken",

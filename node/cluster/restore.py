@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import structlog
 
@@ -59,6 +59,8 @@ class BackupFile:
     path: Path
     header: BackupHeader
     checksum: str
+    descriptor: int | None = None
+    """The open file, for a process that has given up the right to open ``path``."""
 
     @property
     def source(self) -> str:
@@ -67,14 +69,23 @@ class BackupFile:
         return f"{self.header.cluster} at index {self.header.index} of {taken:%Y-%m-%d %H:%M:%S} UTC"
 
 
-def read_backup(path: Path, cluster: str, of: str | None, keyring: Keyring = NO_KEYRING) -> BackupFile:
+def _open_backup(path: Path, descriptor: int | None) -> BinaryIO:
+    if descriptor is None:
+        return path.open("rb")
+    os.lseek(descriptor, 0, os.SEEK_SET)
+    return os.fdopen(descriptor, "rb", closefd=False)
+
+
+def read_backup(
+    path: Path, cluster: str, of: str | None, keyring: Keyring = NO_KEYRING, descriptor: int | None = None
+) -> BackupFile:
     """Verify a backup of this cluster, or of the cluster ``of``.
 
     Raises ``CannotRestore``, also if ``keyring`` cannot decrypt the keys of signed zones.
     """
     logger.info("restore.checking", file=str(path))
     try:
-        with path.open("rb") as file, show_progress("Verifying the backup"):
+        with _open_backup(path, descriptor) as file, show_progress("Verifying the backup"):
             reader = BackupReader(file)
             _require_cluster(path, reader.header.cluster, cluster, of)
             for signing in reader.survey().state.signing.values():
@@ -90,7 +101,7 @@ def read_backup(path: Path, cluster: str, of: str | None, keyring: Keyring = NO_
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise CannotRestore(f"the backup {path} cannot be read: {reason}.") from None
-    return BackupFile(path, reader.header, reader.checksum)
+    return BackupFile(path, reader.header, reader.checksum, descriptor)
 
 
 def _require_cluster(path: Path, origin: str, cluster: str, of: str | None) -> None:
@@ -247,6 +258,7 @@ class _Parts:
 
     def __init__(self, backup: BackupFile) -> None:
         self._path = backup.path
+        self._descriptor = backup.descriptor
         self._checksum = backup.checksum
         self._file: Any = None
         self._pieces: Iterator[bytes] = iter(())
@@ -272,7 +284,7 @@ class _Parts:
 
     def _seek(self, first: int) -> None:
         self.close()
-        self._file = self._path.open("rb")
+        self._file = _open_backup(self._path, self._descriptor)
         self._pieces = pieces_for_log(self._read(BackupReader(self._file)))
         self._position = first
         next(islice(self._pieces, first, first), None)  # skips ``first`` pieces

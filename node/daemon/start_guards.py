@@ -49,7 +49,9 @@ def mark_created(settings: NodeSettings) -> None:
         logger.warning("config.note", detail=f"cannot write {mark}: {error.strerror}")
 
 
-def with_backup(settings: NodeSettings, path: Path, cluster: str | None) -> NodeSettings:
+def with_backup(
+    settings: NodeSettings, path: Path, cluster: str | None, descriptor: int | None
+) -> NodeSettings:
     """Check the backup and claim the data directory for it. Raises ``StartError``."""
     if settings.raft.role == "replica":
         raise StartError(
@@ -62,7 +64,7 @@ def with_backup(settings: NodeSettings, path: Path, cluster: str | None) -> Node
             f"from {settings.config.path}, and let those machines join again afterwards"
         )
     try:
-        backup = read_backup(path, settings.config.cluster.name, cluster, settings.keyring)
+        backup = read_backup(path, settings.config.cluster.name, cluster, settings.keyring, descriptor)
         if settings.raft.data_dir is not None:
             claim_data_dir(settings.raft.data_dir, backup)
     except CannotRestore as error:

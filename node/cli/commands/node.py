@@ -90,7 +90,14 @@ def show_node(session: Session, name: str) -> None:
         session.out.fields(_fields(row, status))
         if row.state == "unreachable":
             session.out.line(f"next: start {name}; if it runs, read its log and check the firewall for Raft")
-            session.out.line(session.out.commands(f"if it is gone for good: qdns node delete {name}"))
+            out = session.out
+            out.line("if it is gone for good:")
+            out.line(
+                out.commands(
+                    f"  to replace it (if nodes join with tokens): qdns node join-token --replace {name}"
+                )
+            )
+            out.line(out.commands(f"  to go on without it: qdns node delete {name}"))
     else:
         session.out.document(row)
 
@@ -383,7 +390,7 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     this node never received are lost. A copy of its former files stays in the set-aside folder of its data
     directory.
     """
-    from node.cli.machine.installation import SERVICE, is_run_by_systemd
+    from node.cli.machine.installation import start_advice
     from node.cli.machine.stored_data import recovering
     from node.daemon.settings import StartError, node_settings
     from raft.errors import RaftError, rejoin_advice
@@ -419,10 +426,7 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     with recovering(config.data_dir):
         force_new_cluster(settings)
     out.line(f"{settings.node} is now a cluster of one node, starting at index {survey.last_index + 1}")
-    # Under systemd, "qdns run" as root would write files that the service cannot use.
-    is_service = config.path is not None and is_run_by_systemd(config.path.absolute().parent)
-    start = f"systemctl start {SERVICE}" if is_service else f"qdns run --node {settings.node}"
-    out.line(out.commands(f"  start it:            {start}"))
+    out.line(f"  start it:            {start_advice(config)}")
     if config.cluster.node is not None:
         out.line(out.commands("  to let a machine join again: qdns node join-token"))
         if survey.replicas:

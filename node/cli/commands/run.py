@@ -10,7 +10,7 @@ import click
 from click.shell_completion import get_completion_class
 
 from node.cli.api_address import load_config
-from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
+from node.cli.errors import ConfigFailure, ExitCode, Failure, os_reason, usage
 from node.cli.main import Command
 from node.cli.options import client_options, daemon_options, output_options
 from node.cli.output import write_stderr
@@ -96,8 +96,8 @@ def restore(session: Session, file: Path, node: str | None, cluster: str | None,
     set-aside on each; a node that has data is never overwritten. Run this on one voter. When its log says
     restore.waiting, start the other nodes as usual. Machines that were added with qdns join must join again.
 
-    The node keeps running, as with qdns run, which is also the command for its next start. To see what a restore would
-    change, use qdns backup diff FILE.
+    The node runs until you stop it; then start it as usual. If it is a systemd service, it runs as the service's user.
+    To see what a restore would change, use qdns backup diff FILE.
     """
     if zone is not None:
         from node.cli.commands.backup import restore_zone
@@ -111,9 +111,20 @@ def restore(session: Session, file: Path, node: str | None, cluster: str | None,
     require_own_packages()
     _prepare_process()
     config = load_config(session.settings.config, os.environ, node)
+    from node.cli.machine.installation import is_run_by_systemd
+    from node.cli.machine.service_user import become_service_user
     from node.daemon import run as daemon
 
-    return daemon.run(config, restore=file, restore_cluster=cluster)
+    descriptor = None
+    config_path = config.path and config.path.absolute()
+    if os.geteuid() == 0 and config_path and is_run_by_systemd(config_path.parent):
+        try:
+            descriptor = os.open(file, os.O_RDONLY)  # usually only root can read a backup
+        except OSError as error:
+            raise Failure(f"cannot read {file}: {os_reason(error)}", ExitCode.CONFIG) from None
+        become_service_user()
+        config = load_config(config_path, os.environ, node)  # reports files that the service cannot read
+    return daemon.run(config, restore=file, restore_cluster=cluster, restore_descriptor=descriptor)
 
 
 @click.command(cls=Command, example="qdns dev --with-demo\ndig www.demo.test @127.0.0.1 -p 9000")

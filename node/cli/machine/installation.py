@@ -140,6 +140,17 @@ def is_run_by_systemd(directory: Path) -> bool:
     )
 
 
+def start_advice(config: Config) -> str:
+    """Return the command that starts a stopped node in the way in which it was set up."""
+    path = config.path and config.path.absolute()
+    if path and is_run_by_systemd(path.parent):
+        return f"systemctl start {SERVICE}"
+    option = "" if path in (None, HOME / CONFIG_NAME) else f" -c {shlex.quote(str(path))}"
+    if config.cluster.node is not None:  # the file of one machine, from qdns init or qdns join
+        return f"qdns cluster up --detach{option}"
+    return f"qdns run --node {config.node.name}{option}"
+
+
 def _systemctl(*words: str) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(["systemctl", *words], capture_output=True, text=True, check=False)  # noqa: S603, S607
 

@@ -20,7 +20,7 @@ from node.dns.worker.seccomp import INSTRUCTION, MACHINES, SyscallRule, build_fi
 PROTECTIONS = ("no_new_privs", "no_capabilities", "landlock", "seccomp")
 
 _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
-_CAPABILITY_VERSION_3 = 0x2008_0522
+CAPABILITY_VERSION_3 = 0x2008_0522
 
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 """The system calls of landlock(7), on all machines."""
@@ -73,7 +73,7 @@ def enter(directory: Path | None, *, needs_open: bool) -> dict[str, str]:
         except OSError as error:
             missing[name] = error.strerror or str(error)
 
-    apply("no_new_privs", lambda: _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
+    apply("no_new_privs", lambda: call_libc("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
     apply("no_capabilities", _drop_capabilities)
     apply("landlock", lambda: _restrict_files({directory: _CONNECT_UNIX} if directory else {}))
     rules = _permitted_calls(is_udp=directory is not None, may_open=needs_open or "landlock" not in missing)
@@ -94,7 +94,7 @@ def confine_to_folder(folder: Path, libraries: Iterable[Path]) -> None:
         SyscallRule("ioctl", 1, (termios.FIOCLEX,)),
     ]
     with contextlib.suppress(OSError):
-        _call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        call_libc("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
         _drop_capabilities()
     with contextlib.suppress(OSError):
         _restrict_files(rights)
@@ -102,7 +102,7 @@ def confine_to_folder(folder: Path, libraries: Iterable[Path]) -> None:
         _restrict_calls(rules)
 
 
-def _call(function: str, *arguments: int | bytes) -> int:
+def call_libc(function: str, *arguments: int | bytes) -> int:
     """Call a function of the C library; bytes are passed by address. Raises ``OSError``."""
     words = [ctypes.c_long(value) if isinstance(value, int) else value for value in arguments]
     result: int = getattr(ctypes.CDLL(None, use_errno=True), function)(*words)
@@ -113,24 +113,24 @@ def _call(function: str, *arguments: int | bytes) -> int:
 
 def _drop_capabilities() -> None:
     """Empty the effective, permitted and inheritable sets, and with them the ambient set."""
-    _call("capset", struct.pack("=Ii", _CAPABILITY_VERSION_3, 0), bytes(24))
+    call_libc("capset", struct.pack("=Ii", CAPABILITY_VERSION_3, 0), bytes(24))
 
 
 def _restrict_files(rights_by_directory: dict[Path, int]) -> None:
     """Permit only these rights, and reading the program's code, which Python needs for late imports and tracebacks."""
-    version = _call("syscall", _CREATE_RULESET, 0, 0, _ASK_VERSION)
+    version = call_libc("syscall", _CREATE_RULESET, 0, 0, _ASK_VERSION)
     file_rights = sum(rights for since, rights in _FILE_RIGHTS.items() if since <= version)
     tcp_rights = _BIND_AND_CONNECT if version >= _TCP_VERSION else 0
     scopes = _ABSTRACT_SOCKETS_AND_SIGNALS if version >= _SCOPE_VERSION else 0
     restricted = struct.pack("=3Q", file_rights, tcp_rights, scopes)
-    ruleset = _call("syscall", _CREATE_RULESET, restricted, len(restricted), 0)
+    ruleset = call_libc("syscall", _CREATE_RULESET, restricted, len(restricted), 0)
     try:
         for code in (Path(os.__file__).parent, Path(__file__).parents[2]):
             _permit(ruleset, code, _READ)
         for directory, rights in rights_by_directory.items():
             if rights & file_rights:
                 _permit(ruleset, directory, rights & file_rights)
-        _call("syscall", _RESTRICT_SELF, ruleset, 0)
+        call_libc("syscall", _RESTRICT_SELF, ruleset, 0)
     finally:
         os.close(ruleset)
 
@@ -138,7 +138,7 @@ def _restrict_files(rights_by_directory: dict[Path, int]) -> None:
 def _permit(ruleset: int, directory: Path, rights: int) -> None:
     fd = os.open(directory, os.O_PATH | os.O_CLOEXEC)
     try:
-        _call("syscall", _ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", rights, fd), 0)
+        call_libc("syscall", _ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", rights, fd), 0)
     finally:
         os.close(fd)
 
@@ -184,4 +184,4 @@ def _restrict_calls(rules: list[SyscallRule]) -> None:
     program = build_filter(rules, machine)
     memory = ctypes.create_string_buffer(program)
     header = struct.pack("HP", len(program) // INSTRUCTION.size, ctypes.addressof(memory))
-    _call("prctl", _PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, header, 0, 0)
+    call_libc("prctl", _PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, header, 0, 0)

@@ -169,6 +169,7 @@ def test_replica_has_changes_that_no_voter_has(machines: Machines) -> None:
     advice = machines.run(1, "qdns node force-new-cluster --yes")
     assert "Removed replicas: edge." in advice
     assert "backup create FILE --data DIR" in advice
+    assert "qdns cluster up --detach" in advice
     machines.run(1, "qdns cluster up --detach")
     backup = machines.folder / "edge.qdns"
     machines.run(2, f"qdns backup create {backup} --data {machines.home(2) / 'data/edge'}")

@@ -78,6 +78,7 @@ nav:
           - guides/geodns.md
           - guides/move-server.md
           - guides/undo.md
+          - guides/troubleshoot-domain.md
       - Failover:
           - guides/failover.md
           - guides/health-checks.md
@@ -119,6 +120,7 @@ nav:
           - guides/notifications.md
           - guides/prometheus.md
           - guides/statistics.md
+          - guides/query-flood.md
       - Run the cluster:
           - guides/add-node.md
           - guides/replace-node.md
@@ -127,6 +129,7 @@ nav:
           - guides/troubleshoot-cluster.md
       - Backup and recovery:
           - guides/backup.md
+          - guides/test-restore.md
           - guides/restore-zone.md
           - guides/restore-cluster.md
           - guides/lost-majority.md

@@ -32,7 +32,7 @@ machine. If you write the file yourself and list all nodes in it, every machine 
 3. `./cluster.toml`
 4. `/etc/quorumdns/cluster.toml`
 
-Zones, services and push targets are copied from the file only when the cluster starts empty. After that, the cluster keeps its own
+Zones, services and [push targets](push.md) are copied from the file only at the first start of a new cluster. After that, the cluster keeps its own
 copy, so editing them in the file and restarting does not change them. Use `qdns plan` to see how the file differs from the cluster, and
 `qdns apply` to make the cluster match it, as described in [Keep your DNS configuration in Git](../guides/configuration-in-git.md).
 
@@ -152,10 +152,22 @@ INTRODUCTIONS: dict[type[Model], str] = {
     Service: "If a service leaves out a key that is set in `[health]`, it uses the value from `[health]`. "
     "If it leaves out `ttl`, it uses `[dns] default_ttl`.",
     SecondaryZone: "A `[[zones]]` table that has the key `primary` describes a secondary zone, which the cluster copies from another server.",
-    ClusterSettings: "This table and `[oidc]` are copied from the file only when the cluster starts empty. "
+    ClusterSettings: "This table and `[oidc]` are copied from the file only at the first start of a new cluster. "
     "To change them later, use `qdns apply`, `qdns settings set`, `qdns oidc set` or the dashboard.",
     Part: "Each entry of `parts` is a health check of its own. It takes the keys above, and these two in addition:",
-    schema.EgressTable: "This table restricts the connections that nodes make for *limited clients*, such as users and tokens without the scope `admin`.",
+    schema.EgressTable: "Users and tokens without the scope `admin` are *limited clients*. By default, their health checks "
+    "and ALIAS records can use only public addresses, so that they cannot explore your internal network "
+    "through the nodes. This table opens or closes further networks for them.",
+    schema.RaftTable: "A node stores each change as an entry in a log. From time to time it writes a *snapshot*, a full "
+    "copy of its data, so that it can delete old entries.",
+    Catalog: "A *catalog* is a special zone that lists other zones, so that your secondaries add and remove those "
+    "zones automatically.",
+    ClientClass: "A *client class* is a group of networks, such as your office, whose DNS queries get their own "
+    "answers.",
+    Target: "A *push target* is a DNS provider or another name server to which the cluster [sends its "
+    "records](push.md) whenever they change.",
+    Oidc: "This table sets up [single sign-on](../guides/single-sign-on.md) with an OpenID Connect provider. A "
+    "*claim* is a fact that the provider reports about a user, such as their name or groups.",
 }
 
 

@@ -112,7 +112,7 @@ def test_install_and_remove(
 
     inside(root, "dpkg", "-i", "/quorumdns.deb")
     for script in blocks(ROOT / "docs/guides/uninstall.md", "sh"):
-        inside(root, "sh", "-ec", script.replace("apt ", "apt --yes "))
+        inside(root, "env", "HOME=/root", "sh", "-ec", script.replace("apt ", "apt --yes "))
     assert "" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
     inside(root, "getent", "passwd", "quorumdns", code=2)
     assert "data" == (root / "root/quorumdns-old/data/journal").read_text()

@@ -264,7 +264,17 @@ class LocalCluster:
     def locked(self) -> Iterator[None]:
         """Lock out other ``qdns cluster`` commands that start or stop nodes. Raises ``Failure``."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        with (self.directory / "lock").open("a") as lock:
+        path = self.directory / "lock"
+        try:
+            # Root also runs this in the folder of the service's user, whose link could make it create any file.
+            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666)
+        except OSError as error:
+            if error.errno != errno.ELOOP:
+                raise
+            raise Failure(
+                f"cannot open {path}: it is a symbolic link", ExitCode.CONFLICT, hint="delete it"
+            ) from None
+        with os.fdopen(descriptor) as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:

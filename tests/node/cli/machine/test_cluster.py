@@ -1,6 +1,7 @@
 """``qdns cluster`` with stub processes instead of nodes."""
 
 import fcntl
+import json
 import os
 import signal
 import socket
@@ -16,6 +17,7 @@ import pytest
 from node.cli.machine import local_cluster
 from node.cli.machine import local_cluster as processes
 from node.cli.machine.local_cluster import LocalCluster
+from node.dns.worker.process import start_ticks
 from tests.node.cli.conftest import Qdns
 from tests.support.ports import free_ports
 from tests.support.sleeps import replace_sleep
@@ -274,3 +276,28 @@ def test_only_a_named_file_gets_the_token(
     monkeypatch.setenv("QDNS_TOKEN", "qdns_a_b")
     assert 0 == qdns("cluster", "up", "--detach", *options).code
     assert {expected} == {call.args[1] for call in get.call_args_list}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+@pytest.mark.parametrize(("user", "ending"), [(0, signal.SIGTERM), (12345, signal.SIGKILL)])
+def test_root_kills_only_workers_of_the_user_who_listed_them(
+    qdns: Qdns, cluster: LocalCluster, user: int, ending: signal.Signals
+) -> None:
+    state = cluster.members[0].data_dir / "udp_workers/workers.json"
+    state.parent.mkdir(parents=True)
+    state.with_name("lock").touch()
+    with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, user=user) as process:
+        state.write_text(json.dumps({"udp_workers": [{"pid": process.pid, "born": start_ticks(process.pid)}]}))
+        os.chown(state, 12345, -1)
+        assert 0 == qdns("cluster", "down").code
+        process.terminate()
+        assert -ending == process.wait()
+
+
+def test_lock_is_not_created_through_a_link(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:
+    cluster.directory.mkdir(parents=True)
+    (cluster.directory / "lock").symlink_to(folder / "nologin")
+    result = qdns("cluster", "down")
+    assert not (folder / "nologin").exists()
+    assert 0 != result.code
+    assert f"cannot open {cluster.directory / 'lock'}" in result.err

@@ -201,6 +201,7 @@ ADVICE = {
             *_DAMAGE,
             "docs/guides/restore-cluster.md:2. Stop all nodes and set their data aside",
             "docs/guides/restore-cluster.md:3. Start one node from the backup",
+            "docs/guides/test-restore.md:2. Restore the backup",
             "docs/guides/upgrade.md:Going back",
             "node/cli/commands/backup.py:backup",
             "node/cli/commands/run.py:restore",

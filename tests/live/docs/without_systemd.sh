@@ -7,6 +7,7 @@ systemctl() {
     "stop quorumdns" | "disable --now quorumdns") qdns cluster down >/dev/null ;;
     "start quorumdns" | "enable --now quorumdns") qdns cluster up --detach >/dev/null ;;
     "restart quorumdns") systemctl stop quorumdns && systemctl start quorumdns ;;
+    "reload quorumdns") kill -HUP "$(cat /var/lib/quorumdns/*.pid)" ;;
     *) return 1 ;;
     esac
 }

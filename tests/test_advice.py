@@ -224,7 +224,7 @@ NO_ADVICE = {
     "docs/reference/failures.md:When a node waits, restarts or ends": "or `qdns restore`, it exits",
     "docs/reference/secondaries.md:Migration": "To move away",
     "docs/index.md:Where to start": "[replace a node]",
-    "docs/tutorial.md:Tutorial": "and replace a machine",
+    "docs/tutorial.md:Tutorial: set up three name servers": "and replace a machine",
     f"{_NODE}:log_level": "is reset when the node",
     "node/api/v1/dnssec.py:unsign": "remove dnssec there on all nodes",
     "node/api/v1/settings.py:put_settings": "Replace the settings of all nodes",

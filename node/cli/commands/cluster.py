@@ -110,7 +110,8 @@ def _show_started(session: Session, nodes: LocalCluster, ready: Ready, *, detach
     example = next(
         (member.name for member in nodes.members if member.name == ready.leader), nodes.members[-1].name
     )
-    out.line(f"  try:  qdns status     qdns cluster kill {example}     qdns status -w")
+    if len(nodes.members) > 1:  # a single node may be the last one of a real cluster
+        out.line(f"  try:  qdns status     qdns cluster kill {example}     qdns status -w")
     out.line("  stop: qdns cluster down" if detach else "  Ctrl-C stops everything.")
     out.flush()
 

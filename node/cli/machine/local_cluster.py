@@ -60,7 +60,10 @@ class NodeProcess:
         """Start the process in its own session, so that Ctrl-C does not reach it."""
         self.pid_path.parent.mkdir(parents=True, exist_ok=True)
         self.forget()
-        with self.log_path.open("ab") as log, self.pid_path.open("wb", buffering=0) as pid_file:
+        with (
+            open(self.log_path, "ab", opener=_open_no_link) as log,
+            open(self.pid_path, "wb", buffering=0, opener=_open_no_link) as pid_file,
+        ):
             # A full disk fails here with ``OSError``. In the child it would be an error without a reason.
             pid_file.write(b"\n")
             pid_file.seek(0)
@@ -264,17 +267,7 @@ class LocalCluster:
     def locked(self) -> Iterator[None]:
         """Lock out other ``qdns cluster`` commands that start or stop nodes. Raises ``Failure``."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        path = self.directory / "lock"
-        try:
-            # Root also runs this in the folder of the service's user, whose link could make it create any file.
-            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666)
-        except OSError as error:
-            if error.errno != errno.ELOOP:
-                raise
-            raise Failure(
-                f"cannot open {path}: it is a symbolic link", ExitCode.CONFLICT, hint="delete it"
-            ) from None
-        with os.fdopen(descriptor) as lock:
+        with open(self.directory / "lock", "a+", opener=_open_no_link) as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -494,3 +487,15 @@ def log_facts(members: Sequence[LocalNode]) -> list[str]:
         facts.append(f"{member.name}: {member.program.log_path}")
         facts += [f"  {line}" for line in member.program.log_tail(LOG_LINES_SHOWN)]
     return facts
+
+
+def _open_no_link(path: Path | str, flags: int) -> int:
+    """Root also works in the folder of the service's user, whose symbolic link could make it write to any file."""
+    try:
+        return os.open(path, flags | os.O_NOFOLLOW, 0o666)
+    except OSError as error:
+        if error.errno != errno.ELOOP:
+            raise
+        raise Failure(
+            f"cannot open {path}: it is a symbolic link", ExitCode.CONFLICT, hint="delete it"
+        ) from None

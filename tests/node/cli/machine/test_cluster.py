@@ -301,3 +301,13 @@ def test_lock_is_not_created_through_a_link(qdns: Qdns, cluster: LocalCluster, f
     assert not (folder / "nologin").exists()
     assert 0 != result.code
     assert f"cannot open {cluster.directory / 'lock'}" in result.err
+
+
+def test_log_is_not_written_through_a_link(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:
+    log = cluster.members[0].program.log_path
+    log.parent.mkdir(parents=True)
+    log.symlink_to(folder / "nologin")
+    result = qdns("cluster", "up", "--detach")
+    assert not (folder / "nologin").exists()
+    assert "symbolic link" in result.err
+    assert "internal error" not in result.err

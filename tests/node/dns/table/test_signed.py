@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.dns.table.heap import Heap
 from node.state.state import Changed
 from node.zone.dnssec.name_hash import hash_label
 from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels
@@ -215,11 +214,13 @@ def test_change_is_never_visible_in_part(
                 message = dns.message.from_wire(answer)
                 validate(message, message.question[0].name, type_, origin, keys, signing.TIME_S)
 
-    def publish(heap: Heap, word: int, value: int) -> None:
+    heap = table.writer.heap
+
+    def publish(word: int, value: int) -> None:
         heap.words[word] = value
         ask_all()
 
-    monkeypatch.setattr(Heap, "publish", publish)
+    monkeypatch.setattr(heap, "publish", publish)
     for number, (text, type_) in enumerate(steps):
         name = from_text(text, signing.APEX)
         put = signing.replacement(name, type_, is_put=zone.get(name, type_) is None)
@@ -231,4 +232,5 @@ def test_change_is_never_visible_in_part(
         }
         table.change({signing.APEX: zone}, Changed(names=tuple(names), zones=(signing.APEX,)))
         ask_all()
+    assert heap is table.writer.heap
     assert answered > len(steps)

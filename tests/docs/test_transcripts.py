@@ -14,6 +14,7 @@ from tests.docs.transcripts import read_commands, shows_output
     [
         ("192.0.2.1\n192.0.2.2", "192.0.2.2\n192.0.2.1\n", True),
         ("up for 3s", "up   for 250ms", True),
+        ("in 1h.", "in 59m 59s.", True),
         ("token: ...\n...", "created\ntoken: abc", True),
         ("192.0.2.1", "192.0.2.2", False),
         ("192.0.2.1", "192.0.2.1\n192.0.2.2", False),

@@ -12,7 +12,7 @@ _PROMPT = re.compile(r"(\w*)\$ (.*)", re.DOTALL)
 _VARYING = re.compile(
     r"(?P<address>\b\d+\.\d+\.\d+\.\d+\b|\b2001:db8:[0-9a-f:]*)"
     r"|(?P<secret>[\w+/=-]{24,})"
-    r"|\d[\d,.]*(?: ?(?:ms|s|m|h|d)\b)?"
+    r"|\d[\d,.]*(?: ?(?:ms|s|m|h|d)\b(?: \d+[smh]\b)?)?"
 )
 FIRST_MACHINE = "ns1"
 

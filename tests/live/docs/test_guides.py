@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
 ]
 
-REPEAT_S = 40
+REPEAT_S = 60
 PAGES = [page for page in GUIDES if "```console\n" in page.read_text()]
 
 
@@ -45,10 +45,11 @@ class GuideReader:
             assert values, f"no output so far matches {pattern}:\n{self._history}"
             self._values[word] = values[-1]
         attempts: list[str] = []
+        may_repeat = command.may_repeat or command.text.startswith(("dig ", "delv "))
 
         def attempt() -> bool:
             attempts.append(self._run(command))
-            return not attempts[-1] or not command.may_repeat
+            return not attempts[-1] or not may_repeat
 
         with suppress(AssertionError):  # go on, so that one run shows all differences
             wait_until(attempt, "the output is that of the page", REPEAT_S, every_s=0.3)

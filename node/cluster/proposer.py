@@ -76,8 +76,16 @@ class RetryPolicy:
         if isinstance(outcome, Unknown):
             self.unknown = outcome
         if self._is_over(outcome, elapsed_s):
-            return self.unknown or outcome
+            return self.give_up(outcome)
         return None
+
+    def give_up(self, last_outcome: Outcome) -> Outcome:
+        """Return the outcome of a write that gets no further try, although its last one did not settle it."""
+        if self.unknown is not None:
+            return self.unknown
+        if isinstance(last_outcome, Committed):  # its request ID was refused as too old
+            return NotCommitted("busy", "this node is too far behind the others to write")
+        return last_outcome
 
     @property
     def pause_s(self) -> float:
@@ -96,8 +104,7 @@ class RetryPolicy:
             return Unknown(
                 "the result of an earlier attempt is no longer kept, because of too many other writes"
             )
-        behind = NotCommitted("busy", "this node is too far behind the others to write")
-        return behind if self._has_no_time(elapsed_s) else None
+        return self.give_up(outcome) if self._has_no_time(elapsed_s) else None
 
     def _is_over(self, outcome: NotCommitted | Unknown, elapsed_s: float) -> bool:
         if self._has_no_time(elapsed_s):
@@ -169,16 +176,22 @@ class Proposer:
 
     async def _retry(self, write: _Write, entry: Entry) -> Outcome:
         policy, started_s = write.policy, _now_s()
+        remaining_s = policy.timeout_s
         while True:
             # ``since`` must stay as it was once a try may be in the log, or its forgotten result would go unnoticed.
             if policy.unknown is None:
                 write.request_id = msgspec.structs.replace(write.request_id, since=self._applied_index())
             data = encode(msgspec.structs.replace(entry, request_id=write.request_id))
-            outcome = await self._propose(data, policy.timeout_s - (_now_s() - started_s))
+            outcome = await self._propose(data, remaining_s)
             result = policy.outcome_after(outcome, _now_s() - started_s)
             if result is not None:
                 return result
             await asyncio.sleep(policy.pause_s)
+            remaining_s = policy.timeout_s - (_now_s() - started_s)
+            # On a busy machine the pause can outlast the deadline. A try without time to wait for its result
+            # would turn "not committed" into "unknown".
+            if remaining_s <= 0:
+                return policy.give_up(outcome)
 
 
 def _now_s() -> float:

@@ -23,6 +23,7 @@ from node.state.model.command import (
 from node.state.model.command_types import PutRRset, ReportPush
 from node.state.state import Accepted, State
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
+from tests.node.probe.virtual_time import run_virtually
 from tests.node.state.conftest import ZONE, rrset, seeded
 
 NO_LEADER = NotCommitted("no-leader", "no leader is known")
@@ -66,14 +67,14 @@ class FakeReplica:
 def propose_all(
     replica: FakeReplica, *commands: Command, timeout_s: float = 5.0, request_id: RequestId | None = None
 ) -> list[Outcome]:
-    """Propose these commands concurrently."""
+    """Propose these commands concurrently, in virtual time."""
     proposer = Proposer(replica.propose, lambda: replica.state.index, ClientWriteQueue(State))
 
     async def main() -> list[Outcome]:
         each = (proposer.propose(Entry(command, 1, request_id=request_id), timeout_s) for command in commands)
         return list(await asyncio.gather(*each))
 
-    return asyncio.run(main())
+    return run_virtually(main)
 
 
 def serial(state: State) -> int:
@@ -122,6 +123,16 @@ def test_unknown_outcome_when_node_stops(reason: str) -> None:
     outcome_ = NotCommitted(reason, "")  # type: ignore[arg-type]
     assert [LOST] == propose_all(FakeReplica(("late", LOST), ("never", outcome_)), put())
     assert [outcome_] == propose_all(FakeReplica(("never", outcome_)), put())
+
+
+@pytest.mark.parametrize("first_outcome", [NO_LEADER, LOST])
+def test_no_try_begins_after_the_deadline(first_outcome: Outcome, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The machine stalls during the pause between two tries."""
+    sleep = asyncio.sleep
+    monkeypatch.setattr(asyncio, "sleep", lambda pause_s: sleep(pause_s + 10))
+    replica = FakeReplica(("never", first_outcome))
+    assert [first_outcome] == propose_all(replica, put(), timeout_s=5.0)
+    assert 1 == len(replica.attempts)
 
 
 def test_busy_log() -> None:
@@ -180,7 +191,7 @@ def test_evicted_result_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
         return outcome_
 
     proposer = Proposer(propose, lambda: replica.state.index, ClientWriteQueue(State))
-    outcome = asyncio.run(proposer.propose(Entry(put(), 1), 5.0))
+    outcome = run_virtually(lambda: proposer.propose(Entry(put(), 1), 5.0))
     assert isinstance(outcome, Unknown)
     assert "no longer kept" in outcome.detail
     assert 2 == len(replica.attempts)
@@ -193,7 +204,7 @@ def test_stale_first_attempt_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
         replica.apply(encode(Entry(put(f"192.0.2.{number}"), 1, request_id=RequestId("other", number, b"", 9))))
     indexes = iter((0, replica.state.index))
     proposer = Proposer(replica.propose, lambda: next(indexes), ClientWriteQueue(State))
-    outcome = asyncio.run(proposer.propose(Entry(put("192.0.2.9"), 1), 5.0))
+    outcome = run_virtually(lambda: proposer.propose(Entry(put("192.0.2.9"), 1), 5.0))
     assert isinstance(outcome, Committed)
     assert isinstance(outcome.result, Accepted)
     assert 2 == len(replica.attempts)

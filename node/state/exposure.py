@@ -2,15 +2,16 @@
 
 import re
 from collections.abc import Iterable, Iterator
+from functools import cache
 from typing import NamedTuple
 
 from node.health.selection import record_of
 from node.health.service import HostName, parse_endpoint
 from node.state.former_records import HOST_TYPES, servers_in, servers_outside_zone
-from node.state.state import FormerRecord, State, iter_publishers
+from node.state.state import FormerRecord, ServiceState, State, addresses_of, iter_publishers
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, ANY, A, RRset, served_rrset
+from node.zone.rrset import AAAA, ANY, CNAME, DNAME, NS, A, RRset, served_rrset
 
 
 class Publication(NamedTuple):
@@ -51,10 +52,54 @@ def find_exposure(state: State, server: str) -> Exposure:
         return data == wanted or (data in addresses and name != host)
 
     former = [row for row in iter_former_records(state) if row.type == ANY or counts(row.name, row.server)]
+    key, former_names = str(parse_endpoint(server)), {row.name for row in former if row.type != ANY}
+    endpoints = (
+        (stored, key)
+        for fqdn, stored in until_cancelled(state.services.items())
+        if fqdn in former_names or key in dict(stored.endpoints)
+    )
+    former += find_bypasses(state, endpoints).difference(former)
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
     publications = find_publications(state, {wanted, *addresses})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
     return Exposure(sorted(published), former)
+
+
+def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -> set[FormerRecord]:
+    """Return the former records by which resolvers may reach these endpoints without asking their services.
+
+    Example: www was a CNAME to lb.example.net before it became a service. A resolver that still has the CNAME does
+    not notice a drain. We cannot know where such a record leads, so it counts unless it names another endpoint.
+    """
+
+    @cache
+    def redirections_in(apex: Name) -> dict[tuple[Name, int], list[FormerRecord]]:
+        rows: dict[tuple[Name, int], list[FormerRecord]] = {}
+        for row in state.former_records[apex].rows if apex in state.former_records else ():
+            if row.type in (CNAME, DNAME) or (row.type == NS and row.name != apex):
+                rows.setdefault((row.name, row.type), []).append(row)
+        return rows
+
+    bypasses: set[FormerRecord] = set()
+    for stored, key in endpoints:
+        redirections = redirections_in(stored.zone)
+        if not redirections:
+            continue
+        fqdn, *ancestors = iter_ancestors(stored.service.fqdn)
+        sources = [(fqdn, CNAME), (fqdn, NS)]
+        for above in ancestors:
+            sources += (Name(b"\x01*" + above), CNAME), (above, DNAME), (above, NS)
+        addresses = set(addresses_of(stored, key))
+        other_hosts = {
+            server_bytes(name)
+            for name, host in stored.hosts.items()
+            if name != key and host.addresses and addresses.isdisjoint(host.addresses)
+        }
+        for source in sources:
+            # Later rows are the service's own answers, or those of a wildcard that no longer covered its name.
+            earlier = (row for row in redirections.get(source, ()) if row.index <= stored.index)
+            bypasses.update(row for row in earlier if row.type != CNAME or row.server not in other_hosts)
+    return bypasses
 
 
 def find_address_rrsets(state: State, host: Name) -> list[RRset]:

@@ -13,7 +13,7 @@ from operator import attrgetter
 from immutables import Map
 from msgspec.structs import replace
 
-from node.health.selection import record_of
+from node.health.selection import SERVICE_TYPES, record_of
 from node.health.service import HostName, RecordValue
 from node.state.state import (
     FormerRecord,
@@ -28,7 +28,7 @@ from node.state.state import (
 from node.util.times import is_in_future
 from node.zone.address_hints import SVCB_TYPES, iter_literal_hints
 from node.zone.budget import try_charge
-from node.zone.name import ROOT, Name
+from node.zone.name import ROOT, Name, iter_ancestors
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
     AAAA,
@@ -213,6 +213,26 @@ def _iter_inherited_losses(
             )
 
 
+def _iter_wildcard_losses(before: State, new: Publisher) -> Iterator[_Loss]:
+    """Yield what a wildcard answered for the name of a new service or ALIAS, although no record left the zone.
+
+    Plain records get no such rows: a zone may get thousands of them at once, and folded rows prolong every wait.
+    """
+    fqdn, zone = new.definition.fqdn, before.zones[new.zone]
+    # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
+    encloser = next((above for above in iter_ancestors(fqdn) if (zone.node(above) or NO_NODE).is_visible), fqdn)
+    if encloser == fqdn:
+        return
+    wildcard = Name(b"\x01*" + encloser)
+    of_classes = (row.rrset for row in before.class_rrsets.get(wildcard, ()) if row.zone == zone.name)
+    for rrset in (*(zone.node(wildcard) or NO_NODE).plain, *of_classes):
+        if rrset.type in SERVICE_TYPES and rrset.is_served:
+            if try_charge(len(rrset.rdatas)):
+                yield from ((fqdn, rrset.type, server, rrset.ttl) for server in servers_in(rrset))
+            else:
+                yield zone.name, ANY, b"", rrset.ttl
+
+
 def _iter_losses_outside_zones(
     before: State, after: State, class_names: Collection[Name], publishers: Collection[Name]
 ) -> Iterator[tuple[Name, _Loss]]:
@@ -227,8 +247,10 @@ def _iter_losses_outside_zones(
         for row in before.class_rrsets.get(name, ()):
             if (rrset := kept.get(row.key)) is not row.rrset:
                 yield from ((row.zone, loss) for loss in _rrset_losses(row.rrset, rrset))
-    for fqdn in publishers:
+    for fqdn in sorted(publishers):  # the budget must run out at the same name on all nodes
         old, new = find_publisher(before, fqdn), find_publisher(after, fqdn)
+        if old is None and new is not None and new.zone in before.zones:
+            yield from ((new.zone, loss) for loss in _iter_wildcard_losses(before, new))
         if old is None or (not old.hosts and old.zone in before.zones and old.definition.answer != "cname"):
             continue
         servers = set(servers_outside_zone(before, old))

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from node.health.selection import record_of
-from node.state.exposure import server_bytes
+from node.state.exposure import find_bypasses, server_bytes
 from node.state.former_records import CACHED_S_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import BatchCommand, ChangeZone, Command, CommitImport, DeleteEndpoint
@@ -95,9 +95,13 @@ def _find_withdrawn(step: Command) -> tuple[EndpointKey, ...]:
 def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[FormerRecord]:
     """Return the rows that a write waits for, in any order. Those of the write itself may have wrong times."""
     servers = {server for key in scope.withdrawn for server in _iter_servers(state, key)}
+    endpoints = (
+        (state.services[key.fqdn], key.address) for key in scope.withdrawn if key.fqdn in state.services
+    )
+    bypasses = list(find_bypasses(state, endpoints))
     if scope.is_withdrawal:
         # Older answers without the server do not matter: www had TTL 1800 before it got the address that is drained.
-        return [
+        return bypasses + [
             row
             for apex, former in state.former_records.items()
             for row in former.rows
@@ -125,7 +129,7 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             )
         elif servers and former.until_ms > now_ms:
             rows += (row for row in former.rows if row.server in servers or row.index == scope.index)
-    return rows
+    return bypasses + rows
 
 
 def _iter_servers(state: State, key: EndpointKey) -> Iterator[bytes]:

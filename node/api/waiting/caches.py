@@ -16,6 +16,7 @@ from node.responses.times import format_time
 from node.state.exposure import (
     Publication,
     find_address_rrsets,
+    find_bypasses,
     find_exposure,
     find_publications,
     iter_former_records,
@@ -158,9 +159,11 @@ async def confirm_if_ended(context: ApiContext, holder: Holder, words: str) -> d
 
 def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> CacheWait:
     """Return how long resolvers may keep an endpoint under the names of its service's zone."""
-    former, server = context.state().former_records.get(stored.zone), server_bytes(key)
+    state = context.state()
+    former, server = state.former_records.get(stored.zone), server_bytes(key)
     rows = () if former is None else former.rows
-    return _measure(context, (row for row in rows if row.server == server or row.type == ANY))
+    direct = (row for row in rows if row.server == server or row.type == ANY)
+    return _measure(context, (*direct, *find_bypasses(state, [(stored, key)])))
 
 
 def _own_addresses(state: State, host: Name) -> list[str]:

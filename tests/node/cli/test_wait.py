@@ -235,6 +235,72 @@ def test_drain_waits_only_for_answers_with_its_address(
     assert (0, [seconds + 1]) == (repeated.code, sleeper.sleeps)
 
 
+@pytest.mark.parametrize(
+    ("record", "is_deleted", "seconds"),
+    [
+        ("shop.eu CNAME lb.example.net.", False, 1800),
+        ("shop.eu CNAME web.example.org.", False, 1800),
+        ("shop.eu ALIAS web.example.org.", False, 1800),
+        (f"* A {SERVER}", False, 1800),
+        ("* ALIAS web.example.org.", False, 1800),
+        ("*.eu CNAME lb.example.net.", False, 1800),
+        ("* CNAME lb.example.net.", True, 1800),
+        ("eu DNAME example.net.", True, 1800),
+        ("shop.eu NS ns.example.net.", True, 1800),
+        ("* A 192.0.2.99", False, 5),
+        ("eu CNAME lb.example.net.", True, 5),
+    ],
+)
+def test_drain_waits_for_what_answered_before_the_service(
+    run_commands: RunCommands,
+    cluster: FakeCluster,
+    sleeper: Sleeper,
+    record: str,
+    is_deleted: bool,
+    seconds: int,
+) -> None:
+    put(cluster, "web", SERVER, 1800)
+    name, type_, data = record.split()
+    results = run_commands(
+        f"record set {name}.example.org {type_} {data} --ttl 30m",
+        *([f"record delete {name}.example.org {type_} --yes"] if is_deleted else []),
+        f"service create shop.eu.example.org {SERVER} 192.0.2.13 --replace --check none --ttl 5s",
+        f"endpoint drain shop.eu.example.org/{SERVER} --wait expired",
+    )
+    assert [] == [result.err for result in results if result.code]
+    assert [seconds + 1] == sleeper.sleeps
+    assert f"clients notice within about {format_wait(seconds)} " in results[-1].out
+
+
+@pytest.mark.parametrize("verb", ["drain", "delete --yes"])
+def test_wait_counts_the_cname_that_a_service_replaced(
+    run_commands: RunCommands, cluster: FakeCluster, verb: str
+) -> None:
+    put(cluster, "shop", "lb.example.net.", 1800, "CNAME")
+    *_, endpoint, unrelated = run_commands(
+        f"service create shop.example.org {SERVER} 192.0.2.13 --replace --check none",
+        f"endpoint {verb} shop.example.org/{SERVER}",
+        f"wait {SERVER} --dry-run",
+        "wait 192.0.2.99 --dry-run",
+    )
+    assert "shop.example.org (TTL 1800)" in endpoint.out
+    assert 0 == unrelated.code
+
+
+@pytest.mark.parametrize(("host", "seconds"), [("old", 1800), ("new", 5)])
+def test_replaced_cname_counts_only_for_the_endpoint_that_it_named(
+    run_commands: RunCommands, cluster: FakeCluster, host: str, seconds: int
+) -> None:
+    put(cluster, "old", SERVER, 60)
+    put(cluster, "new", "192.0.2.13", 60)
+    put(cluster, "shop", "old.example.org.", 1800, "CNAME")
+    _, drained = run_commands(
+        "service create shop.example.org old.example.org new.example.org --replace --check none --ttl 5s",
+        f"endpoint drain shop.example.org/{host}.example.org",
+    )
+    assert f"clients notice within about {format_wait(seconds)} " in drained.out
+
+
 def test_drain_of_a_server_that_registers_itself(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "in.fra", SERVER, 60)
     _, undrained, drained = run_commands(

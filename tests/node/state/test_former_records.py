@@ -135,6 +135,16 @@ def test_service_that_only_push_targets_have(log: HostCluster) -> None:
     assert 30 == cached_s(log)
 
 
+@pytest.mark.parametrize(("existing", "is_covered"), [("mail", True), ("www", False), ("below.www", False)])
+def test_new_service_remembers_the_wildcard_that_answered(
+    log: HostCluster, existing: str, is_covered: bool
+) -> None:
+    log.do(put("*", SERVER))
+    log.do(record(f"{existing}.example.org", "TXT", "text"))
+    log.do(pool(WWW, OTHER))
+    assert ([WWW] if is_covered else []) == [plain(row.name) for row in find_exposure(log.state, SERVER).former]
+
+
 def test_records_of_classes() -> None:
     cluster = with_classes()
     assert ["mail.example.org A"] == published(cluster.state, "10.0.0.25")

@@ -11,6 +11,7 @@ from uuid import uuid4
 import msgspec
 from msgspec.structs import replace
 
+from node.health.flap_damping import HoldKind
 from node.imports.errors import ImportRefused
 from node.imports.zone_backup import ZoneBackup
 from node.imports.zone_file import pause
@@ -161,7 +162,7 @@ class ZoneRestore:
                 replace(endpoint, probe_from=tuple(name for name in endpoint.probe_from if name in members))
             )
         service = replace(stored.service, endpoints=tuple(endpoints))
-        health = tuple(_iter_health(stored))
+        health = tuple(_iter_health(stored, self._now_ms))
         command = PutService(
             service, 0, stored.has_limited_check, stored.limited_with_fallbacks, first_health=health
         )
@@ -203,16 +204,27 @@ class ZoneRestore:
         return applied.result if isinstance(applied.result, Refused) else None
 
 
-def _iter_health(stored: ServiceState) -> Iterator[FirstHealth]:
-    """Yield the health that each endpoint and address has in the backup."""
-    is_manual = stored.service.failback.kind == "manual"
-    held_hosts = {row.host for _, row in stored.endpoints if row.hold is not None}
+def _iter_health(stored: ServiceState, now_ms: int) -> Iterator[FirstHealth]:
+    """Yield the health that each endpoint and address has in the backup.
+
+    A hold that has not ended starts again, because nobody has seen whether the endpoint was steady since.
+    """
+    failback = stored.service.failback.kind
+    holds: dict[str, HoldKind] = {}
     for key, row in stored.endpoints:
         # One that was down and is up now has recovered, so it waits as it would in a running service.
         has_failed = row.verdict == "down" and not row.is_new and not row.is_blind
-        is_held = row.hold is not None or key in held_hosts
-        needs_failback = is_manual and (has_failed or is_held) and key not in stored.published
-        yield FirstHealth(key, row.verdict, row.is_new or row.verdict == "undecided", needs_failback)
+        is_out = key not in stored.published
+        if row.hold is not None and is_out and failback == "manual":
+            holds[key] = "failback"
+        elif row.hold is not None and not 0 < row.hold.until_ms <= now_ms:
+            holds[key] = row.hold.kind
+        elif has_failed and is_out and failback != "auto":
+            holds[key] = "failback"
+        if key in holds and row.host and row.host not in stored.published:
+            holds[row.host] = holds[key]  # so that it is reported if the name returns with other addresses
+    for key, row in stored.endpoints:
+        yield FirstHealth(key, row.verdict, row.is_new or row.verdict == "undecided", holds.get(key))
 
 
 def _require_restorable(state: State, backup: ZoneBackup) -> None:

@@ -154,13 +154,18 @@ async def _with_verdicts(context: ApiContext, restore: ZoneRestore) -> tuple[Ste
 
 
 def _iter_lost_holds(state: State, restore: ZoneRestore) -> Iterator[str]:
-    """Report endpoints that did not wait for a failback: nothing else was up, or a host name has other addresses."""
+    """Report held endpoints that are published: nothing else was up, or a host name has other addresses."""
     for step in restore.steps:
         if isinstance(step, PutService) and (stored := state.services.get(step.service.fqdn)):
-            waiting = {health.address for health in step.first_health if health.needs_failback}
+            holds = {health.address: health.hold for health in step.first_health if health.hold}
+            failback = "a manual failback" if step.service.failback.kind == "manual" else "its failback time"
+            texts = {
+                "failback": f"no longer waits for {failback}",
+                "flapping": "is in DNS although it was flapping",
+            }
             for key, row in stored.endpoints:
-                if key in waiting and row.verdict == "up" and key in stored.published:
-                    yield f"{plain(step.service.fqdn)}/{key} no longer waits for a manual failback"
+                if key in holds and row.verdict == "up" and key in stored.published:
+                    yield f"{plain(step.service.fqdn)}/{key} {texts[holds[key]]}"
 
 
 async def _probe(context: ApiContext, restore: ZoneRestore, fqdn: Name) -> dict[str, bool]:

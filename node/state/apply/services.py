@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 import msgspec
 
-from node.health.flap_damping import Hold
+from node.health.flap_damping import Hold, allows_hold
 from node.health.selection import managed_types
 from node.health.service import (
     Alias,
@@ -130,18 +130,19 @@ def _with_first_health(
     draft: Draft, stored: ServiceState, first_health: tuple[FirstHealth, ...]
 ) -> ServiceState:
     by_address = {health.address: health for health in scan(first_health)}
-    index, at_ms, is_manual = draft.index, draft.entry.at_ms, stored.service.failback.kind == "manual"
+    index, at_ms, service = draft.index, draft.entry.at_ms, stored.service
     rows = {}
     for key, row in stored.endpoints:
         health = by_address.get(key, FirstHealth(key))
         is_up = health.verdict == "up"
+        hold = Hold(health.hold, index, at_ms) if health.hold and (is_up or health.hold == "flapping") else None
         rows[key] = msgspec.structs.replace(
             row,
             verdict=health.verdict,
             index=0 if health.verdict == "undecided" else index,
             at_ms=at_ms,
             is_new=health.is_new and not is_up,
-            hold=Hold("failback", index, at_ms) if is_up and is_manual and health.needs_failback else None,
+            hold=hold if hold and allows_hold(hold, service.flap_limit, service.failback) else None,
         )
     return msgspec.structs.replace(stored, endpoints=tuple(rows.items()))
 

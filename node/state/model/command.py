@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
+from node.health.flap_damping import HoldKind
 from node.health.service import Endpoint, Service, ServiceDefaults
 from node.health.terms import HealthVerdict
 from node.state.model import class_types, secondary_types  # noqa: F401  # they define commands
@@ -251,8 +252,8 @@ class FirstHealth(msgspec.Struct, frozen=True, omit_defaults=True):
     verdict: HealthVerdict = "undecided"
     is_new: bool = True
     """It is not known to have been up before; see ``EndpointState.is_new``."""
-    needs_failback: bool = False
-    """If it is up, it waits for a manual failback."""
+    hold: HoldKind | None = None
+    """The hold that starts for it. A wait for a failback starts only if it is up."""
 
 
 class PutService(BaseCommand, frozen=True):

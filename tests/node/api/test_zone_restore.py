@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.api.v1 import zone_restore
 from node.cluster.parent_ds import ParentDs
-from node.health.flap_damping import Failback
+from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import HostName
 from node.imports.zone_backup import ZoneBackup, extract_zone
 from node.probe.permissions import CheckPermissions
@@ -32,6 +32,7 @@ from node.state.model.command import (
     SetZoneMetadata,
 )
 from node.state.model.command_types import (
+    ApplySchedule,
     EndpointKey,
     KeepSignatures,
     LeaseRequest,
@@ -239,6 +240,48 @@ def test_wait_for_a_manual_failback_stays(api: Api, votes: tuple[bool, ...]) -> 
     assert [] == restore(api, saved)["problems"]
     api.cluster.vote("192.0.2.10", True)
     assert ("2001:db8::12",) == api.cluster.state.services[WWW].published
+
+
+TIMED_HOLDS = [{"failback": Failback("after", 300_000)}, {"flap_limit": FlapLimit(2, hold_ms=300_000)}]
+
+
+def run_schedule(api: Api, after_ms: int = 0) -> None:
+    api.cluster.now_ms += after_ms
+    do(api, ApplySchedule(api.cluster.now_ms))
+
+
+def delete_with_hold(api: Api, other: str, settings: dict[str, Any]) -> ZoneBackup:
+    """Return a backup in which 192.0.2.10 is up but held, and delete the zone."""
+    do(api, PutService(make_service("192.0.2.10", other, **settings)))
+    api.cluster.vote(other, True)
+    for is_up in (True, False, True):
+        api.cluster.vote("192.0.2.10", is_up)
+    run_schedule(api)
+    saved = back_up(api)
+    assert (other,) == saved.services[0].published
+    delete(api)
+    return saved
+
+
+@pytest.mark.parametrize("settings", TIMED_HOLDS)
+@pytest.mark.parametrize(("age_ms", "is_held"), [(100_000, True), (400_000, False)])
+def test_timed_hold_stays_unless_it_has_ended(
+    api: Api, settings: dict[str, Any], age_ms: int, is_held: bool
+) -> None:
+    saved = delete_with_hold(api, "2001:db8::12", settings)
+    api.cluster.now_ms += age_ms
+    assert [] == restore(api, saved)["problems"]
+    api.cluster.vote("192.0.2.10", True)
+    run_schedule(api)
+    assert is_held == ("192.0.2.10" not in api.cluster.state.services[WWW].published)
+    run_schedule(api, 300_000)
+    assert "192.0.2.10" in api.cluster.state.services[WWW].published
+
+
+@pytest.mark.parametrize("settings", TIMED_HOLDS)
+def test_held_endpoint_that_is_needed_is_reported(api: Api, settings: dict[str, Any]) -> None:
+    (problem,) = restore(api, delete_with_hold(api, "192.0.2.11", settings))["problems"]
+    assert problem.startswith("www.example.org/192.0.2.10 ")
 
 
 @pytest.mark.parametrize("is_voted_down", [False, True])

@@ -9,7 +9,7 @@ from node.cli.output import Column, Printer, age_column, field_column, or_dash, 
 from node.cli.times import age_s, grouped
 from node.health.endpoint_texts import STATES, shown_state, words_of
 from node.responses.node_status import NodeStatus
-from node.responses.problem_summary import cluster_health, describe_services, merge_problems
+from node.responses.problem_summary import cluster_health, describe_services, describe_zones, merge_problems
 from node.responses.problems import StatusProblem
 from node.responses.push import TargetRow
 from node.responses.services import ServiceSummary
@@ -210,8 +210,8 @@ def headline(status: ClusterStatus) -> str:
         return f"This node ({status.node}) has halted and {answers}."
     if not status.quorum:
         return f"Cluster {cluster} has no quorum and refuses changes: {nodes}."
-    sentence, services = f"Cluster {cluster} is {cluster_health(status)}: {nodes}.", describe_services(status)
-    return f"{services}. {sentence}" if services else sentence
+    sentence = f"Cluster {cluster} is {cluster_health(status)}: {nodes}."
+    return ". ".join(filter(None, (describe_services(status), describe_zones(status), sentence)))
 
 
 def problem_lines(problems: Iterable[StatusProblem], out: Printer) -> list[str]:

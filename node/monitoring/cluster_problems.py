@@ -152,7 +152,7 @@ def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem
 
     After a power cut, the clock is more likely to be wrong than the signatures.
     """
-    if problem.code not in ("signatures_end", "signatures_ahead"):
+    if problem.code not in ("signatures_end", "foreign_signatures_end", "signatures_ahead"):
         return problem
     doubt = f"check the clock of {node} first: it shows {format_time(now_ms)}, which no majority of the nodes confirms"
     return replace(problem, text=f"{problem.text}; {doubt}")

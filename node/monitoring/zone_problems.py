@@ -137,7 +137,7 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
         )
         text = f"signatures of {plain(zone)} {when} and this cluster does not renew them; {advice}"
         is_close = left_s < (limit_s // 4 if is_secondary else 3 * DAY_S)
-        yield Fault("signatures_end", "critical" if is_close else "warning", text, plain(zone))
+        yield Fault("foreign_signatures_end", "critical" if is_close else "warning", text, plain(zone))
 
 
 def _find(state: State) -> ZoneFindings:

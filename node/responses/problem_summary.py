@@ -18,6 +18,18 @@ SERVICE_FAILURES = (
 )
 ENDPOINT_CODES = (*SERVICE_FAILURES, "failback")
 """Problems that the servers behind a service cause, while the cluster works as it should."""
+ZONE_CODES = (
+    "ds_missing",
+    "ds_mismatch",
+    "not_delegated",
+    "foreign_signatures_end",
+    "nsec3_too_expensive",
+    "apex_deleted",
+)
+"""Problems that the owner of a zone causes, in its records or at its registrar.
+
+They keep their severity in the zones of tenants: the operator's own programs have such limited tokens, too.
+"""
 
 
 def health_of(problems: Iterable[StatusProblem]) -> Health:
@@ -29,10 +41,10 @@ def health_of(problems: Iterable[StatusProblem]) -> Health:
 
 
 def cluster_health(status: ClusterStatus) -> Health:
-    """Return the health without the failures of endpoints, which ``status.health`` includes."""
-    if not describe_services(status):
+    """Return the health without the problems of endpoints and zones, which ``status.health`` includes."""
+    if not describe_services(status) and not describe_zones(status):
         return status.health
-    return health_of(problem for problem in status.problems if problem.code not in ENDPOINT_CODES)
+    return health_of(problem for problem in status.problems if problem.code not in ENDPOINT_CODES + ZONE_CODES)
 
 
 def describe_services(status: ClusterStatus) -> str:
@@ -45,6 +57,14 @@ def describe_services(status: ClusterStatus) -> str:
         for word, names in (("down", down), ("degraded", degraded))
         if names
     )
+
+
+def describe_zones(status: ClusterStatus) -> str:
+    """Return a text such as "Zone example.org needs attention"; empty if no zone does."""
+    zones = {problem.subject for problem in status.problems if problem.code in ZONE_CODES}
+    if len(zones) > 1:
+        return f"{len(zones)} zones need attention"
+    return f"Zone {min(zones)} needs attention" if zones else ""
 
 
 def merge_problems(status: ClusterStatus) -> list[StatusProblem]:

@@ -21,7 +21,7 @@ from node.cli.output import Column, size
 from node.cli.session import Session
 from node.cli.status_view import read_pushes, running_text
 from node.responses.node_status import NodeStatus
-from node.responses.problem_summary import ENDPOINT_CODES, merge_problems
+from node.responses.problem_summary import ENDPOINT_CODES, ZONE_CODES, merge_problems
 from node.responses.status import ClusterStatus
 from node.responses.zones import ListedZone, ZoneCheck
 from node.util.text import pluralize
@@ -148,7 +148,9 @@ def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:
         yield CheckResult("quorum", "critical", text, "qdns status")
     for problem in merge_problems(status):
         verdict: Verdict = _VERDICTS.get(problem.severity, "ok")
-        topic = "service" if problem.code in ENDPOINT_CODES else "cluster"
+        topic = (
+            "service" if problem.code in ENDPOINT_CODES else "zone" if problem.code in ZONE_CODES else "cluster"
+        )
         yield CheckResult(topic, verdict, problem.text, " ".join(problem.next))
     versions = {node.version for node in nodes if node.version}
     if len(versions) > 1:

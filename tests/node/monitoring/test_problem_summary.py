@@ -3,9 +3,13 @@
 from node.cli.status_view import headline
 from node.monitoring.cluster_status import build_status
 from node.responses.problem_summary import merge_problems
+from node.state.model.command import PutZone
 from node.util.faults import Fault, faults
-from tests.node.api.conftest import FakeCluster
+from node.zone.name import from_text
+from tests.node.api.conftest import SETTINGS, Api, FakeCluster
+from tests.support.api.dnssec import sign
 from tests.support.api.status import decided, peers
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 
 def test_a_failed_endpoint_degrades_its_service(cluster: FakeCluster) -> None:
@@ -31,3 +35,34 @@ def test_one_cause_is_one_problem(cluster: FakeCluster) -> None:
         "ns1: cannot sign a2.test (also on ns2)",
         "ns3: no file",
     ] == sorted(problem.text for problem in merge_problems(status))
+
+
+def test_a_wrong_ds_at_the_registrar_blames_its_zone(cluster: FakeCluster) -> None:
+    faults.begin(Fault("ds_mismatch", "critical", "resolvers refuse it", "example.org"), "example.org")
+    status = build_status(decided(cluster).context(), peers(cluster))
+    assert headline(status).startswith(f"Zone example.org needs attention. Cluster {status.cluster} is healthy")
+    assert "critical" == status.health
+
+
+def test_a_tenant_breaks_only_its_zone(api: Api) -> None:
+    cluster = decided(api.cluster)
+    cluster.do(PutZone(from_text("sub.example.org"), SETTINGS))
+    api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).raise_for_status()
+    api.put(
+        "/v1/tokens/ci", json=body("records:write zone=example.org"), headers=bearer(ADMIN)
+    ).raise_for_status()
+    for type_, rdata in (("NS", "ns.example.net."), ("DS", f"1 13 2 {'ab' * 32}")):
+        path = f"/v1/zones/example.org/rrsets/sub.example.org/{type_}"
+        api.put(path, json={"rdatas": [rdata]}, headers=bearer(SECRET)).raise_for_status()
+    status = build_status(cluster.context(), peers(cluster))
+    assert headline(status).startswith(
+        f"Zone sub.example.org needs attention. Cluster {status.cluster} is healthy"
+    )
+    assert "degraded" == status.health
+
+
+def test_signatures_that_the_cluster_fails_to_renew_blame_the_cluster(cluster: FakeCluster) -> None:
+    sign(decided(cluster))
+    cluster.now_ms += 40 * 86_400_000
+    status = build_status(cluster.context(), peers(cluster))
+    assert headline(status).startswith(f"Cluster {status.cluster} is critical")

@@ -52,7 +52,7 @@ def problems(cluster: FakeCluster) -> list[tuple[str, str, str]]:
 )
 def test_imported_signatures_that_end(cluster: FakeCluster, left_s: tuple[int, ...], severity: str) -> None:
     put(decided(cluster), ZONE, signatures(ZONE, SOA, *left_s))
-    assert ([("signatures_end", "example.org", severity)] if severity else []) == problems(cluster)
+    assert ([("foreign_signatures_end", "example.org", severity)] if severity else []) == problems(cluster)
 
 
 def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,7 +71,7 @@ def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch
         read.clear()
         rows = find_own_problems(context, peers(cluster))
         assert len(read) <= 5 + 2
-    assert ["signatures_end"] == [row.code for row in rows]
+    assert ["foreign_signatures_end"] == [row.code for row in rows]
     put(cluster, ZONE, signatures(names[7], A, 30 * DAY_S))
     assert [] == find_own_problems(context, peers(cluster))
 

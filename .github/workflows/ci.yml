@@ -26,7 +26,7 @@ jobs:
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # tests read the tags
+          fetch-depth: 0 # the upgrade test starts from an earlier commit or tag
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:

@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 from raft.formats import FORMAT
@@ -54,14 +55,21 @@ def greet(_context, _request):
 
 
 def find_last_release() -> str | None:
-    """Return the tag of the newest release, or else the candidate's commit; None in a tree without history."""
+    """Return the tag of the newest release, or else the candidate's commit; without either, warn and return None."""
     tags = [tag for tag in list_tags() or () if re.fullmatch(r"v\d+\.\d+\.\d+", tag)]
     if tags:
         return max(tags, key=lambda tag: tuple(map(int, tag[1:].split("."))))
     lookup = subprocess.run(
         ["git", "cat-file", "-e", CANDIDATE_COMMIT], cwd=ROOT, check=False, capture_output=True
     )
-    return CANDIDATE_COMMIT if lookup.returncode == 0 else None
+    if lookup.returncode == 0:
+        return CANDIDATE_COMMIT
+    warnings.warn(
+        f"no upgrade from a real release is tested: the git history has neither a release tag nor {CANDIDATE_COMMIT}; "
+        "run git fetch --unshallow --tags, or correct CANDIDATE_COMMIT",
+        stacklevel=2,
+    )
+    return None
 
 
 def extract_release(tag: str, folder: Path) -> Path:

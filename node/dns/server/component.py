@@ -380,7 +380,7 @@ def count_udp_workers(table: DnsTable) -> int:
     reason = why_no_workers()
     if reason:
         logger.warning("dns.slow", reason=reason, instead="the main process answers")
-        text = f"DNS answers are slow: {reason}. To accept that, write udp_workers = 0 in [dns]"
+        text = f"DNS answers are slow: {reason}. To accept the lower speed, write udp_workers = 0 in [dns]"
         faults.begin(Fault("no_compiled_reader", "warning", text))
         return 0
     if table.udp_workers == "auto":

@@ -120,3 +120,23 @@ def test_no_workers_start_without_the_compiled_reader(
     assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))
     assert ["warning"] * is_problem == [result.verdict for result in results]
+
+
+@pytest.mark.parametrize(
+    ("machine", "bits", "advice"),
+    [
+        ("armv7l", 32, "(armv7l), so use 64-bit Linux on x86-64 or aarch64"),
+        ("riscv64", 64, "(riscv64), so use 64-bit Linux on x86-64 or aarch64"),
+        ("aarch64", 32, "32-bit Python on aarch64, so install a 64-bit operating system"),
+    ],
+)
+def test_unsupported_machine_is_named_with_advice(
+    monkeypatch: pytest.MonkeyPatch, machine: str, bits: int, advice: str
+) -> None:
+    table = settings_of("").table
+    monkeypatch.setattr("platform.machine", lambda: machine)
+    monkeypatch.setattr("sys.maxsize", 2 ** (bits - 1) - 1)
+    with structlog.testing.capture_logs() as lines:
+        assert 0 == component.count_udp_workers(table)
+    assert advice in lines[0]["reason"]
+    assert advice in faults.present()[0].text

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
+from node.util.regular_files import NotRegularFile, open_regular
 
 if TYPE_CHECKING:
     import requests
@@ -31,6 +32,7 @@ KILL_TIMEOUT_S = 5.0
 VISIBLE_TIMEOUT_S = 1.0
 VISIBLE_POLL_S = 0.001
 LOG_TAIL_BYTES = 16_384
+PID_BYTES_MAX = 32
 PS_TIMEOUT_S = 5.0
 PROC = Path("/proc")
 
@@ -52,7 +54,8 @@ class NodeProcess:
     def last_pid(self) -> int | None:
         """Return the process ID in the pid file."""
         try:
-            return int(self.pid_path.read_text("ascii"))
+            with open(self.pid_path, "rb", opener=open_regular) as pid_file:
+                return int(pid_file.read(PID_BYTES_MAX))
         except (OSError, ValueError):
             return None
 
@@ -61,8 +64,8 @@ class NodeProcess:
         self.pid_path.parent.mkdir(parents=True, exist_ok=True)
         self.forget()
         with (
-            open(self.log_path, "ab", opener=_open_no_link) as log,
-            open(self.pid_path, "wb", buffering=0, opener=_open_no_link) as pid_file,
+            open(self.log_path, "ab", opener=_open_or_fail) as log,
+            open(self.pid_path, "wb", buffering=0, opener=_open_or_fail) as pid_file,
         ):
             # A full disk fails here with ``OSError``. In the child it would be an error without a reason.
             pid_file.write(b"\n")
@@ -112,7 +115,7 @@ class NodeProcess:
     def log_tail(self, lines: int) -> list[str]:
         """Return the last lines of the log."""
         try:
-            with self.log_path.open("rb") as log:
+            with open(self.log_path, "rb", opener=open_regular) as log:
                 log.seek(max(0, log.seek(0, os.SEEK_END) - LOG_TAIL_BYTES))
                 text = log.read().decode("utf-8", "replace")
         except OSError:
@@ -267,7 +270,7 @@ class LocalCluster:
     def locked(self) -> Iterator[None]:
         """Lock out other ``qdns cluster`` commands that start or stop nodes. Raises ``Failure``."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        with open(self.directory / "lock", "a+", opener=_open_no_link) as lock:
+        with open(self.directory / "lock", "a+", opener=_open_or_fail) as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -489,13 +492,8 @@ def log_facts(members: Sequence[LocalNode]) -> list[str]:
     return facts
 
 
-def _open_no_link(path: Path | str, flags: int) -> int:
-    """Root also works in the folder of the service's user, whose symbolic link could make it write to any file."""
+def _open_or_fail(path: Path | str, flags: int) -> int:
     try:
-        return os.open(path, flags | os.O_NOFOLLOW, 0o666)
-    except OSError as error:
-        if error.errno != errno.ELOOP:
-            raise
-        raise Failure(
-            f"cannot open {path}: it is a symbolic link", ExitCode.CONFLICT, hint="delete it"
-        ) from None
+        return open_regular(path, flags)
+    except NotRegularFile as error:
+        raise Failure(f"cannot open {path}: {error.strerror}", ExitCode.CONFLICT, hint="delete it") from None

@@ -13,7 +13,7 @@ from node.util.version import version
 from scripts.build_deb import LIBRARIES, PYTHONS
 from tests.docs.commands import QDNS, blocks
 from tests.live.deploy.conftest import CHECK_READER, check_demo, needs
-from tests.live.deploy.machines import boot
+from tests.live.deploy.machines import boot, boot_without_systemd, overlay
 from tests.live.release import MIRROR, run
 from tests.support.netns import Lab
 from tests.support.nodes import ask
@@ -116,6 +116,23 @@ def test_install_and_remove(
     assert "" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
     inside(root, "getent", "passwd", "quorumdns", code=2)
     assert "data" == (root / "root/quorumdns-old/data/journal").read_text()
+
+
+def test_removal_stops_a_node_without_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
+    lab = Lab(1)
+    with contextlib.ExitStack() as stack:
+        stack.callback(lab.stop)
+        lab.start()
+        root = stack.enter_context(overlay(tmp_path / "machine", debian))
+        shutil.copy(package, root / "quorumdns.deb")
+        ssh = stack.enter_context(boot_without_systemd(lab, 1, root))
+        run(*ssh, f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}")
+        list_sockets = lab.command(1, "ss", "--no-header", "--listening", "--numeric", "--tcp", "--udp")
+        assert ":53 " in run(*list_sockets)
+        # The service's user could do this, and root would wait forever for a writer.
+        run(*ssh, "cd /var/lib/quorumdns/ns1/udp_workers; rm lock; mkfifo lock")
+        assert "stopped ns1" in run(*ssh, "dpkg --remove quorumdns")
+        wait_until(lambda: not run(*list_sockets), "the node and its workers have ended")
 
 
 @pytest.mark.machines

@@ -311,3 +311,18 @@ def test_log_is_not_written_through_a_link(qdns: Qdns, cluster: LocalCluster, fo
     assert not (folder / "nologin").exists()
     assert "symbolic link" in result.err
     assert "internal error" not in result.err
+
+
+@pytest.mark.parametrize("name", ["ns1.pid", "ns1/udp_workers/lock", "ns1/udp_workers/workers.json"])
+def test_named_pipe_does_not_block_down(qdns: Qdns, cluster: LocalCluster, name: str) -> None:
+    (cluster.directory / "ns1/udp_workers").mkdir(parents=True)
+    os.mkfifo(cluster.directory / name)
+    (cluster.directory / "ns1/udp_workers/lock").touch()
+    assert 0 == qdns("cluster", "down").code
+
+
+@pytest.mark.parametrize("name", ["lock", "ns1.log"])
+def test_named_pipe_is_not_written_to(qdns: Qdns, cluster: LocalCluster, name: str) -> None:
+    cluster.directory.mkdir(parents=True)
+    os.mkfifo(cluster.directory / name)
+    assert f"{name}: it is not a regular file" in qdns("cluster", "up", "--detach").err

@@ -105,11 +105,18 @@ def check_machine(config: "Config | None") -> Iterator[CheckResult]:
 
 
 def _check_workers(config: "Config") -> Iterator[CheckResult]:
+    from node.dns.server.component import WORKERS_DIRECTORY
+    from node.dns.worker.process import read_missing_protections
     from node.dns.worker.udp_workers import why_no_workers
 
-    if config.dns.udp_workers != 0 and (reason := why_no_workers()):
+    if config.dns.udp_workers == 0:
+        return
+    if reason := why_no_workers():
         text = f"DNS answers are slow on this machine: {reason}"
         yield CheckResult("workers", "warning", text, "to accept this, set udp_workers = 0 in [dns]")
+    elif missing := read_missing_protections(config.data_dir / WORKERS_DIRECTORY):
+        text = f"the sandbox of the UDP workers lacks {', '.join(missing)}"
+        yield CheckResult("workers", "warning", text, "use a kernel or container that permits this")
 
 
 def _data_directory(config: "Config") -> CheckResult:

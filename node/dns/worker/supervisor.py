@@ -555,16 +555,17 @@ class Supervisor:
             case ipc.PONG:
                 slot.last_error = ""
             case _:
-                _log_report(slot, message)
+                _log_report(slot, message, self._directory)
 
 
-def _log_report(slot: WorkerSlot, message: bytes) -> None:
+def _log_report(slot: WorkerSlot, message: bytes, directory: Path) -> None:
     """Log a worker's report. Raises ``ValueError`` if it is invalid, or if the worker would fill the log."""
     slot.reports += 1
     if slot.reports > _REPORTS_MAX:
         raise ValueError(f"more than {_REPORTS_MAX} reports")
     if message[:1] == ipc.SANDBOX:
-        process.log_sandbox(f"UDP {slot.number}", message)
+        missing = process.log_sandbox(f"UDP {slot.number}", message)
+        process.save_missing_protections(directory, missing)
     else:
         _log(slot, message[:1], ipc.read_text(message))
 

@@ -15,6 +15,7 @@ from unittest.mock import Mock
 import pytest
 import structlog.testing
 
+from node.cli.commands import doctor
 from node.dns.rate_limit import ACCOUNTS_BYTES
 from node.dns.server.tcp_supervisor import _read_client
 from node.dns.table import layout
@@ -22,8 +23,9 @@ from node.dns.table.heap import Heap
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker import ipc, sandbox, seccomp, stats
 from node.dns.worker.policy import Policy
-from node.dns.worker.process import WorkerResources, kill, read_stderr
+from node.dns.worker.process import _PROGRAM, WorkerResources, kill, read_stderr
 from node.stats import memory
+from node.util.faults import faults
 from tests.node.dns.tables import packet
 from tests.support.dns.tcp_worker import Served, serve
 from tests.support.dns.tls import certificate_name, server_context
@@ -255,3 +257,23 @@ def test_silent_connections_do_not_keep_other_workers_out(tmp_path: Path) -> Non
                 await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
 
     asyncio.run(scenario())
+
+
+def test_doctor_warns_while_workers_lack_a_protection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Landlock is replaced in both runs, so the result is the same on all kernels."""
+
+    async def check(landlock: str, warnings: list[str]) -> None:
+        patch = f"from node.dns.worker import sandbox; sandbox._restrict_files = lambda _: {landlock}; "
+        monkeypatch.setattr(
+            "node.dns.worker.process._PROGRAM", _PROGRAM.replace("sys.exit(", patch + "sys.exit(")
+        )
+
+        async def is_reported() -> bool:
+            return warnings == [result.text for result in doctor._check_workers(Mock(data_dir=tmp_path))]
+
+        async with running(MainProcess(tmp_path / "udp_workers"), free_address()):
+            await until(is_reported)
+            assert [] == faults.present()
+
+    asyncio.run(check("os.close(-1)", ["the sandbox of the UDP workers lacks landlock"]))
+    asyncio.run(check("None", []))

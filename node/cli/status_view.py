@@ -266,7 +266,9 @@ def _show_details(status: ClusterStatus, out: Printer) -> None:
 
 def parts(status: ClusterStatus) -> dict[str, str]:
     """Return the state of each object, to detect changes."""
-    states = {"cluster": f"{cluster_health(status)}  leader {status.leader or '-'}"}
+    states = {
+        "cluster": f"{cluster_health(status)}  leader {status.leader or '-'}  {describe_zones(status)}".rstrip()
+    }
     for node in status.nodes:
         states[f"node {node.name}"] = NODE_STATES.get(node.state, node.state)
     for service in status.services:

@@ -7,6 +7,7 @@ Clients without the scope ``admin`` read their texts: leave out secrets and the 
 import math
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
@@ -74,7 +75,14 @@ class Faults:
         with self._lock:
             self._faults = {key: value for key, value in self._faults.items() if value[1] > now_s}
             present = [fault for fault, _ in self._faults.values()]
-        return sorted(present, key=lambda fault: _SEVERITIES.index(fault.severity))[:FAULTS_MAX]
+        # The codes take turns, or one fault of many zones would hide the faults of the node itself.
+        counts: Counter[str] = Counter()
+        turns: list[tuple[int, int, Fault]] = []
+        for fault in sorted(present, key=lambda fault: _SEVERITIES.index(fault.severity)):
+            counts[fault.code] += 1
+            turns.append((counts[fault.code], len(turns), fault))
+        kept = sorted(turns)[:FAULTS_MAX]
+        return [fault for _, _, fault in sorted(kept, key=lambda turn: turn[1])]
 
 
 faults = Faults()

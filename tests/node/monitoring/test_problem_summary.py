@@ -1,10 +1,10 @@
 """People read one line for one cause, which blames the right thing."""
 
-from node.cli.status_view import headline
+from node.cli.status_view import headline, parts
 from node.monitoring.cluster_status import build_status
 from node.responses.problem_summary import merge_problems
 from node.state.model.command import PutZone
-from node.util.faults import Fault, faults
+from node.util.faults import FAULTS_MAX, Fault, faults
 from node.zone.name import from_text
 from tests.node.api.conftest import SETTINGS, Api, FakeCluster
 from tests.support.api.dnssec import sign
@@ -42,6 +42,20 @@ def test_a_wrong_ds_at_the_registrar_blames_its_zone(cluster: FakeCluster) -> No
     status = build_status(decided(cluster).context(), peers(cluster))
     assert headline(status).startswith(f"Zone example.org needs attention. Cluster {status.cluster} is healthy")
     assert "critical" == status.health
+
+
+def test_watch_shows_a_zone_that_breaks(cluster: FakeCluster) -> None:
+    faults.begin(Fault("ds_mismatch", "critical", "resolvers refuse it", "example.org"), "example.org")
+    status = build_status(decided(cluster).context(), peers(cluster))
+    assert "Zone example.org needs attention" in parts(status)["cluster"]
+
+
+def test_many_broken_zones_do_not_hide_a_fault_of_the_node(cluster: FakeCluster) -> None:
+    for zone in (f"z{number}.test" for number in range(FAULTS_MAX)):
+        faults.begin(Fault("ds_mismatch", "critical", f"resolvers refuse {zone}", zone), zone)
+    faults.begin(Fault("log_blocked", "warning", "nothing reads the log"))
+    status = build_status(decided(cluster).context(), peers(cluster))
+    assert f"Cluster {status.cluster} is degraded" in headline(status)
 
 
 def test_a_tenant_breaks_only_its_zone(api: Api) -> None:

@@ -23,6 +23,7 @@ from node.state.auto_hints import with_hints
 from node.state.changes.service_kinds import MAINTENANCE, OVERRIDE
 from node.state.changes.staging import stage_changes
 from node.state.draft import KEY_TTL
+from node.state.endpoints import is_checked_by_address
 from node.state.kinds import Change
 from node.state.machine import apply_entry, bad_name
 from node.state.model.class_types import ChangeClassRRset
@@ -211,7 +212,12 @@ def _iter_health(stored: ServiceState, now_ms: int) -> Iterator[FirstHealth]:
     """
     failback = stored.service.failback.kind
     holds: dict[str, HoldKind] = {}
+    checked_by_address = {
+        endpoint.key for endpoint in stored.service.endpoints if is_checked_by_address(stored.service, endpoint)
+    }
     for key, row in stored.endpoints:
+        if row.host and row.host not in checked_by_address:
+            continue  # it only repeats the verdict of its host name, which has the hold
         # One that was down and is up now has recovered, so it waits as it would in a running service.
         has_failed = row.verdict == "down" and not row.is_new and not row.is_blind
         is_out = key not in stored.published

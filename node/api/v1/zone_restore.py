@@ -28,7 +28,7 @@ from node.probe.trials import Trial
 from node.responses.imports import ZoneRestored
 from node.state.apply.health_evaluation import format_some
 from node.state.model.command import BatchCommand, FirstHealth, Purpose, PutService, Step
-from node.state.state import Refused, State, parent_zone
+from node.state.state import Refused, State, addresses_of, parent_zone
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.name import Name, plain
 from node.zone.rrset import DS
@@ -166,6 +166,9 @@ def _iter_lost_holds(state: State, restore: ZoneRestore) -> Iterator[str]:
             for key, row in stored.endpoints:
                 if key in holds and row.verdict == "up" and key in stored.published:
                     yield f"{plain(step.service.fqdn)}/{key} {texts[holds[key]]}"
+                elif key in holds and row.verdict == "undecided" and not addresses_of(stored, key):
+                    # Holds belong to the addresses, and those that come later start without one.
+                    yield f"{plain(step.service.fqdn)}/{key} has no address yet, so it is no longer on hold"
 
 
 async def _probe(context: ApiContext, restore: ZoneRestore, fqdn: Name) -> dict[str, bool]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from node.api.v1 import zone_restore
 from node.cluster.parent_ds import ParentDs
+from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import HostName
 from node.imports.zone_backup import ZoneBackup, extract_zone
@@ -282,6 +283,63 @@ def test_timed_hold_stays_unless_it_has_ended(
 def test_held_endpoint_that_is_needed_is_reported(api: Api, settings: dict[str, Any]) -> None:
     (problem,) = restore(api, delete_with_hold(api, "192.0.2.11", settings))["problems"]
     assert problem.startswith("www.example.org/192.0.2.10 ")
+
+
+@pytest.mark.parametrize("settings", TIMED_HOLDS)
+@pytest.mark.parametrize("answer", ["addresses", "cname"])
+def test_hold_of_a_host_name_stays_and_ends(api: Api, settings: dict[str, Any], answer: str) -> None:
+    hosts = ("a.example.org", "b.example.org")
+    do(api, DeleteService(WWW), ChangeZone(ZONE, (record("a A 192.0.2.10"), record("b AAAA 2001:db8::12"))))
+    do(api, PutService(make_service(*hosts, answer=answer, **settings)))
+    held, other = hosts if answer == "cname" else ("192.0.2.10", "2001:db8::12")
+    api.cluster.vote(other, True)
+    for is_up in (True, False, True):
+        api.cluster.vote(held, is_up)
+    saved = back_up(api)
+    delete(api)
+    restore(api, saved)
+    api.cluster.vote(held, True)
+    run_schedule(api)
+    assert {hosts[1], other} == set(api.cluster.state.services[WWW].published)
+    run_schedule(api, 300_000)
+    assert not any(row.hold for _, row in api.cluster.state.services[WWW].endpoints)
+
+
+def test_flapping_host_name_with_heartbeats_keeps_its_hold(api: Api) -> None:
+    host, settings = "a.example.org", TIMED_HOLDS[0] | TIMED_HOLDS[1]
+    do(api, DeleteService(WWW), ChangeZone(ZONE, (record("a A 192.0.2.10"),)))
+    do(api, PutService(replace(make_service(host, "2001:db8::12", **settings), check=Check("push", 0))))
+    api.cluster.vote("2001:db8::12", True)
+    for is_up in (True, False, True, False):
+        api.cluster.vote(host, is_up)
+    saved = back_up(api)
+    delete(api)
+    restore(api, saved)
+    for stored in (saved.services[0], api.cluster.state.services[WWW]):
+        assert {host: "flapping"} == {key: row.hold.kind for key, row in stored.endpoints if row.hold}
+
+
+@pytest.mark.parametrize("settings", [*TIMED_HOLDS, {"failback": Failback("manual")}])
+def test_lost_hold_of_an_unresolved_host_name_is_reported(
+    api: Api, monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any]
+) -> None:
+    async def find_nothing(_context: object, _identity: object, command: Any) -> Any:
+        return command, []
+
+    monkeypatch.setattr("node.api.dispatch.add_first_addresses", find_nothing)
+    host, address = "pool.example.net", "192.0.2.10"
+    service = make_service(host, "2001:db8::12", **settings)
+    do(api, DeleteService(WWW), PutService(service, first_addresses=((host, (address,)),)))
+    api.cluster.vote("2001:db8::12", True)
+    for is_up in (True, False, True):
+        api.cluster.vote(address, is_up)
+    saved = back_up(api)
+    delete(api)
+    problems = restore(api, saved)["problems"]
+    do(api, *(ReportAddresses(name, (AddressReport(WWW, host, (address,)),)) for name, _site in SITES))
+    api.cluster.vote(address, True)
+    assert address in api.cluster.state.services[WWW].published
+    assert problems[-1].startswith(f"www.example.org/{host} ")
 
 
 @pytest.mark.parametrize("is_voted_down", [False, True])

@@ -11,7 +11,7 @@ from node.state.former_records import HOST_TYPES, servers_in, servers_outside_zo
 from node.state.state import FormerRecord, ServiceState, State, addresses_of, iter_publishers
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, ANY, CNAME, DNAME, NS, A, RRset, served_rrset
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, served_rrset
 
 
 class Publication(NamedTuple):
@@ -58,7 +58,7 @@ def find_exposure(state: State, server: str) -> Exposure:
         for fqdn, stored in until_cancelled(state.services.items())
         if fqdn in former_names or key in dict(stored.endpoints)
     )
-    former += find_bypasses(state, endpoints).difference(former)
+    former += (find_bypasses(state, endpoints) | find_replaced_cnames(state, former)).difference(former)
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
     publications = find_publications(state, {wanted, *addresses})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
@@ -100,6 +100,24 @@ def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -
             earlier = (row for row in redirections.get(source, ()) if row.index <= stored.index)
             bypasses.update(row for row in earlier if row.type != CNAME or row.server not in other_hosts)
     return bypasses
+
+
+def find_replaced_cnames(state: State, former: Iterable[FormerRecord]) -> set[FormerRecord]:
+    """Return the CNAMEs that names had before these former addresses; they may lead to the same server.
+
+    This covers the names that ``find_bypasses`` does not: ALIAS records, plain records and deleted services.
+    """
+    last_indexes: dict[bytes, int] = {}
+    for row in former:
+        if row.type in (A, AAAA, ALIAS):
+            last_indexes[row.name] = max(row.index, last_indexes.get(row.name, 0))
+    return {
+        row
+        for row in iter_former_records(state)
+        if row.type == CNAME and row.index < last_indexes.get(row.name, 0)
+        # A CNAME to another of these names leads to the server only while that name does.
+        if row.name not in state.services and row.server not in last_indexes
+    }
 
 
 def find_address_rrsets(state: State, host: Name) -> list[RRset]:

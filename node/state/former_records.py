@@ -7,6 +7,7 @@ Writing never drops a row, as the time of an entry may come from a wrong clock. 
 one, and the leader drops those of a zone by the time that a majority agrees on. ``node.state.exposure`` reads them.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from operator import attrgetter
 
@@ -213,10 +214,11 @@ def _iter_inherited_losses(
             )
 
 
-def _iter_wildcard_losses(before: State, new: Publisher) -> Iterator[_Loss]:
+def _iter_wildcard_losses(before: State, new: Publisher, rows_left: int) -> Iterator[_Loss]:
     """Yield what a wildcard answered for the name of a new service or ALIAS, although no record left the zone.
 
     Plain records get no such rows: a zone may get thousands of them at once, and folded rows prolong every wait.
+    Rows beyond ``rows_left`` would be folded anyway, so they are not built.
     """
     fqdn, zone = new.definition.fqdn, before.zones[new.zone]
     # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
@@ -227,7 +229,8 @@ def _iter_wildcard_losses(before: State, new: Publisher) -> Iterator[_Loss]:
     of_classes = (row.rrset for row in before.class_rrsets.get(wildcard, ()) if row.zone == zone.name)
     for rrset in (*(zone.node(wildcard) or NO_NODE).plain, *of_classes):
         if rrset.type in SERVICE_TYPES and rrset.is_served:
-            if try_charge(len(rrset.rdatas)):
+            rows_left -= len(rrset.rdatas)
+            if rows_left >= 0 and try_charge(len(rrset.rdatas)):
                 yield from ((fqdn, rrset.type, server, rrset.ttl) for server in servers_in(rrset))
             else:
                 yield zone.name, ANY, b"", rrset.ttl
@@ -247,10 +250,13 @@ def _iter_losses_outside_zones(
         for row in before.class_rrsets.get(name, ()):
             if (rrset := kept.get(row.key)) is not row.rrset:
                 yield from ((row.zone, loss) for loss in _rrset_losses(row.rrset, rrset))
+    wildcard_rows: Counter[Name] = Counter()
     for fqdn in sorted(publishers):  # the budget must run out at the same name on all nodes
         old, new = find_publisher(before, fqdn), find_publisher(after, fqdn)
         if old is None and new is not None and new.zone in before.zones:
-            yield from ((new.zone, loss) for loss in _iter_wildcard_losses(before, new))
+            for loss in _iter_wildcard_losses(before, new, ROWS_MAX - wildcard_rows[new.zone]):
+                wildcard_rows[new.zone] += 1
+                yield new.zone, loss
         if old is None or (not old.hosts and old.zone in before.zones and old.definition.answer != "cname"):
             continue
         servers = set(servers_outside_zone(before, old))

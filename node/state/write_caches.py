@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from node.health.selection import record_of
-from node.state.exposure import find_bypasses, server_bytes
+from node.state.exposure import find_bypasses, find_replaced_cnames, server_bytes
 from node.state.former_records import CACHED_S_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import BatchCommand, ChangeZone, Command, CommitImport, DeleteEndpoint
@@ -101,12 +101,13 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
     bypasses = list(find_bypasses(state, endpoints))
     if scope.is_withdrawal:
         # Older answers without the server do not matter: www had TTL 1800 before it got the address that is drained.
-        return bypasses + [
+        rows = [
             row
             for apex, former in state.former_records.items()
             for row in former.rows
             if row.server in servers or row.index == scope.index or (row.type == ANY and apex in scope.zones)
         ]
+        return [*bypasses, *rows, *find_replaced_cnames(state, rows)]
     rows = [*_iter_replaced_answers(state, scope, now_ms), *_iter_varying_answers(state, scope, now_ms)]
     rows += _iter_uncovered_wildcards(state, scope, now_ms)
     for row in rows:
@@ -129,7 +130,7 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             )
         elif servers and former.until_ms > now_ms:
             rows += (row for row in former.rows if row.server in servers or row.index == scope.index)
-    return bypasses + rows
+    return [*bypasses, *rows, *find_replaced_cnames(state, rows)]
 
 
 def _iter_servers(state: State, key: EndpointKey) -> Iterator[bytes]:

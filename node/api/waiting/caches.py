@@ -160,9 +160,10 @@ async def confirm_if_ended(context: ApiContext, holder: Holder, words: str) -> d
 def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> CacheWait:
     """Return how long resolvers may keep an endpoint under the names of its service's zone."""
     state = context.state()
-    former, server = state.former_records.get(stored.zone), server_bytes(key)
+    former = state.former_records.get(stored.zone)
+    servers = {server_bytes(address) for address, row in stored.endpoints if key in (address, row.host)}
     rows = () if former is None else former.rows
-    direct = (row for row in rows if row.server == server or row.type == ANY)
+    direct = (row for row in rows if row.server in servers or row.type == ANY)
     return _measure(context, (*direct, *find_bypasses(state, [(stored, key)])))
 
 

@@ -301,6 +301,20 @@ def test_replaced_cname_counts_only_for_the_endpoint_that_it_named(
     assert f"clients notice within about {format_wait(seconds)} " in drained.out
 
 
+@pytest.mark.parametrize(("target", "seconds"), [("lb.example.net.", 1800), ("www.example.org.", 30)])
+def test_drain_everywhere_counts_the_cname_that_an_alias_replaced(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, target: str, seconds: int
+) -> None:
+    put(cluster, "shop", target, 1800, "CNAME")
+    results = run_commands(
+        "record delete shop.example.org CNAME --yes",
+        "record set shop.example.org ALIAS www.example.org. --ttl 30s",
+        f"endpoint drain */{ENDPOINT} --wait expired",
+    )
+    assert [] == [result.err for result in results if result.code]
+    assert seconds + 1 == sum(sleeper.sleeps)
+
+
 def test_drain_of_a_server_that_registers_itself(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "in.fra", SERVER, 60)
     _, undrained, drained = run_commands(

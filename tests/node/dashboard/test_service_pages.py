@@ -12,15 +12,17 @@ from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
 from node.probe.history import History
 from node.state.apply.push_targets import TARGET
-from node.state.model.command import PutService
-from node.state.model.command_types import EndpointKey, SetOverrides
+from node.state.model.command import ChangeZone, PutService
+from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
+from tests.node.state.conftest import rrset
 from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.state.hosts import record, unchecked
 
 NEW = from_text("new.example.org")
 SETTINGS, ENDPOINT = f"{SERVICE}/settings", f"{SERVICE}/endpoints/192.0.2.10"
@@ -276,6 +278,20 @@ def test_drained_endpoint_is_cached_and_then_safe(api: Api, monkeypatch: pytest.
     api.get(search)  # the TTL starts again, as the target may have had the address until now
     api.cluster.now_ms += 60_000
     assert "192.0.2.10 is safe to switch off" in text(api.get(search).text)
+
+
+@pytest.mark.parametrize("key", ["192.0.2.7", "web.example.org"])
+@pytest.mark.parametrize(("type_", "data"), [("CNAME", "lb.example.net."), ("A", "192.0.2.7")])
+def test_endpoint_is_cached_as_long_as_the_replaced_record(api: Api, key: str, type_: str, data: str) -> None:
+    api.cluster.do(record("web.example.org", "A", "192.0.2.7"))
+    api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset("new", type_, data, ttl=1800)),)))
+    api.cluster.do(record("new.example.org", type_))
+    api.cluster.do(unchecked("new.example.org", key, "192.0.2.8", ttl=5))
+    api.cluster.do(SetOverrides((EndpointKey(NEW, key),), "drain"))
+    for is_cached in (True, False):
+        api.cluster.now_ms += 1_000_000
+        page = text(api.get(f"/services/new.example.org/endpoints/{key}").text)
+        assert (is_cached, not is_cached) == ("cached until" in page, "Safe to switch off?" in page)
 
 
 def test_uptime_from_each_node(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -145,6 +145,32 @@ def test_new_service_remembers_the_wildcard_that_answered(
     assert ([WWW] if is_covered else []) == [plain(row.name) for row in find_exposure(log.state, SERVER).former]
 
 
+def test_many_names_below_a_large_wildcard_make_few_rows(log: HostCluster) -> None:
+    log.do(put("*", *(f"10.0.0.{number}" for number in range(200))))
+    log.do(ChangeZone(ORG, tuple(alias(f"a{number}.example.org", LB).changes[0] for number in range(9))))
+    rows = log.state.former_records[ORG].rows
+    assert {("a0.example.org", A, 60), ("example.org", ANY, 60)} == {
+        (plain(row.name), row.type, row.ttl) for row in rows
+    }
+
+
+def test_replaced_cname_outlasts_its_service(log: HostCluster) -> None:
+    log.do(record(WWW, "CNAME", f"{LB}."))
+    log.do(record(WWW, "CNAME"))
+    log.do(unchecked(WWW, SERVER, ttl=5))
+    log.do(DeleteService(from_text(WWW)))
+    assert 60 == cached_s(log)
+
+
+def test_cname_that_an_alias_of_a_service_replaced(log: HostCluster) -> None:
+    log.do(record("shop.example.com", "CNAME", f"{LB}."))
+    log.do(record("shop.example.com", "CNAME"))
+    log.do(unchecked(WWW, SERVER, OTHER, ttl=5))
+    log.do(alias("shop.example.com", WWW))
+    log.do(unchecked(WWW, OTHER, ttl=5))
+    assert 60 == cached_s(log)
+
+
 def test_records_of_classes() -> None:
     cluster = with_classes()
     assert ["mail.example.org A"] == published(cluster.state, "10.0.0.25")

@@ -266,7 +266,7 @@ class StateRepair:
         elif not attempt.is_received and source not in self._core.halts.working_peers:
             self._fail(f"{source.id} has halted or is not connected")
         elif now_s() >= attempt.until_s:
-            self._fail(f"the repair from {source.id} made no progress for {STALLED_S:.0f} s")
+            self._fail(f"the repair from {source.id} made no progress for {STALLED_S:.0f} seconds")
 
     def _install(self, source: Node, meta: SnapshotMeta, prepared: Any) -> None:
         engine = self._core.engine

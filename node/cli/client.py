@@ -32,6 +32,7 @@ from node.cli.output import Json
 from node.cli.stored_login import Login
 from node.cli.write_state import Writes
 from node.responses.pages import Page
+from node.util.text import format_seconds
 
 T = TypeVar("T")
 TRUST_REPLICAS_VARIABLE = "QDNS_TRUST_REPLICAS"
@@ -489,7 +490,7 @@ class Client:
             wait_s = _quota_wait_s(response)
             if not wait_s or waited_s + wait_s > QUOTA_WAIT_S_MAX:
                 return response
-            print(f"the quota is used up; waiting {wait_s} s", file=sys.stderr)
+            print(f"the quota is used up; waiting {format_seconds(wait_s)}", file=sys.stderr)
             time.sleep(wait_s)
             waited_s += wait_s
             if isinstance(body, Upload):

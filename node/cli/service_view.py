@@ -166,8 +166,8 @@ def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
 
 
 def _head(service: ServiceRow, definition: ServiceKeys) -> tuple[str, ...]:
-    minimum = str(definition.fail_open).replace("%", " %")
-    fail_open = "no fail-open" if minimum == "0 %" else f"fail-open below {minimum} up"
+    minimum = str(definition.fail_open)
+    fail_open = "no fail-open" if minimum == "0%" else f"fail-open below {minimum} up"
     if service.fail_open:
         fail_open += ": active"
     types = " ".join(service.types)

@@ -13,6 +13,7 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.leader_contact import LeaderContact
 from node.cluster.startup import waits_for
+from node.util.text import format_seconds
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from raft.status import RaftStatus
@@ -81,9 +82,7 @@ class Freshness:
         """Return why queries get SERVFAIL although there is data; an empty text if they do not."""
         if not self.is_expired():
             return ""
-        return (
-            f"no contact with a leader for {self._contact.age_s():.0f} s, which is longer than serve_stale_for"
-        )
+        return f"no contact with a leader for {format_seconds(round(self._contact.age_s()))}, which is longer than serve_stale_for"
 
     def not_ready_reason(self) -> str:
         """Return why queries get SERVFAIL, and what to do; an empty text if they are answered from the data."""
@@ -99,8 +98,8 @@ class Freshness:
             return ""
         why = "still catching up with the leader" if status.has_quorum else "no contact with a leader"
         if status.stuck_s:
-            why = f"no progress in catching up with the leader for {status.stuck_s:.0f} s"
-        return f"{why}; answering from data that was current {self._contact.age_s():.0f} s ago"
+            why = f"no progress in catching up with the leader for {format_seconds(round(status.stuck_s))}"
+        return f"{why}; answering from data that was current {format_seconds(round(self._contact.age_s()))} ago"
 
     def update(self) -> None:
         """Follow the contact with a leader, and log the start and end of an expiry; call it several times a second."""

@@ -21,6 +21,7 @@ from node.cluster.cluster import Cluster
 from node.state.node_tags import API_TOKEN_TAG, decode
 from node.util.addresses import parse_api_url
 from node.util.http_client import HttpError, Limits, fetch
+from node.util.text import format_seconds
 from node.util.threads import start_thread
 from raft.consensus.clocks import wall_clock_ms
 from raft.status import PeerStatus, RaftStatus
@@ -181,7 +182,7 @@ class Peers:
         try:
             return await asyncio.wait_for(self._ask_in_thread(url, path, token, deadline_s), deadline_s)
         except TimeoutError:
-            return PeerAnswer(error=f"no answer within {deadline_s:g} s")
+            return PeerAnswer(error=f"no answer within {format_seconds(deadline_s)}")
 
     def _keep(self, question: _Question, now_s: float, task: asyncio.Task[Mapping[str, PeerAnswer]]) -> None:
         """Remember a request, and forget outdated ones."""
@@ -203,7 +204,7 @@ class Peers:
             for name, url in urls.items()
         }
         await asyncio.wait(futures.values(), timeout=DEADLINE_S)
-        late = PeerAnswer(error=f"no answer within {DEADLINE_S:g} s")
+        late = PeerAnswer(error=f"no answer within {format_seconds(DEADLINE_S)}")
         answers = {name: future.result() if future.done() else late for name, future in futures.items()}
         for future in futures.values():
             future.cancel()  # requests that still wait for a thread must not pile up

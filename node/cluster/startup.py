@@ -46,7 +46,7 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
         return f"no progress in catching up with the leader {replica.leader}; check the logs of both"
     received, total = replica.snapshot_bytes
     if total:
-        return f"received {100 * received // total} % of the leader's snapshot"
+        return f"received {100 * received // total}% of the leader's snapshot"
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
     others = {peer.name: decode(peer.tags) for peer in replica.voting_peers if peer.connected}

@@ -22,6 +22,7 @@ from node.daemon.settings import Secrets
 from node.monitoring.replication_history import RECORD_INTERVAL_S
 from node.util.faults import Fault, faults
 from node.util.tasks import start_task
+from node.util.text import format_seconds
 from node.util.timers import next_period
 
 SILENT_S_MAX = 15.0
@@ -63,7 +64,9 @@ class ApiComponent:
     def reason_to_restart(self) -> str:
         """Return why the process should be restarted, or an empty text. Call it regularly."""
         silent_s = 0.0 if self._thread is None else self._thread.silent_s()
-        return f"the API has been blocked for {silent_s:.0f} s" if silent_s > SILENT_S_MAX else ""
+        return (
+            f"the API has been blocked for {format_seconds(round(silent_s))}" if silent_s > SILENT_S_MAX else ""
+        )
 
     async def listen_again(self) -> None:
         """Create the missing Unix sockets, if that is possible now."""

@@ -14,6 +14,7 @@ import structlog
 
 from node.util.faults import Fault, faults
 from node.util.files import sync_folder
+from node.util.text import format_seconds
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from raft.status import RaftStatus
@@ -132,7 +133,7 @@ def report_log_files(status: RaftStatus) -> None:
         faults.begin(Fault("data_set_aside", "note", text), for_s=left_s)
     if status.stuck_s:
         text = (
-            f"it has made no progress in catching up with the leader {status.leader} for {status.stuck_s:.0f} s; "
+            f"it has made no progress in catching up with the leader {status.leader} for {format_seconds(round(status.stuck_s))}; "
             "check the logs, disks and connection of both"
         )
         faults.begin(Fault("catch_up_stuck", "warning", text))

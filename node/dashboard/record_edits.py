@@ -16,7 +16,7 @@ from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import State
-from node.util.text import one_line
+from node.util.text import format_seconds, one_line
 from node.zone.name import Name, relative_text, to_text
 from node.zone.rrset import (
     RRset,
@@ -87,7 +87,7 @@ class RecordLookup:
         if len(records) > len(texts):
             texts.append(f"{len(records) - len(texts)} more")
         rrset = records[0].rrset
-        details = [f"TTL {rrset.ttl} s"]
+        details = [f"TTL {format_seconds(rrset.ttl)}"]
         if rrset.comment:
             details.append(f'comment "{rrset.comment}"')
         if records[0].is_disabled:

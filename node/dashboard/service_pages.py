@@ -147,8 +147,8 @@ def _uptime(bars: Sequence[Bar]) -> Row:
     return {
         "cells": ["some" if bar.state == "degraded" else bar.state for bar in bars],
         "percent": format_uptime(bars),
-        "down": format_duration(down_s) if down_s else "",
-        "known": format_duration(known_s) if known_s else "",
+        "down": format_duration(down_s, in_words=True) if down_s else "",
+        "known": format_duration(known_s, in_words=True) if known_s else "",
         "is_complete": sum(bar.unknown_s for bar in bars) < known_s / 100,
     }
 

@@ -10,7 +10,7 @@ from node.health.endpoint_texts import STATES, describe_addresses, describe_auth
 from node.health.service import Service
 from node.probe.history import Bar, Cell, uptime_percent
 from node.responses.services import EndpointRow, ServiceSummary
-from node.util.text import pluralize
+from node.util.text import format_seconds, pluralize
 
 _PRESENCE_NOTES = {
     "current": "",
@@ -79,17 +79,17 @@ def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
     if check.kind == "none":
         return "None", "All endpoints count as up"
     if check.kind == "push":
-        return "Heartbeats", f"Down after {check.lease_s} s without one"
+        return "Heartbeats", f"Down after {format_seconds(check.lease_s)} without one"
     text = write_check(check) if with_secrets else describe_check(check)
     text = text.replace("http://{}:80/", "http://{}/").replace("https://{}:443/", "https://{}/")
     if check.kind in ("http", "https"):
         text = f"{check.method} {text}"
     failures = pluralize(service.fall, "failure", "failures")
-    return text.replace("{}", "…"), f"Every {service.interval_ms / 1000:g} s, down after {failures}"
+    return text.replace("{}", "…"), f"Every {format_seconds(service.interval_ms / 1000)}, down after {failures}"
 
 
 def format_uptime(bars: Sequence[Bar]) -> str:
-    """Return a text such as "99.98 %". It is rounded down, so that only a time without outages has 100 %."""
+    """Return a text such as "99.98%". It is rounded down, so that only a time without outages has 100%."""
     return _format_percent(uptime_percent(bars))
 
 
@@ -100,4 +100,4 @@ def format_passed(cells: Sequence[Cell | None]) -> str:
 
 
 def _format_percent(percent: float | None) -> str:
-    return "No data" if percent is None else f"{floor(percent * 100) / 100:g} %"
+    return "No data" if percent is None else f"{floor(percent * 100) / 100:g}%"

@@ -29,7 +29,7 @@ from node.state.state import (
 )
 from node.state.texts.problems import describe_transfer_problem
 from node.util.addresses import read_plain
-from node.util.text import pluralize
+from node.util.text import format_seconds, pluralize
 from node.zone.name import NAME_BYTES_MAX, Name, is_within, plain, to_text
 from node.zone.name_tree import NameNode
 from node.zone.rrset import (
@@ -289,7 +289,7 @@ def _lease_lines(state: State, zone: Zone, name: Name, type_: int) -> Iterator[L
         if lease.ttl_s:
             yield Line(
                 2,
-                f"{describe_lease(key)} is leased for {lease.ttl_s} s and expires unless renewed",
+                f"{describe_lease(key)} is leased for {format_seconds(lease.ttl_s)} and expires unless renewed",
             )
 
 
@@ -309,7 +309,7 @@ def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> 
         return None
     answer = next((rrset for rrset in shown if rrset.type == type_), None)
     if answer is not None:
-        lines.append(Line(2, f"{_count(answer)} of type {word}, TTL {answer.ttl} s"))
+        lines.append(Line(2, f"{_count(answer)} of type {word}, TTL {format_seconds(answer.ttl)}"))
         lines.extend(_signature_lines(location.node, type_))
         return None
     alias = next((rrset for rrset in shown if rrset.type == CNAME), None)

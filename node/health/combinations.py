@@ -12,6 +12,7 @@ from node.health.check import Check
 from node.health.selection import split_families
 from node.health.service import Endpoint, HealthSettings, Service, host_names
 from node.util.fields import keys_of
+from node.util.text import format_seconds
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
 
@@ -164,7 +165,9 @@ def _vote_conflicts(service: Service, voters: int) -> Iterator[Conflict]:
 
 def _answer_conflicts(service: Service) -> Iterator[Conflict]:
     if service.ttl_min == service.ttl:
-        yield Conflict("ttl_min", f"ttl_min has no effect unless it is below the ttl of {service.ttl} s")
+        yield Conflict(
+            "ttl_min", f"ttl_min has no effect unless it is below the ttl of {format_seconds(service.ttl)}"
+        )
     if any(0 < service.max_answers < len(family.fallback) for family in split_families(service)):
         yield Conflict("fallback", "there are more fallback addresses than max_answers allows; remove some")
     if service.family != "both" and not host_names(service):

@@ -61,7 +61,7 @@ class Rule(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.kind == "count":
             return pluralize(self.number, "node")
         if self.kind == "fraction":
-            return f"{self.number} % of the nodes"
+            return f"{self.number}% of the nodes"
         words = {
             "any": "any node",
             "all": "all nodes",

@@ -15,6 +15,7 @@ from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
 from node.responses.zones import ZoneRow
 from node.util.http_client import HttpError, Limits, fetch
+from node.util.text import format_seconds
 from node.zone.files.helix import BadKeyOrValue, EtcdKey, key_text, parse_key, parse_value, srv_order_problem
 from node.zone.files.zone_file import format_zone_file, parse
 from node.zone.name import Name, from_text, iter_ancestors, to_text
@@ -245,14 +246,14 @@ def _set_leases(session: Session, tree: Tree, names: set[Name]) -> None:
                 session.client.put_etcd_key(
                     name_key(name), {"dir": "true", "prevExist": "true", "ttl": str(ttl_s)}
                 )
-                session.out.line(f"leased  everything at and below {text} for {ttl_s} s")
+                session.out.line(f"leased  everything at and below {text} for {format_seconds(ttl_s)}")
             continue
         rrset = tree.rrsets.get((name, type_))
         if rrset is None or name not in names:
             continue
         key = f"{name_key(name)}/{type_to_text(type_)}"
         session.client.put_etcd_key(key, {"refresh": "true", "prevExist": "true", "ttl": str(ttl_s)})
-        session.out.line(f"leased  {text} {type_to_text(type_)} for {ttl_s} s")
+        session.out.line(f"leased  {text} {type_to_text(type_)} for {format_seconds(ttl_s)}")
 
 
 def name_key(name: Name) -> str:

@@ -8,6 +8,7 @@ from node.dns.sockets import SelfCheck
 from node.metrics.counters import ProbeSummary
 from node.probe.prober import Prober
 from node.util.faults import Fault, faults
+from node.util.text import format_seconds
 from node.util.timers import next_period
 
 LOG_SILENT_S_MAX = 5.0
@@ -85,7 +86,7 @@ class LivenessChecks:
         if blocked_s is None:
             return "the Raft thread has not started"
         if blocked_s > LOG_SILENT_S_MAX:
-            return f"the Raft thread has been blocked for {blocked_s:.0f} s"
+            return f"the Raft thread has been blocked for {format_seconds(round(blocked_s))}"
         return ""
 
     def _probe_problem(self) -> str:

@@ -135,7 +135,7 @@ def _node_metrics(context: NodeContext) -> Iterator[Metric]:
         "Probes that started late by more than half their interval and 100 ms.",
         probes.started_late,
     )
-    text = "Longest delay of a probe in the last 10 to 20 s."
+    text = "Longest delay of a probe in the last 10 to 20 seconds."
     yield _gauge("probe_delay_seconds", text, probes.schedule_delay_ms / 1000)
     yield _gauge("probe_load_factor", "Probe load; 1 means no spare capacity.", probes.load_factor)
     text = "Endpoints that this node cannot check and does not vote on."

@@ -11,7 +11,7 @@ from node.responses.node_status import NodeStatus, ProberStatus
 from node.responses.problems import StatusProblem
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name, port_of
-from node.util.text import describe_halt, pluralize
+from node.util.text import describe_halt, format_seconds, pluralize
 from raft.consensus.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
 
@@ -52,7 +52,7 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
     if (row.lag_entries or 0) > LAG_ENTRIES_MAX:
         yield problem_row("node_lags", "warning", f"{name} is {row.lag_entries} changes behind", *show)
     if row.member_role == "replica" and (row.stale_s or 0) > STALE_S_MAX:
-        text = f"{name} has had no contact with a leader for {row.stale_s:.0f} s; its DNS data may be outdated"
+        text = f"{name} has had no contact with a leader for {format_seconds(round(row.stale_s or 0))}; its DNS data may be outdated"
         yield problem_row("replica_stale", "warning", text, *show)
     if (row.disk_write_ms or 0) > DISK_WRITE_MS_MAX:
         text = f"the disk of {name} takes {row.disk_write_ms} ms per write; changes and failover may be slow"
@@ -88,10 +88,10 @@ def find_fault_problems(row: NodeStatus) -> Iterator[StatusProblem]:
 def _probe_problems(name: str, probes: ProberStatus, *, is_replica: bool) -> Iterator[StatusProblem]:
     late, percent = probes.late, probes.late_percent
     if late or percent > LATE_PERCENT_MAX:
-        text = f"{percent:g} % of the probes of {name} start late"
+        text = f"{percent:g}% of the probes of {name} start late"
         if late:
             are = "is" if late == 1 else "are"
-            text = f"{pluralize(late, 'probe')} of {name} {are} overdue, {percent:g} % start late"
+            text = f"{pluralize(late, 'probe')} of {name} {are} overdue, {percent:g}% start late"
         is_full = probes.load >= 1
         why = "it has too many probes" if is_full else "its machine is busy or was paused"
         text += f", by up to {probes.delay_ms} ms, because {why}: its health votes are delayed"
@@ -131,7 +131,7 @@ def find_clock_problems(status: RaftStatus) -> Iterator[StatusProblem]:
 
 
 def _offset_text(offset_s: float) -> str:
-    return f"{abs(offset_s):.1f} s {'ahead of' if offset_s > 0 else 'behind'}"
+    return f"{abs(offset_s):.1f} seconds {'ahead of' if offset_s > 0 else 'behind'}"
 
 
 def _find_config_drift(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:

@@ -11,7 +11,7 @@ from node.monitoring.zone_problems import DAY_S
 from node.responses.node_status import Consistency, NodeStatus
 from node.responses.problems import StatusProblem
 from node.state.state import State
-from node.util.text import pluralize
+from node.util.text import format_seconds, pluralize
 from raft.status import RaftStatus
 
 REPAIRED_WARNING_S = 60
@@ -107,7 +107,7 @@ def _repair_text(report: Consistency | None) -> str:
     if not report.next_repair_s:
         return "; it repairs itself as soon as it reaches a node of the majority"
     why = report.repair_error or "the data differed again"
-    return f"; its last repair did not help ({why}), the next is in {report.next_repair_s} s"
+    return f"; its last repair did not help ({why}), the next is in {format_seconds(report.next_repair_s)}"
 
 
 def find_restore_problems(state: State) -> Iterator[StatusProblem]:
@@ -124,7 +124,7 @@ def find_replication_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
     for row in nodes:
         if row.stalled_s:
             text = (
-                f"the leader {row.name} has been unable to commit for {row.stalled_s:.0f} s, because too few nodes "
+                f"the leader {row.name} has been unable to commit for {format_seconds(round(row.stalled_s))}, because too few nodes "
                 "are up to date; writes fail, and failed endpoints stay in DNS"
             )
             yield problem_row("cannot_commit", "critical", text, "qdns node list")

@@ -51,7 +51,7 @@ from node.state.state import (
     published_hosts,
 )
 from node.state.texts.problems import ISOLATED
-from node.util.text import pluralize
+from node.util.text import format_seconds, pluralize
 from node.zone.name import ROOT, plain, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 
@@ -328,18 +328,20 @@ def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Lin
     if hold is None:
         if limit is not None and endpoint_state.changes:
             count = f"{len(endpoint_state.changes)} of {limit.changes}"
-            yield Line(1, f"not held for flapping: {count} changes within {limit.per_ms / 1000:g} s")
+            yield Line(
+                1, f"not held for flapping: {count} changes within {format_seconds(limit.per_ms / 1000)}"
+            )
         return
     until = f"until {format_time(hold.until_ms)}" if hold.until_ms else "until an operator ends it"
     if hold.kind == "flapping" and limit is not None:
-        until = until if hold.until_ms else f"for {limit.hold_ms / 1000:g} s"
-        why = f"its verdict changed {limit.changes} times within {limit.per_ms / 1000:g} s"
+        until = until if hold.until_ms else f"for {format_seconds(limit.hold_ms / 1000)}"
+        why = f"its verdict changed {limit.changes} times within {format_seconds(limit.per_ms / 1000)}"
         yield Line(
             1, f"{describe_hold(hold.kind, until)}, longer if it changes again: {why} ({_since(hold.at_ms)})"
         )
         return
     if not hold.until_ms and service.failback.kind == "after":
-        until = f"for {service.failback.after_ms / 1000:g} s"
+        until = f"for {format_seconds(service.failback.after_ms / 1000)}"
     yield Line(1, f"up again {_since(hold.at_ms)}, {describe_hold('failback', until)}")
 
 
@@ -407,7 +409,7 @@ def _change_lines(
         seconds = service.rise * service.recheck_ms / 1000
         yield Line(
             1,
-            f"it comes back up about {seconds:g} s after it recovers, "
+            f"it comes back up about {format_seconds(seconds)} after it recovers, "
             f"once enough nodes have each seen {pluralize(service.rise, 'successful check')} in a row",
         )
     else:
@@ -415,14 +417,14 @@ def _change_lines(
         yield Line(
             1,
             f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'failed check')} in a row; "
-            f"that takes about {seconds:g} s, plus {service.timeout_ms / 1000:g} s for each check that times out",
+            f"that takes about {format_seconds(seconds)}, plus {format_seconds(service.timeout_ms / 1000)} for each check that times out",
         )
 
 
 def _report_text(service: Service, verdict: str) -> str:
     if verdict == "down":
         return "it comes back up with its next heartbeat to any node"
-    return f"it goes down when no node has received a heartbeat for {service.check.lease_s} s"
+    return f"it goes down when no node has received a heartbeat for {format_seconds(service.check.lease_s)}"
 
 
 def _concerns(failure: RecordFailure, publisher: Publisher) -> bool:
@@ -454,10 +456,10 @@ def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
 def _cache_text(publisher: Publisher) -> str:
     fqdn, ttl = plain(publisher.definition.fqdn), publisher.ttl
     if ttl == publisher.own_ttl or not publisher.published:
-        return f"resolvers may cache this answer for {fqdn} for up to {publisher.definition.ttl} s (TTL)"
+        return f"resolvers may cache this answer for {fqdn} for up to {format_seconds(publisher.definition.ttl)} (TTL)"
     limiting = [name for name, host in published_hosts(publisher).items() if host.ttl == ttl]
-    source = f"the TTL of {', '.join(limiting)}, which is below its own {publisher.own_ttl} s"
-    return f"resolvers may cache this answer for {fqdn} for up to {ttl} s: {source}"
+    source = f"the TTL of {', '.join(limiting)}, which is below its own {format_seconds(publisher.own_ttl)}"
+    return f"resolvers may cache this answer for {fqdn} for up to {format_seconds(ttl)}: {source}"
 
 
 def _answer_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
@@ -475,6 +477,10 @@ def _answer_lines(state: State, service_state: ServiceState) -> Iterator[Line]:
 def _ttl_text(service_state: ServiceState) -> str:
     subject = "the TTL" if service_state.ttl == service_state.own_ttl else "its own TTL"
     if service_state.own_ttl == service_state.service.ttl:
-        return f"{subject} is {service_state.own_ttl} s: no endpoint is undecided, down or changing"
-    text = f"{subject} is {service_state.own_ttl} s while an endpoint is undecided, down or changing"
-    return f"{text}, {service_state.service.ttl} s otherwise"
+        return (
+            f"{subject} is {format_seconds(service_state.own_ttl)}: no endpoint is undecided, down or changing"
+        )
+    text = (
+        f"{subject} is {format_seconds(service_state.own_ttl)} while an endpoint is undecided, down or changing"
+    )
+    return f"{text}, {format_seconds(service_state.service.ttl)} otherwise"

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from node.stats.database import ALL_ZONES, FILE_NAME, OPEN, TIERS, Tier, Topic
 from node.stats.samples import DAY_S, NAME_BITS, Sample
 from node.stats.top_keys import KEYS_MAX
-from node.util.text import PATTERN_CHARACTERS_MAX, Glob
+from node.util.text import PATTERN_CHARACTERS_MAX, Glob, pluralize
 
 if TYPE_CHECKING:
     import sqlite3
@@ -122,7 +122,9 @@ class _Reader:
             return Report(node, error="it has no statistics yet")
         report = Report(node, complete_since_s=progress[0])
         if question.now_s - progress[1] > STALE_S and not is_paused:
-            report.error = f"its statistics ended {(question.now_s - progress[1]) / 60:.0f} min ago"
+            report.error = (
+                f"its statistics ended {pluralize(round((question.now_s - progress[1]) / 60), 'minute')} ago"
+            )
         if question.span_s:
             self._add_counts(report)
             if is_paused:

@@ -23,12 +23,13 @@ def pluralize(count: int, one: str, many: str = "") -> str:
     return f"{count} {plural}"
 
 
-_UNITS_S = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
+_UNITS_S = (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1))
 
 
-def format_duration(seconds: float, *, units: int = 2) -> str:
+def format_duration(seconds: float, *, units: int = 2, in_words: bool = False) -> str:
     """Write a duration for people, rounded down to its largest ``units``: ``3d 4h``, ``2m``, ``41s``.
 
+    Sentences use ``in_words``, which gives ``3 days 4 hours``.
     Settings must be read back exactly, so they use ``node.util.field_types.write_duration``.
     """
     rest_s = max(0, int(seconds))
@@ -37,13 +38,19 @@ def format_duration(seconds: float, *, units: int = 2) -> str:
     for unit, unit_s in fitting[:units]:
         count, rest_s = divmod(rest_s, unit_s)
         if count:
-            parts.append(f"{count}{unit}")
-    return " ".join(parts) or "0s"
+            parts.append(pluralize(count, unit) if in_words else f"{count}{unit[0]}")
+    return " ".join(parts) or ("0 seconds" if in_words else "0s")
+
+
+def format_seconds(seconds: float) -> str:
+    """Write seconds for a sentence, with up to three decimals: ``1 second``, ``0.5 seconds``, ``3,600 seconds``."""
+    number = f"{seconds:,.3f}".rstrip("0").removesuffix(".")
+    return "1 second" if number == "1" else f"{number} seconds"
 
 
 def format_wait(seconds: int) -> str:
-    """Write a wait without rounding: ``58 s``, ``59m 58s``."""
-    return f"{seconds} s" if seconds < 120 else format_duration(seconds, units=4)
+    """Write a wait without rounding: ``90 seconds``, ``59 minutes 58 seconds``."""
+    return format_seconds(seconds) if seconds < 120 else format_duration(seconds, units=4, in_words=True)
 
 
 DIVERGED_TEXT = "the data of this node differs from that of the majority"

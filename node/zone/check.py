@@ -10,6 +10,7 @@ from functools import cached_property
 from itertools import chain, islice
 from types import MappingProxyType
 
+from node.util.text import format_seconds
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.dnssec.signatures import Finding, Level, SignatureCheck
 from node.zone.dnssec.signer import RENEWAL_S
@@ -122,11 +123,11 @@ def iter_signing_findings(rrsets: Iterable[RRset], origin: Name) -> Iterator[Fin
     _, _, expire, minimum = _soa_times(soa)
     negative_ttl = min(soa.ttl, minimum)
     if negative_ttl > NEGATIVE_TTL_MAX_S:
-        text = f"resolvers deny new names for up to {negative_ttl} s (RFC 8198); use a negative TTL of 60 s"
+        text = f"resolvers deny new names for up to {format_seconds(negative_ttl)} (RFC 8198); use a negative TTL of 60 seconds"
         yield Finding("warning", origin, SOA, text)
     if expire + longest_ttl > RENEWAL_S:
         text = (
-            f"expire ({expire} s) and the longest TTL ({longest_ttl} s) are more than {RENEWAL_S // _DAY_S} days: "
+            f"expire ({format_seconds(expire)}) and the longest TTL ({format_seconds(longest_ttl)}) are more than {RENEWAL_S // _DAY_S} days: "
             "a secondary that is cut off would serve expired signatures"
         )
         yield Finding("warning", origin, SOA, text)
@@ -569,15 +570,23 @@ def _soa_findings(soa: RRset) -> Iterator[Finding]:
     """Compare an SOA's times (RFC 1912 section 2.2, RFC 2308 section 5)."""
     refresh, retry, expire, negative = _soa_times(soa)
     if retry >= refresh:
-        yield Finding("warning", soa.name, SOA, f"retry ({retry} s) is not shorter than refresh ({refresh} s)")
+        yield Finding(
+            "warning",
+            soa.name,
+            SOA,
+            f"retry ({format_seconds(retry)}) is not shorter than refresh ({format_seconds(refresh)})",
+        )
     if expire <= refresh + retry:
         yield Finding(
-            "warning", soa.name, SOA, f"expire ({expire} s) ends before a retry ({refresh + retry} s)"
+            "warning",
+            soa.name,
+            SOA,
+            f"expire ({format_seconds(expire)}) ends before a retry ({format_seconds(refresh + retry)})",
         )
     if negative > _DAY_S:
         yield Finding(
             "warning",
             soa.name,
             SOA,
-            f"resolvers may cache negative responses for {negative} s, more than a day (RFC 2308)",
+            f"resolvers may cache negative responses for {format_seconds(negative)}, more than a day (RFC 2308)",
         )

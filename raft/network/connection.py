@@ -281,7 +281,7 @@ class Connection(asyncio.Protocol):
             self._put(_MESSAGE + message)
 
     def _on_timeout(self) -> None:
-        self.refuse(Refusal("timeout", f"{HANDSHAKE_MAX_S:g} s"))
+        self.refuse(Refusal("timeout", f"{HANDSHAKE_MAX_S:g} seconds"))
 
     def _end(self) -> None:
         if not self.closed:

@@ -80,7 +80,7 @@ class PeerResolver:
             return Resolution(self.known_addresses(host))
         lookup = self._running.get(host) or self._start_lookup(host)
         await asyncio.wait([lookup], timeout=LOOKUP_WAIT_S)
-        error = lookup.result() if lookup.done() else f"no answer in {LOOKUP_WAIT_S:g} s"
+        error = lookup.result() if lookup.done() else f"no answer in {LOOKUP_WAIT_S:g} seconds"
         return Resolution(self.known_addresses(host), error)
 
     async def close(self) -> None:

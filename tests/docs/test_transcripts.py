@@ -14,6 +14,9 @@ from tests.docs.transcripts import read_commands, shows_output
     [
         ("192.0.2.1\n192.0.2.2", "192.0.2.2\n192.0.2.1\n", True),
         ("up for 3s", "up   for 250ms", True),
+        ("for 2 seconds more", "for 1 second more", True),
+        ("in 1 day.", "in 23 hours 59 minutes 1 second.", True),
+        ("2 seconds", "2 secondaries", False),
         ("in 1h.", "in 59m 59s.", True),
         ("token: ...\n...", "created\ntoken: abc", True),
         ("192.0.2.1", "192.0.2.2", False),

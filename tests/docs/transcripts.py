@@ -9,10 +9,11 @@ from dataclasses import dataclass, field, replace
 
 _PART = re.compile(r"^ *<!-- (\w+)(| .*?) -->$|^( *)```console\n(.*?)^\3```$", re.MULTILINE | re.DOTALL)
 _PROMPT = re.compile(r"(\w*)\$ (.*)", re.DOTALL)
+_UNIT = r" ?(?:ms|[smhd]|(?:second|minute|hour|day)s?)\b"
 _VARYING = re.compile(
     r"(?P<address>\b\d+\.\d+\.\d+\.\d+\b|\b2001:db8:[0-9a-f:]*)"
     r"|(?P<secret>[\w+/=-]{24,})"
-    r"|\d[\d,.]*(?: ?(?:ms|s|m|h|d)\b(?: \d+[smh]\b)?)?"
+    rf"|\d[\d,.]*(?:{_UNIT}(?: \d+{_UNIT})*)?"
 )
 FIRST_MACHINE = "ns1"
 

@@ -45,6 +45,7 @@ from node.state.model.command_types import ApiToken, RecordTokenUses
 from node.state.model.token_scopes import Need, zones_of
 from node.state.state import Accepted, UserState
 from node.util.passwords import is_password
+from node.util.text import format_seconds
 from raft.proposal import Committed
 
 LOCAL_READER = Identity("local", ("read",), is_from_log=True)
@@ -338,7 +339,7 @@ def is_local_host(host: str) -> bool:
 
 def too_many_logins(who: str, wait_s: int) -> Problem:
     """Return the problem of a client or user after too many attempts."""
-    text = f"too many attempts {who}; try again in {wait_s} s"
+    text = f"too many attempts {who}; try again in {format_seconds(wait_s)}"
     return Problem("too_many", text, headers={"Retry-After": str(wait_s)})
 
 

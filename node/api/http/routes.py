@@ -47,7 +47,7 @@ _LIST_PARAMETERS = (
     ),
 )
 _READ_PARAMETERS = (
-    Parameter("min_index", _INDEX, "wait up to 5 s until this node answers DNS queries from this index"),
+    Parameter("min_index", _INDEX, "wait up to 5 seconds until this node answers DNS queries from this index"),
     Parameter("consistency", {"enum": ["local", "leader"]}, "leader: linearizable read"),
     Parameter("index", _INDEX, "wait until the answer is newer than this index"),
     Parameter(

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, TypeVar
 from node.api.http.problem_details import Problem
 from node.util.cancellation import WORK_S_MAX, RequestCancelled, TimeLimitExceeded, start_work
 from node.util.processor_time import TimeAccount, call_charged
+from node.util.text import format_seconds
 from node.util.threads import start_thread
 
 T = TypeVar("T")
@@ -81,7 +82,7 @@ class _Job:
         except RequestCancelled:
             raise stopping_problem() from None
         except TimeLimitExceeded:
-            detail = f"this takes more than {WORK_S_MAX:.0f} s of processor time, which is the limit"
+            detail = f"this takes more than {format_seconds(round(WORK_S_MAX))} of processor time, which is the limit"
             raise Problem("too_large", detail, "split the request") from None
         finally:
             del error

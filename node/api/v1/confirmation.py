@@ -31,7 +31,7 @@ from node.zone.name import Name, plain
     accepts_zone_scopes=True,
 )
 async def get_confirmation(context: ApiContext, request: Request) -> Response:
-    """Wait up to 10 s until all nodes, secondaries and push targets have all changes so far.
+    """Wait up to 10 seconds until all nodes, secondaries and push targets have all changes so far.
 
     These are the changes that this node has applied; ``min_index`` and ``consistency`` make it catch up first.
     """

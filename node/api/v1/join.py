@@ -41,7 +41,7 @@ from node.state.model.command import Member
 from node.state.model.command_types import JoinToken, UseJoinToken
 from node.state.state import JoinTokenState, Refused
 from node.util.addresses import certified_hosts, host_of, is_loopback, node_hosts, parse_api_url, port_of
-from node.util.text import is_printable
+from node.util.text import format_seconds, is_printable
 from raft.identity import NodeIdentity
 from raft.network.certificates import key_id
 from raft.proposal import Committed
@@ -211,7 +211,7 @@ def _count_join(context: ApiContext, token_name: str) -> None:
     """Raise ``Problem`` if a token was used too often."""
     requests, now_s = f"requests with the join token {token_name}", time.monotonic()
     if wait_s := context.login_attempts.wait_s(requests, now_s, JOINS_PER_MINUTE_MAX):
-        hint = f"try again in {wait_s} s"
+        hint = f"try again in {format_seconds(wait_s)}"
         raise Problem("too_many", f"too many {requests}", hint, headers={"Retry-After": str(wait_s)})
     context.login_attempts.add(requests, now_s)
 
@@ -280,7 +280,7 @@ def _require_compatible(context: ApiContext, config: Config, body: JoinBody, mem
     offset_s = (body.now_ms - context.cluster.now_ms()) / 1000
     if abs(offset_s) > CLOCK_OFFSET_S_MAX:
         direction = "ahead of" if offset_s > 0 else "behind"
-        detail = f"the clock of the new machine is {abs(offset_s):.0f} s {direction} that of the cluster"
+        detail = f"the clock of the new machine is {format_seconds(round(abs(offset_s)))} {direction} that of the cluster"
         raise Problem("conflict", detail, "synchronize the clocks with NTP")
     if is_loopback(host_of(member.raft)) != is_loopback(host_of(config.node.raft)):
         detail = f"{member.raft} and {config.node.raft} cannot be in one cluster, as only one is on loopback"

@@ -31,6 +31,7 @@ from node.probe.result import ProbeResult
 from node.probe.trials import Trial
 from node.responses.probes import NodeOutcomes, ProbeOutcome, ServiceTestRow
 from node.state.model.command import Command, PutService
+from node.util.text import format_seconds
 from node.zone.name import Name, plain
 
 LIMITED_ENDPOINTS_MAX = 16
@@ -95,7 +96,7 @@ async def run_trial(context: ApiContext, request: Request, trial: Trial) -> Serv
     if request.identity.has_quota:
         client, now_s = actor.partition("/")[0], time.monotonic()  # a user and all own tokens count as one
         if wait_s := context.trial_counts.wait_s(client, now_s, TESTS_PER_MINUTE):
-            detail = f"you can run {TESTS_PER_MINUTE} tests a minute; try again in {wait_s} s"
+            detail = f"you can run {TESTS_PER_MINUTE} tests a minute; try again in {format_seconds(wait_s)}"
             raise Problem("too_many_writes", detail, headers={"Retry-After": str(wait_s)})
         context.trial_counts.add(client, now_s)
     with hold(context.trial_slots, request.holder):

@@ -15,7 +15,7 @@ from node.monitoring.metrics import CONTENT_TYPE, expose
 from node.monitoring.signing_problems import expired_signatures_reason
 from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
-from node.util.text import DIVERGED_TEXT, describe_halt
+from node.util.text import DIVERGED_TEXT, describe_halt, format_seconds
 
 
 @Route("GET", "/metrics", "read", answers_early=True)
@@ -152,7 +152,7 @@ def _leader_problem(context: ApiContext) -> str:
     if replica.halt is not None:
         return describe_halt("this node", replica.halt.applied_index, replica.halt.reason)
     if replica.stalled_s:
-        return f"this node is the leader, but has been unable to commit for {replica.stalled_s:.0f} s"
+        return f"this node is the leader, but has been unable to commit for {format_seconds(round(replica.stalled_s))}"
     if replica.leader is None:
         return "no leader is known"
     if not replica.has_quorum:

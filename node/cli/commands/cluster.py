@@ -100,7 +100,7 @@ def _show_started(session: Session, nodes: LocalCluster, ready: Ready, *, detach
     out = session.out
     names = "   ".join(f"{member.name} {_host(member)}" for member in nodes.members)
     state = f"leader {ready.leader}" if ready.leader else "ready"
-    out.line(f"  {names}      {state} after {ready.after_s:.1f} s")
+    out.line(f"  {names}      {state} after {ready.after_s:.1f} seconds")
     out.line(f"  dashboards {' '.join(member.api for member in nodes.members)}")
     served = [member for member in nodes.members if member.dns]
     if served:
@@ -193,7 +193,7 @@ def restart(session: Session, node: str) -> None:
         nodes.restart(member)
         ready = nodes.wait_ready([member])
     leader = f"      leader {ready.leader}" if ready.leader else ""
-    session.out.line(f"{node} is ready after {ready.after_s:.1f} s{leader}")
+    session.out.line(f"{node} is ready after {ready.after_s:.1f} seconds{leader}")
 
 
 @cluster.command(example="qdns cluster logs ns1 --follow")

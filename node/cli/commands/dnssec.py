@@ -19,6 +19,7 @@ from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
 from node.responses.dnssec import PrivateKeys, SignedZone, ZoneSigned
 from node.util.progress import show_progress
+from node.util.text import format_seconds
 
 KEY_BYTES_MAX = 10_000
 _PUBLIC_SUFFIX, _PRIVATE_SUFFIX = ".key", ".private"
@@ -103,7 +104,9 @@ def _wait_until_signed(session: Session, zone: str) -> bool:
                 deadline_s, most_signed = time.monotonic() + STALL_S, counts.signed_names
                 progress.detail = f"{most_signed:,} of {counts.total_names:,} names"
     hint = session.out.commands(f"qdns dnssec status {zone}")
-    write_stderr(f"warning: stopped waiting after {STALL_S} s without progress; check later with {hint}")
+    write_stderr(
+        f"warning: stopped waiting after {format_seconds(STALL_S)} without progress; check later with {hint}"
+    )
     return False
 
 

@@ -207,7 +207,7 @@ def _check_api(session: Session, row: NodeStatus, url: str) -> Iterator[CheckRes
 
 
 def _check_clock(name: str, offset_s: float, reference: str) -> CheckResult:
-    text = f"{abs(offset_s):.1f} s {'ahead of' if offset_s > 0 else 'behind'} {reference}"
+    text = f"{abs(offset_s):.1f} seconds {'ahead of' if offset_s > 0 else 'behind'} {reference}"
     if abs(offset_s) > CLOCK_OFFSET_MAX_S:
         return CheckResult(f"clock of {name}", "warning", text, "synchronize the clocks with NTP")
     return CheckResult(f"clock of {name}", "ok", text)

@@ -20,6 +20,7 @@ from node.cli.writes import write_options
 from node.responses.overrides import OverridesChanged
 from node.responses.probes import HeartbeatReceipt
 from node.responses.services import EndpointRow, ServiceRow
+from node.util.text import format_seconds
 
 _CREATE = "qdns endpoint create www.example.org/192.0.2.12"
 _place_argument = click.argument("place", metavar="SERVICE/ENDPOINT")
@@ -272,7 +273,7 @@ def heartbeat(session: Session, place: str) -> None:
     fqdn, address = _split(place)
     reply = decode_result(HeartbeatReceipt, session.client.write("POST", f"{_path(fqdn, address)}/heartbeat"))
     dns_state = "in DNS" if reply.published else "out of DNS"
-    accepted = f"heartbeat accepted by {reply.node} for {reply.lease_s} s"
+    accepted = f"heartbeat accepted by {reply.node} for {format_seconds(reply.lease_s)}"
     session.out.result(reply, f"{reply.service} {reply.address}: {accepted}; {reply.verdict}, {dns_state}")
 
 

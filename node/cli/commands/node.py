@@ -501,7 +501,7 @@ def _probes(probes: ProberStatus) -> str:
     if probes.late:
         parts.append(f"{probes.late} overdue")
     if late_percent:
-        parts.append(f"{late_percent:g} % started late")
+        parts.append(f"{late_percent:g}% started late")
     if not probes.late and not late_percent:
         parts.append("on time")
     parts.append(f"load {probes.load:.2f}")
@@ -528,7 +528,7 @@ def _fields(row: NodeStatus, status: ClusterStatus) -> tuple[tuple[str, object],
         ("applied", row.applied_index),
         ("behind", None if lag is None else pluralize(lag, "entry", "entries")),
         ("digest", row.state_digest),
-        ("leader heard", _format(row.stale_s, "{:.1f} s ago")),
+        ("leader heard", _format(row.stale_s, "{:.1f} seconds ago")),
         ("round trip", _format(row.round_trip_ms, "{} ms")),
         ("timeouts", _timeouts(row)),
         ("probes", _probes(probes) if probes else None),
@@ -539,7 +539,7 @@ def _fields(row: NodeStatus, status: ClusterStatus) -> tuple[tuple[str, object],
         ("format", f"reads {row.reads_format}" if row.reads_format else None),
         ("started", started),
         ("certificate", _certificate(row)),
-        ("clock", _format(row.clock_offset_s, "{:+.1f} s compared with the cluster's time")),
+        ("clock", _format(row.clock_offset_s, "{:+.1f} seconds compared with the cluster's time")),
         ("refuses", "; ".join(refusals) or None),
     )
 

@@ -32,7 +32,7 @@ from node.cli.session import Session
 from node.cli.writes import write_options
 from node.stats.database import NAME_DAYS
 from node.stats.samples import DAY_S
-from node.util.text import format_wait, pluralize
+from node.util.text import format_seconds, format_wait, pluralize
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -94,7 +94,7 @@ def _iter_notes(rrset: RRsetRow, rdata: str) -> Iterator[str]:
 
 
 def _lease(lease_s: int, left_s: float | None) -> str:
-    return f"lease {lease_s} s, {int(left_s or 0)} s left"
+    return f"lease {format_seconds(lease_s)}, {format_seconds(int(left_s or 0))} left"
 
 
 COLUMNS: Sequence[Column[ListedRecord]] = (
@@ -305,7 +305,7 @@ def _lease_note(lease: int | None, before: RRsetRow | ClassRRsetRow | None) -> s
     from node.responses.records import RRsetRow
 
     if lease is not None:
-        return f"expires after {lease} s unless set again"
+        return f"expires after {format_seconds(lease)} unless set again"
     return "no longer expires" if isinstance(before, RRsetRow) and before.lease_s else ""
 
 

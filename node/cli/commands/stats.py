@@ -80,7 +80,7 @@ def _show_table(reply: Statistics, out: Printer, by: str) -> None:
     columns: Sequence[Column[TopRow]] = (
         Column(by.upper(), lambda row: row.key or "(none)", flexible=True),
         Column("QUERIES", lambda row: f"{row.queries:,}", right=True),
-        Column("SHARE", lambda row: f"{min(100, 100 * row.queries / max(1, total)):.1f} %", right=True),
+        Column("SHARE", lambda row: f"{min(100, 100 * row.queries / max(1, total)):.1f}%", right=True),
     )
     if reply.items:
         out.table(reply.items, columns)

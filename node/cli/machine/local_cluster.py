@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
 from node.util.regular_files import NotRegularFile, open_regular
+from node.util.text import format_seconds
 
 if TYPE_CHECKING:
     import requests
@@ -324,7 +325,7 @@ class LocalCluster:
             time.sleep(POLL_S)
         names = ", ".join(member.name for member in waiting) or "a leader"
         raise Failure(
-            f"not ready after {timeout_s:g} s: {names}",
+            f"not ready after {format_seconds(timeout_s)}: {names}",
             ExitCode.UNREACHABLE,
             facts=log_facts(waiting or members),
             hint="qdns cluster logs",

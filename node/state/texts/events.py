@@ -19,7 +19,7 @@ from node.state.texts.problems import (
     describe_withdrawal,
     failures_text,
 )
-from node.util.text import pluralize
+from node.util.text import format_seconds, pluralize
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
 
@@ -80,7 +80,7 @@ def _join(*parts: str) -> str:
 
 
 def _seconds(values: Values, key: str) -> str:
-    return f"{int(values[key]) / 1000:g} s"
+    return format_seconds(int(values[key]) / 1000)
 
 
 # --- services ---------------------------------------------------------------------------------------
@@ -406,9 +406,11 @@ TEXTS: dict[str, Template] = {
     "zone.promoted": "serial {serial}",
     "zone.refreshed": "serial {serial}",
     "zone.refresh_failed": _transfer_problem,
-    "zone.expired": lambda values: f"no refresh for {values['expire_s']} s: {_transfer_problem(values)}",
+    "zone.expired": lambda values: (
+        f"no refresh for {format_seconds(int(values['expire_s']))}: {_transfer_problem(values)}"
+    ),
     "import.expired": "the import was not finished; parts received: {parts}",
-    "lease.granted": lambda values: f"{_leased(values)} for {values['ttl_s']} s",
+    "lease.granted": lambda values: f"{_leased(values)} for {format_seconds(int(values['ttl_s']))}",
     "lease.expired": _leased,
     "dnssec.step_changed": _step_changed,
     "dnssec.ds_seen": lambda values: f"the parent zone has a DS for the key {_commas(values, 'tags')}",

@@ -108,7 +108,7 @@ def test_helixdns(shell: Shell) -> None:
     load, write = blocks(PAGE, "sh", heading="Migration from HelixDNS")
     output = shell(load)
     assert "/helix/net/example/bad/A" in output
-    assert "leased  foo.example.net. A for 300 s" in output
+    assert "leased  foo.example.net. A for 300 seconds" in output
     assert "192.0.2.1\n" == shell("dig +short foo.example.net @127.0.0.1")
     assert '"ttl":30' in shell(write)
     assert "192.0.2.8\n" == shell("dig +short foo.example.com @127.0.0.1")

@@ -16,6 +16,6 @@ def test_the_examples(shell: Shell) -> None:
         "+ www 300 IN A 192.0.2.80",
         "Zone example.org imported",
         "192.0.2.2\n",
-        "lease 90 s",
+        "lease 90 seconds",
     ):
         assert expected in output

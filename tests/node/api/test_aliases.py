@@ -183,5 +183,5 @@ def test_views_have_the_served_ttl_beside_the_stored_one(cluster: FakeCluster) -
         assert api.call("PATCH", POWERDNS, json={"rrsets": [rrset_row | {"changetype": "REPLACE"}]}).is_success
         row = api.get(path).json()
         assert (600, 10) == (row["ttl"], row["ttl_now"])
-    assert "up to 10 s: the TTL of cdn.example.net" in api.get("/v1/explain?name=shop.example.org").text
+    assert "up to 10 seconds: the TTL of cdn.example.net" in api.get("/v1/explain?name=shop.example.org").text
     assert "max. 10m" in api.get("/zones/example.org").text

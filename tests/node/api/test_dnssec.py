@@ -92,7 +92,7 @@ def test_times_that_do_not_suit_a_signed_zone(api: Api) -> None:
         200 == api.put("/v1/zones/example.org", json={"nameservers": ["ns1.example.org."]} | times).status_code
     )
     negative, expire = api.put(PATH, json={}).json()["warnings"]
-    assert ("for up to 900 s" in negative, "are more than 10 days" in expire) == (True, True)
+    assert ("for up to 900 seconds" in negative, "are more than 10 days" in expire) == (True, True)
     checked = api.get("/v1/zones/example.org/check").json()["items"]
     assert {negative, expire} <= {each["text"] for each in checked}
     file = "@ 900 SOA ns1 host 9 3600 600 604800 900\n@ NS ns1\nns1 A 192.0.2.1\n"

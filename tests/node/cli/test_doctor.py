@@ -124,7 +124,8 @@ def test_node_that_wants_a_token_is_not_behind_a_firewall(
 
 
 @pytest.mark.parametrize(
-    ("offset_s", "verdict", "text"), [(0.2, "ok", "0.2 s ahead of"), (-60.0, "warning", "60.0 s behind")]
+    ("offset_s", "verdict", "text"),
+    [(0.2, "ok", "0.2 seconds ahead of"), (-60.0, "warning", "60.0 seconds behind")],
 )
 def test_clocks_are_checked_without_a_token(serve: Serve, offset_s: float, verdict: str, text: str) -> None:
     node = serve({"GET /v1/status": problem(401, "unauthorized", "a token is required")})

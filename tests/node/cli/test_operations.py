@@ -39,7 +39,7 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     assert (
         "Endpoint www.example.com/192.0.2.10 drained: out of DNS\n"
         "Endpoint www.example.com/192.0.2.11 drained: out of DNS\n"
-        "clients notice within about 5 s (TTL)\n"
+        "clients notice within about 5 seconds (TTL)\n"
         "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
     ) == result.out
     (request,) = node.writes

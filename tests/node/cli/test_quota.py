@@ -46,4 +46,4 @@ def test_writes_wait_for_the_quota(
     lines.append(f"zone import example.org {tmp_path}/zone --yes")
     results = run_commands(*(f"{line} --token-file {tmp_path}/token" for line in lines))
     assert [0] * 12 == [result.code for result in results], results[-1].err
-    assert "waiting 1 s" in results[-1].err
+    assert "waiting 1 second" in results[-1].err

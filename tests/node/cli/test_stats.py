@@ -11,7 +11,7 @@ from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete
 from tests.support.sleeps import replace_sleep
 
-MISSING = [{"node": "ns2", "reason": "no answer within 1 s"}]
+MISSING = [{"node": "ns2", "reason": "no answer within 1 second"}]
 
 
 def test_missing_node_is_named(qdns: Qdns, serve: Serve) -> None:
@@ -19,7 +19,7 @@ def test_missing_node_is_named(qdns: Qdns, serve: Serve) -> None:
     reply = {"since": "2026-01-01T10:00:00.000Z", "queries": 2000, "items": items, "is_estimate": True}
     serve({"GET /v1/stats": {"body": complete(Statistics, **reply, missing=MISSING)}})
     result = qdns("stats", "--since", "7d", "--rcode", "nxdomain")
-    assert (10, False, True) == (result.code, "\x1b" in result.out, "75.0 %" in result.out)
+    assert (10, False, True) == (result.code, "\x1b" in result.out, "75.0%" in result.out)
     assert "queries to ns2 are missing" in result.err
 
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cli import times
-from node.util.text import format_duration
+from node.util.text import format_duration, format_seconds, format_wait
 
 
 @pytest.mark.parametrize(
@@ -67,3 +67,10 @@ def test_grouped(number: int) -> None:
 def test_since() -> None:
     assert times.parse("2026-11-22T14:02:03Z") == times.since("10m")
     assert times.parse("2026-11-22T14:00:00+01:00") == times.since("2026-11-22T13:00:00Z")
+
+
+def test_sentences_have_whole_units() -> None:
+    assert ["0 seconds", "0.25 seconds", "1 second", "3,600 seconds"] == list(
+        map(format_seconds, (0, 0.25, 1.0, 3600))
+    )
+    assert ["90 seconds", "1 hour", "59 minutes 1 second"] == list(map(format_wait, (90, 3600, 3541)))

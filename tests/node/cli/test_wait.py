@@ -104,7 +104,7 @@ def test_wait_sleeps_for_the_rest(run_commands: RunCommands, cluster: FakeCluste
     dry, result, again = run_commands(f"wait {SERVER} --dry-run", f"wait {SERVER}", f"wait {SERVER} --json")
     lines = [
         "192.0.2.7 is out of DNS on 3 nodes.",
-        "Resolvers may have it for 58 s more: mail.example.org (TTL 60).",
+        "Resolvers may have it for 58 seconds more: mail.example.org (TTL 60).",
         "Caches have forgotten it: it is safe to switch off.",
     ]
     assert (12, lines[:2]) == (dry.code, dry.out.splitlines())
@@ -213,8 +213,8 @@ def test_drain_waits_for_a_former_longer_ttl(
     put(cluster, "unrelated", "192.0.2.1", 3600)
     put(cluster, "unrelated", "192.0.2.2", 3600)
     lowered, drained = run_commands("service set www.example.org --ttl 5s", f"{DRAIN} --wait expired")
-    assert "Caches forget the former TTL in 30 s" in lowered.out
-    assert "clients notice within about 30 s" in drained.out
+    assert "Caches forget the former TTL in 30 seconds" in lowered.out
+    assert "clients notice within about 30 seconds" in drained.out
     assert (0, [31]) == (drained.code, sleeper.sleeps)
 
 
@@ -475,8 +475,8 @@ def test_unconfirmed_write_exits_with_13(
 def test_replace_says_when_the_old_ttl_is_forgotten(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "shop", SERVER, 3600)
     (result,) = run_commands("service create shop.example.org --replace --check tcp://{}:80 --ttl 5s")
-    assert "Caches forget the former TTL in 1h." in result.out
-    assert "may keep them for 1h more" in run_commands("explain shop.example.org A")[0].out
+    assert "Caches forget the former TTL in 1 hour." in result.out
+    assert "may keep them for 1 hour more" in run_commands("explain shop.example.org A")[0].out
 
 
 @pytest.mark.parametrize("record", ["ALIAS www.example.org.", "CNAME www.example.org."])
@@ -486,7 +486,7 @@ def test_replace_says_when_the_old_records_are_forgotten(
 ) -> None:
     put(cluster, "shop", address, 1800)
     first, again = run_commands(*[f"record set shop.example.org {record} --replace"] * 2)
-    assert "Caches forget the replaced records in 30m." in first.out
+    assert "Caches forget the replaced records in 30 minutes." in first.out
     assert "Caches" not in again.out
 
 

@@ -284,11 +284,11 @@ def test_pagination(qdns: Qdns, serve: Serve) -> None:
 
 def test_note_with_lease() -> None:
     row = decode(RRsetRow, complete(RRsetRow, lease_s=90, lease_left_s=41.7, comment="rack 4"))
-    assert "lease 90 s, 41 s left; rack 4" == note(row, "192.0.2.1")
+    assert "lease 90 seconds, 41 seconds left; rack 4" == note(row, "192.0.2.1")
     leases = [{"rdata": "192.0.2.2", "lease_s": 30, "lease_left_s": 12.0}]
     row = decode(RRsetRow, complete(RRsetRow, record_leases=leases))
     notes = next(column for column in COLUMNS if column.title == "NOTE")
-    assert ["", "lease 30 s, 12 s left"] == [
+    assert ["", "lease 30 seconds, 12 seconds left"] == [
         notes.cell(ListedRecord(row, f"192.0.2.{last}")) for last in (1, 2)
     ]
 

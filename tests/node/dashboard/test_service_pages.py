@@ -64,7 +64,7 @@ def test_overview_says_why_an_endpoint_is_down(cluster: FakeCluster) -> None:
         history.observe(cluster.state)
         cluster.now_ms += 5000
     shown = text(api.get(SERVICE).text).partition("Last 24 hours")
-    assert "100 % No downtime, measured for 5m" in shown[0]
+    assert "100% No downtime, measured for 5 minutes" in shown[0]
     assert re.search(r"^ Actions 2001:db8::12 .*Down HTTP 503 for 6m ns1 down ns2 down ns3 down", shown[2])
     assert "Up timeout from ns3 only ns1 up ns2 up ns3 down 17 ms" in shown[2]
     assert "ns3 Down timeout" in text(api.get(f"{SERVICE}/endpoints/192.0.2.11").text)
@@ -305,7 +305,7 @@ def test_uptime_from_each_node(cluster: FakeCluster, monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(Peers, "ask", ask)
     history.add(WWW, "192.0.2.10", up=False, latency_ms=1)
-    assert "Endpoint ns1 ns2 ns3 192.0.2.10 50 % 100 % No data" in text(api.get(SERVICE).text)
+    assert "Endpoint ns1 ns2 ns3 192.0.2.10 50% 100% No data" in text(api.get(SERVICE).text)
 
 
 def test_a_server_of_several_services_has_one_banner(api: Api) -> None:

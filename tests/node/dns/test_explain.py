@@ -110,7 +110,7 @@ def test_reason_for_name() -> None:
         ("loop.example.org", A, "the aliases form a loop"),
         ("deep.example.org", A, "has no records of its own"),
         ("off.example.org", TXT, "1 record of type TXT disabled"),
-        ("short.example.org", TXT, "is leased for 90 s"),
+        ("short.example.org", TXT, "is leased for 90 seconds"),
         ("a.deep.example.org", A, "it has no A records, only TXT"),
     ):
         assert expected in cluster.text(name, type_)
@@ -138,7 +138,7 @@ def test_reason_for_withdrawn_endpoint() -> None:
         "▼ n1 fra  HTTP 503",
         "· n3  no vote",
         "fail-open does not apply: 2 of 3 counted endpoints are up, fail_open is 50%",
-        "about 1 s after it recovers, once enough nodes have each seen 2 successful checks in a row",
+        "about 1 second after it recovers, once enough nodes have each seen 2 successful checks in a row",
         "push target knot does not have it yet",
         "192.0.2.2 is published: it is undecided",
     ):

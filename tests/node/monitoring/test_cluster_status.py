@@ -229,7 +229,7 @@ def test_probe_problems(cluster: FakeCluster) -> None:
     decided(cluster)
     behind = ProbeSummary(endpoints=3, late_percent=12.5, schedule_delay_ms=340, load_factor=1.25)
     (problem,) = read_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
-    expected = "12.5 % of the probes of ns1 start late, by up to 340 ms, because it has too many probes: its health votes are delayed"
+    expected = "12.5% of the probes of ns1 start late, by up to 340 ms, because it has too many probes: its health votes are delayed"
     assert ("probes_late", "warning", expected) == (problem["code"], problem["severity"], problem["text"])
     now_and_then = ProbeSummary(endpoints=3, late_percent=0.5, schedule_delay_ms=200, load_factor=0.1)
     assert [] == codes(read_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster)))

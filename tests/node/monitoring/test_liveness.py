@@ -215,7 +215,7 @@ def udp_workers(node: Process) -> list[int]:
 def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
     problems = [
         "",
-        "the Raft thread has been blocked for 9 s",
+        "the Raft thread has been blocked for 9 seconds",
         "",
         "the last one shows that the others are done",
     ]

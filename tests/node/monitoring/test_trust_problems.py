@@ -64,8 +64,14 @@ def test_refused_node() -> None:
     ("offsets_s", "expected"),
     [
         ({"ns1": 0.0, "ns2": 4.9, "ns3": -4.9}, []),
-        ({"ns1": 0.0, "ns2": 0.1, "ns3": 12.0}, ["the clock of ns3 is 12.0 s ahead of the cluster's time"]),
-        ({"ns1": -60.5, "ns2": 0.0, "ns3": 0.5}, ["the clock of ns1 is 60.5 s behind the cluster's time"]),
+        (
+            {"ns1": 0.0, "ns2": 0.1, "ns3": 12.0},
+            ["the clock of ns3 is 12.0 seconds ahead of the cluster's time"],
+        ),
+        (
+            {"ns1": -60.5, "ns2": 0.0, "ns3": 0.5},
+            ["the clock of ns1 is 60.5 seconds behind the cluster's time"],
+        ),
     ],
 )
 def test_wrong_clocks(cluster: FakeCluster, offsets_s: dict[str, float], expected: list[str]) -> None:
@@ -77,7 +83,7 @@ def test_disputed_time_blames_nobody(cluster: FakeCluster) -> None:
     clock = ClockStatus(is_agreed=False, is_disputed=True, offsets_s={"ns1": 0.0, "ns2": -900.0})
     (problem,) = find_clock_problems(replace(cluster.replica, clock=clock))
     assert "clocks_disagree" == problem.code
-    assert problem.text.startswith("no majority agrees on the time: ns1 is 900.0 s ahead of ns2;")
+    assert problem.text.startswith("no majority agrees on the time: ns1 is 900.0 seconds ahead of ns2;")
 
 
 def test_node_that_lost_its_data(cluster: FakeCluster) -> None:

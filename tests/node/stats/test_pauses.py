@@ -38,7 +38,7 @@ def test_pause_leaves_no_gap_and_no_peak(tmp_path: Path) -> None:
     question = TrafficQuestion(MINUTES_S.stop, 3_600)
     with contextlib.closing(Store(tmp_path)) as store:
         store.flush(START_S - 1)
-        assert "its statistics ended 4 min ago" == read_report(tmp_path, "ns1", question).error
+        assert "its statistics ended 4 minutes ago" == read_report(tmp_path, "ns1", question).error
         during = read_report(tmp_path, "ns1", question, is_paused=True)
         samples = [Sample(start_s + 5, "a", 6, "NOERROR", "a", "", "", "udp", 1) for start_s in MINUTES_S]
         save_pause(store, samples, {("a", "NOERROR"): 4, ("", "FORMERR"): 1}, START_S - 1, question.now_s)

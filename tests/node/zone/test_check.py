@@ -81,7 +81,7 @@ def test_problems(extra_line: str, expected: str | None) -> None:
     [
         ("@ SOA ns1 host 1 600 600 604800 60", "is not shorter than refresh"),
         ("@ SOA ns1 host 1 3600 600 4000 60", "ends before a retry"),
-        ("@ SOA ns1 host 1 3600 600 604800 90000", "negative responses for 90000 s"),
+        ("@ SOA ns1 host 1 3600 600 604800 90000", "negative responses for 90,000 seconds"),
     ],
 )
 def test_soa_timers(soa: str, fragment: str) -> None:

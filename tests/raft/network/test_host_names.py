@@ -171,7 +171,7 @@ def test_hanging_lookups_are_limited_and_a_late_answer_counts(
     async def run() -> None:
         resolver = PeerResolver(asyncio.get_running_loop(), names, {}, None)
         for host in ("a.test", "a.test", "b.test", "a.test"):
-            assert Resolution((), "no answer in 0.01 s") == await resolver.resolve(host)
+            assert Resolution((), "no answer in 0.01 seconds") == await resolver.resolve(host)
         assert "2 other lookups" in (await resolver.resolve("c.test")).error
         names.answers.set()
         await until(lambda: not resolver._running)

@@ -10,7 +10,7 @@ PROBES_IN_A_ROW_MAX = 100
 """The limit of ``rise`` and ``fall``."""
 _TIMEOUT_MAX_S = 60
 _NO_EQUIVALENT = "the cluster has no such monitor, so the endpoints count as up: give the service a check"
-_OTHER_TIMING = "a service has one interval, timeout, rise and fall, of at most 60 s and 100 probes"
+_OTHER_TIMING = "a service has one interval, timeout, rise and fall, of at most 60 seconds and 100 probes"
 _HOST = "HTTP checks without vhost send the name of the service as Host"
 
 

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import dns.message
@@ -21,6 +22,7 @@ from node.dns.worker import sandbox
 from scripts.build_dist import build_archive, build_wheel
 from tests.live.deploy.conftest import needs
 from tests.live.release import run
+from tests.support.netns import Lab
 from tests.support.process import Process
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
@@ -114,6 +116,19 @@ def write_launcher(root: Path, page_bytes: int, folder: Path) -> Path:
     return python
 
 
+@pytest.fixture(name="no_route_out")
+def _no_route_out(root: Path) -> Iterator[None]:
+    """Move the test into a namespace of its own, once the downloads for ``root`` are done."""
+    lab = Lab(0)
+    lab.start()
+    try:
+        with lab.entered():
+            yield
+    finally:
+        lab.stop()
+
+
+@pytest.mark.usefixtures("no_route_out")
 def test_node_answers_through_workers(root: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     qdns = (sys.executable, "-m", "node")
     monkeypatch.setattr(sys, "executable", str(write_launcher(root, 65_536, tmp_path)))

@@ -22,6 +22,8 @@ from tests.docs.transcripts import read_commands, shows_output
         ("192.0.2.1", "192.0.2.2", False),
         ("192.0.2.1", "192.0.2.1\n192.0.2.2", False),
         ("up\n...", "down", False),
+        ("www 300 IN A 192.0.2.1", "www 60 IN A 192.0.2.1", False),
+        ("imported: 14 records", "imported: 13 records", False),
         ("", "warning", False),
     ],
 )

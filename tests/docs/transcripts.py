@@ -11,7 +11,8 @@ _PART = re.compile(r"^ *<!-- (\w+)(| .*?) -->$|^( *)```console\n(.*?)^\3```$", r
 _PROMPT = re.compile(r"(\w*)\$ (.*)", re.DOTALL)
 _UNIT = r" ?(?:ms|[smhd]|(?:second|minute|hour|day)s?)\b"
 _VARYING = re.compile(
-    r"(?P<address>\b\d+\.\d+\.\d+\.\d+\b|\b2001:db8:[0-9a-f:]*)"
+    r"(?P<exact>\b\d+\.\d+\.\d+\.\d+\b|\b2001:db8:[0-9a-f:]*"
+    r"|\bTTL \d+|\b\d+ (?:IN|A|AAAA|CNAME|MX|NS|TXT|records?|RRsets?|zones?|services?|endpoints?)\b)"
     r"|(?P<secret>[\w+/=-]{24,})"
     rf"|\d[\d,.]*(?:{_UNIT}(?: \d+{_UNIT})*)?"
 )
@@ -87,7 +88,8 @@ def _is_unfinished(command: str) -> bool:
 def shows_output(shown_lines: list[str], output: str) -> bool:
     """Return whether a page shows this output, apart from numbers, secrets, spacing and the order of lines.
 
-    IP addresses must be equal. ``...`` stands for any text within a line, or for any further lines.
+    IP addresses, TTLs and the counts of records, zones, services and endpoints must be equal.
+    ``...`` stands for any text within a line, or for any further lines.
     """
     expected = [_normalize(line) for line in shown_lines if line.strip()]
     left = [_normalize(line) for line in output.splitlines() if line.strip()]
@@ -105,4 +107,4 @@ def shows_output(shown_lines: list[str], output: str) -> bool:
 
 def _normalize(line: str) -> str:
     spaced = " ".join(line.replace("...", "…").split())
-    return _VARYING.sub(lambda match: match["address"] or "#", spaced)
+    return _VARYING.sub(lambda match: match["exact"] or "#", spaced)

@@ -16,8 +16,9 @@ pytestmark = pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
 
 
 @pytest.fixture(name="machine", autouse=True)
-def _machine() -> Iterator[None]:
+def _machine(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Put the test on a machine whose loopback has no ::1."""
+    monkeypatch.setattr("node.dns.sockets.PATIENCE_S", 30.0)
     lab = Lab(0)
     lab.start()
     try:

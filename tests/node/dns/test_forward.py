@@ -23,6 +23,7 @@ from node.dns.server.forwarder import Forwarder, ForwardSettings
 from node.dns.sockets import read_address
 from node.util.addresses import Network
 from tests.node.dns.zones import exchange, flags, query, view, zones
+from tests.node.probe.virtual_time import run_virtually
 from tests.support.config_tables import dns_table
 from tests.support.dns.server import until
 from tests.support.ports import free_port
@@ -74,7 +75,7 @@ def run_forwarder(
             lambda: upstream, local_addr=("127.0.0.1", 0)
         )
         address = f"127.0.0.1:{transport.get_extra_info('sockname')[1]}"
-        forwarder = Forwarder(ForwardSettings((*more, address), **{"try_s": 0.2, "total_s": 1.0, **times}))  # type: ignore[arg-type]
+        forwarder = Forwarder(ForwardSettings((*more, address), **{"try_s": 15, "total_s": 30, **times}))  # type: ignore[arg-type]
         view_ = view(ZONES, RespondSettings(dns_table(forward_for=networks)))
         server = DnsServer(DnsSettings(("127.0.0.1:0",)), lambda: view_, None, forwarder.ask)
         await server.start()
@@ -115,7 +116,8 @@ def test_port_and_id_are_random() -> None:
 
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         await asyncio.gather(*(ask(port, f"n{number}.elsewhere. A") for number in range(20)))
-        assert 20 <= len(upstream.packets) == len(upstream.ports)
+        assert 20 == len(upstream.packets)
+        assert 15 < len(upstream.ports)  # by chance, the kernel may choose a port again
         assert 15 < len({packet[:2] for packet in upstream.packets})
 
     run_forwarder(test)
@@ -193,7 +195,7 @@ def test_many_mismatched_responses_end_the_attempt() -> None:
         assert [22] == [option.code for option in answer.options]
         assert 2 == len(upstream.packets)
 
-    run_forwarder(test, lambda packet: [b"\xff\xff" + resolved(packet)[0][2:]] * 20, try_s=5, total_s=10)
+    run_forwarder(test, lambda packet: [b"\xff\xff" + resolved(packet)[0][2:]] * 20)
 
 
 def test_next_forwarder_is_tried_after_timeout() -> None:
@@ -207,7 +209,7 @@ def test_next_forwarder_is_tried_after_timeout() -> None:
         assert "192.0.2.1" == (await ask(port, "www.example. A")).answer[0][0].address
 
     run_forwarder(test_refused_port, resolved, closed)
-    run_forwarder(test_timeout, lambda packet: [])
+    run_forwarder(test_timeout, lambda packet: [], try_s=0.2, total_s=1.0)
 
 
 def test_next_forwarder_is_tried_after_servfail() -> None:
@@ -254,7 +256,7 @@ def test_pending_queries_are_limited() -> None:
         assert ([None] * 10, 3, 0) == (answers, len(test_timeout.packets), forwarder.pending)
         transport.close()
 
-    asyncio.run(run())
+    run_virtually(run)
 
 
 @given(st.binary(max_size=200))

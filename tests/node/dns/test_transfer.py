@@ -22,7 +22,7 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
 from node.dns.transfer import axfr, ixfr
 from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import SOA, A, make_rrset, rdata_to_text, type_to_text
+from node.zone.rrset import SOA, TXT, A, make_rrset, rdata_to_text, type_to_text
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from tests.node.dns.log import KEYS, ZONE, Log
 from tests.node.dns.zones import UDP, query
@@ -218,9 +218,8 @@ def test_queries_are_answered_during_signed_transfer() -> None:
 
 
 def test_transfer_to_client_that_does_not_read_is_closed() -> None:
-    rrsets = [
-        make_rrset(from_text(f"host{number}.example"), A, 60, [address(number)]) for number in range(1000)
-    ]
+    long_text = (b"\xff" + b"x" * 255) * 32  # fills the kernel's buffers with little work
+    rrsets = [make_rrset(from_text(f"host{number}.example"), TXT, 60, [long_text]) for number in range(100)]
     log = Log(*rrsets, access=OPEN)
     quick = StreamSettings(idle_s=0.3)
 

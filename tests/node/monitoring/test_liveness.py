@@ -28,6 +28,7 @@ from node.state.model.command import Member, Seed
 from node.util.faults import Faults
 from node.zone.name import from_text
 from raft.settings import RaftSettings
+from tests.node.probe.virtual_time import run_virtually
 from tests.node.push.memory_target import until
 from tests.node.state.conftest import service
 from tests.support.process import Process
@@ -73,8 +74,9 @@ class DnsResponder:
             self.socket.close()
 
 
-def test_self_check_of_dns() -> None:
+def test_self_check_of_dns(monkeypatch: pytest.MonkeyPatch) -> None:
     """A lost datagram is sent again."""
+    monkeypatch.setattr("node.dns.sockets.FRESH_S", 60.0)
 
     async def main() -> None:
         server, silent_server = DnsResponder(), DnsResponder()
@@ -94,7 +96,7 @@ def test_self_check_of_dns() -> None:
             for each in (check, two_servers, closed_port):
                 await each.close()
 
-    asyncio.run(main())
+    run_virtually(main)
 
 
 def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> None:

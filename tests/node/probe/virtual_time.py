@@ -40,9 +40,10 @@ class _JumpingSelector(selectors.PollSelector):  # select() takes no descriptors
         self._loop = loop
 
     def select(self, timeout=None):
-        if timeout:
+        ready = super().select(0)
+        if timeout and not ready:
             self._loop._now_s += timeout
-        return super().select(0)
+        return ready
 
 
 def run_virtually(main: Callable[[], Awaitable[object]]):

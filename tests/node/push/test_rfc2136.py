@@ -26,7 +26,7 @@ def is_update(wire: bytes) -> bool:
 
 
 def push_error(
-    respond: Respond, *, signed: bool = False, timeout_s: float = 0.2
+    respond: Respond, *, signed: bool = False, udp_timeout_s: float = 30.0, tcp_timeout_s: float = 30.0
 ) -> tuple[PushError, ScriptedServer]:
     """Push to a scripted server; return the error and the server."""
     scripted_server = ScriptedServer(respond)
@@ -38,7 +38,8 @@ def push_error(
         async with scripted_server.running() as address:
             key = TsigSecret("hmac-sha256", SECRET) if signed else None
             client = Rfc2136(address, KEY_NAME if signed else "", key)
-            client.udp_timeout_s = client.update_timeout_s = client.tcp_timeout_s = timeout_s
+            client.udp_timeout_s = client.update_timeout_s = udp_timeout_s
+            client.tcp_timeout_s = tcp_timeout_s
             desired = DesiredRRset(WWW, A, 5, addresses("192.0.2.1"), addresses("192.0.2.1"))
             replaced_or_raise(
                 await deliver(client, ZonePlan(ZONE, (desired,)), DeliveryOptions(1), always_current)
@@ -73,7 +74,8 @@ def truncated(wire: bytes) -> bytes:
     ],
 )
 def test_invalid_responses(respond: Respond, kind: str, code: str) -> None:
-    error, _ = push_error(respond)
+    # A datagram with a wrong ID is ignored until the timeout; then the garbage comes over TCP.
+    error, _ = push_error(respond, udp_timeout_s=0.2, tcp_timeout_s=0.2 if code == "silent" else 30.0)
     assert (kind, code) == (error.kind, error.code)
     assert "127.0.0.1" in str(error)
 
@@ -117,7 +119,9 @@ def test_unsigned_response_to_signed_update() -> None:
 
 
 def test_tcp_after_udp_timeout() -> None:
-    _, scripted_server = push_error(lambda wire, transport: None if transport == "udp" else reply(wire))
+    _, scripted_server = push_error(
+        lambda wire, transport: None if transport == "udp" else reply(wire), udp_timeout_s=0.2
+    )
     assert {"udp", "tcp"} == set(scripted_server.transports)
 
 

@@ -12,6 +12,12 @@ from tests.support.ports import needs_ipv6
 pytestmark = pytest.mark.usefixtures("both_event_loops")
 
 
+@pytest.fixture(autouse=True)
+def _keep_silent_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the limit on their number may close them, however slowly the test opens them."""
+    monkeypatch.setattr("raft.network.connection.HANDSHAKE_MAX_S", 120.0)
+
+
 @pytest.mark.parametrize(
     ("address", "text"),
     [

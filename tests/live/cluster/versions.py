@@ -10,7 +10,7 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
-CANDIDATE_COMMIT = "b2e912834e4076d881e0d42608c123705bfcd6c6"
+CANDIDATE_COMMIT = "5d3e18628c04765bd5e37d1a782d36aa24a4dfef"
 """The commit that stands for 1.0.0rc1 in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1

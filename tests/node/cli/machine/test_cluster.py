@@ -326,3 +326,12 @@ def test_named_pipe_is_not_written_to(qdns: Qdns, cluster: LocalCluster, name: s
     cluster.directory.mkdir(parents=True)
     os.mkfifo(cluster.directory / name)
     assert f"{name}: it is not a regular file" in qdns("cluster", "up", "--detach").err
+
+
+@pytest.mark.parametrize("text", ["[" * 100_000, '{"udp_workers": [{"pid": 1e999}]}'], ids=["deep", "infinite"])
+def test_hostile_list_of_workers_does_not_stop_down(qdns: Qdns, cluster: LocalCluster, text: str) -> None:
+    folder = cluster.directory / "ns1/udp_workers"
+    folder.mkdir(parents=True)
+    (folder / "lock").touch()
+    (folder / "workers.json").write_text(text)
+    assert 0 == qdns("cluster", "down").code

@@ -58,7 +58,7 @@ def find_exposure(state: State, server: str) -> Exposure:
         for fqdn, stored in until_cancelled(state.services.items())
         if fqdn in former_names or key in dict(stored.endpoints)
     )
-    former += (find_bypasses(state, endpoints) | find_replaced_cnames(state, former)).difference(former)
+    former += (find_bypasses(state, endpoints) | find_earlier_redirections(state, former)).difference(former)
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
     publications = find_publications(state, {wanted, *addresses})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
@@ -76,7 +76,7 @@ def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -
     def redirections_in(apex: Name) -> dict[tuple[Name, int], list[FormerRecord]]:
         rows: dict[tuple[Name, int], list[FormerRecord]] = {}
         for row in state.former_records[apex].rows if apex in state.former_records else ():
-            if row.type in (CNAME, DNAME) or (row.type == NS and row.name != apex):
+            if row.type in (CNAME, DNAME, NS):
                 rows.setdefault((row.name, row.type), []).append(row)
         return rows
 
@@ -86,9 +86,8 @@ def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -
         if not redirections:
             continue
         fqdn, *ancestors = iter_ancestors(stored.service.fqdn)
-        sources = [(fqdn, CNAME), (fqdn, NS)]
-        for above in ancestors:
-            sources += (Name(b"\x01*" + above), CNAME), (above, DNAME), (above, NS)
+        sources = [*_iter_redirection_keys(state, fqdn)]
+        sources += ((Name(b"\x01*" + above), CNAME) for above in ancestors)
         addresses = set(addresses_of(stored, key))
         other_hosts = {
             server_bytes(name)
@@ -102,22 +101,36 @@ def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -
     return bypasses
 
 
-def find_replaced_cnames(state: State, former: Iterable[FormerRecord]) -> set[FormerRecord]:
-    """Return the CNAMEs that names had before these former addresses; they may lead to the same server.
+def find_earlier_redirections(state: State, former: Iterable[FormerRecord]) -> set[FormerRecord]:
+    """Return the CNAME, DNAME and NS records that redirected names before these answers, perhaps to the same server.
 
     This covers the names that ``find_bypasses`` does not: ALIAS records, plain records and deleted services.
     """
-    last_indexes: dict[bytes, int] = {}
+    last_indexes: dict[Name, int] = {}
     for row in former:
-        if row.type in (A, AAAA, ALIAS):
+        if row.type in (A, AAAA, ALIAS, CNAME):
             last_indexes[row.name] = max(row.index, last_indexes.get(row.name, 0))
+    before_index: dict[tuple[Name, int], int] = {}
+    for name, index in last_indexes.items():
+        if name not in state.services:
+            for source in _iter_redirection_keys(state, name):
+                before_index[source] = max(index, before_index.get(source, 0))
     return {
         row
         for row in iter_former_records(state)
-        if row.type == CNAME and row.index < last_indexes.get(row.name, 0)
+        if row.type in (CNAME, DNAME, NS) and row.index < before_index.get((row.name, row.type), 0)
         # A CNAME to another of these names leads to the server only while that name does.
-        if row.name not in state.services and row.server not in last_indexes
+        if row.type != CNAME or row.server not in last_indexes
     }
+
+
+def _iter_redirection_keys(state: State, name: Name) -> Iterator[tuple[Name, int]]:
+    """Yield the name and type of each RRset in a name's zone that would send its resolvers elsewhere."""
+    for above in iter_ancestors(name):
+        yield above, CNAME if above == name else DNAME
+        if above in state.zones:
+            return
+        yield above, NS
 
 
 def find_address_rrsets(state: State, host: Name) -> list[RRset]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from node.health.selection import record_of
-from node.state.exposure import find_bypasses, find_replaced_cnames, server_bytes
+from node.state.exposure import find_bypasses, find_earlier_redirections, server_bytes
 from node.state.former_records import CACHED_S_MAX
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import BatchCommand, ChangeZone, Command, CommitImport, DeleteEndpoint
@@ -95,10 +95,6 @@ def _find_withdrawn(step: Command) -> tuple[EndpointKey, ...]:
 def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[FormerRecord]:
     """Return the rows that a write waits for, in any order. Those of the write itself may have wrong times."""
     servers = {server for key in scope.withdrawn for server in _iter_servers(state, key)}
-    endpoints = (
-        (state.services[key.fqdn], key.address) for key in scope.withdrawn if key.fqdn in state.services
-    )
-    bypasses = list(find_bypasses(state, endpoints))
     if scope.is_withdrawal:
         # Older answers without the server do not matter: www had TTL 1800 before it got the address that is drained.
         rows = [
@@ -107,7 +103,7 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             for row in former.rows
             if row.server in servers or row.index == scope.index or (row.type == ANY and apex in scope.zones)
         ]
-        return [*bypasses, *rows, *find_replaced_cnames(state, rows)]
+        return [*rows, *_find_redirections(state, scope, rows)]
     rows = [*_iter_replaced_answers(state, scope, now_ms), *_iter_varying_answers(state, scope, now_ms)]
     rows += _iter_uncovered_wildcards(state, scope, now_ms)
     for row in rows:
@@ -130,7 +126,17 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             )
         elif servers and former.until_ms > now_ms:
             rows += (row for row in former.rows if row.server in servers or row.index == scope.index)
-    return [*bypasses, *rows, *find_replaced_cnames(state, rows)]
+    return [*rows, *_find_redirections(state, scope, rows)]
+
+
+def _find_redirections(state: State, scope: WriteScope, rows: list[FormerRecord]) -> set[FormerRecord]:
+    """Return the former records by which resolvers may still reach the servers of a write's rows."""
+    keys = set(scope.withdrawn)
+    # Other services may have published the same server, such as one that has the drained service as an endpoint.
+    address_of = {server: key.address for key in scope.withdrawn for server in _iter_servers(state, key)}
+    keys.update(EndpointKey(row.name, address_of[row.server]) for row in rows if row.server in address_of)
+    endpoints = ((state.services[key.fqdn], key.address) for key in keys if key.fqdn in state.services)
+    return find_bypasses(state, endpoints) | find_earlier_redirections(state, rows)
 
 
 def _iter_servers(state: State, key: EndpointKey) -> Iterator[bytes]:

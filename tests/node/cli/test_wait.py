@@ -315,6 +315,33 @@ def test_drain_everywhere_counts_the_cname_that_an_alias_replaced(
     assert seconds + 1 == sum(sleeper.sleeps)
 
 
+@pytest.mark.parametrize(("target", "seconds"), [("lb.example.net.", 1800), ("www.example.org.", 30)])
+def test_drain_counts_the_cname_that_an_outer_service_replaced(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, target: str, seconds: int
+) -> None:
+    put(cluster, "shop", target, 1800, "CNAME")
+    results = run_commands(
+        "service create shop.example.org www.example.org --answer addresses --check none --replace --yes",
+        f"endpoint drain www.example.org/{ENDPOINT} --wait expired",
+    )
+    assert [] == [result.err for result in results if result.code]
+    assert seconds + 1 == sum(sleeper.sleeps)
+
+
+def test_replaced_cname_outlasts_a_cname_service(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
+) -> None:
+    put(cluster, "shop", "lb.example.net.", 1800, "CNAME")
+    put(cluster, "web", SERVER, 5)
+    results = run_commands(
+        "service create shop.example.org web.example.org --answer cname --check none --replace --yes",
+        "service delete shop.example.org --yes",
+        "wait web.example.org",
+    )
+    assert [] == [result.err for result in results if result.code]
+    assert 1801 == sum(sleeper.sleeps)
+
+
 def test_drain_of_a_server_that_registers_itself(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "in.fra", SERVER, 60)
     _, undrained, drained = run_commands(

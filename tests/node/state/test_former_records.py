@@ -154,9 +154,10 @@ def test_many_names_below_a_large_wildcard_make_few_rows(log: HostCluster) -> No
     }
 
 
-def test_replaced_cname_outlasts_its_service(log: HostCluster) -> None:
-    log.do(record(WWW, "CNAME", f"{LB}."))
-    log.do(record(WWW, "CNAME"))
+@pytest.mark.parametrize("type_", ["CNAME", "NS"])
+def test_redirection_outlasts_the_service_that_replaced_it(log: HostCluster, type_: str) -> None:
+    log.do(record(WWW, type_, f"{LB}."))
+    log.do(record(WWW, type_))
     log.do(unchecked(WWW, SERVER, ttl=5))
     log.do(DeleteService(from_text(WWW)))
     assert 60 == cached_s(log)

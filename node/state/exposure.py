@@ -75,9 +75,8 @@ def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -
     @cache
     def redirections_in(apex: Name) -> dict[tuple[Name, int], list[FormerRecord]]:
         rows: dict[tuple[Name, int], list[FormerRecord]] = {}
-        for row in state.former_records[apex].rows if apex in state.former_records else ():
-            if row.type in (CNAME, DNAME, NS):
-                rows.setdefault((row.name, row.type), []).append(row)
+        for row in _iter_redirections(state, apex):
+            rows.setdefault((row.name, row.type), []).append(row)
         return rows
 
     bypasses: set[FormerRecord] = set()
@@ -107,7 +106,10 @@ def find_earlier_redirections(state: State, former: Iterable[FormerRecord]) -> s
     This covers the names that ``find_bypasses`` does not: ALIAS records, plain records and deleted services.
     """
     last_indexes: dict[Name, int] = {}
+    address_names: set[Name] = set()
     for row in former:
+        if row.type in (A, AAAA, ALIAS):
+            address_names.add(row.name)
         if row.type in (A, AAAA, ALIAS, CNAME):
             last_indexes[row.name] = max(row.index, last_indexes.get(row.name, 0))
     before_index: dict[tuple[Name, int], int] = {}
@@ -115,13 +117,22 @@ def find_earlier_redirections(state: State, former: Iterable[FormerRecord]) -> s
         if name not in state.services:
             for source in _iter_redirection_keys(state, name):
                 before_index[source] = max(index, before_index.get(source, 0))
+    possible_zones = {above for name in last_indexes for above in iter_ancestors(name)}
     return {
         row
-        for row in iter_former_records(state)
-        if row.type in (CNAME, DNAME, NS) and row.index < before_index.get((row.name, row.type), 0)
+        for apex in until_cancelled(possible_zones)
+        for row in _iter_redirections(state, apex)
+        if row.index < before_index.get((row.name, row.type), 0)
         # A CNAME to another of these names leads to the server only while that name does.
-        if row.type != CNAME or row.server not in last_indexes
+        if row.type != CNAME or row.server not in address_names
     }
+
+
+def _iter_redirections(state: State, apex: Name) -> Iterator[FormerRecord]:
+    """Yield the former CNAME, DNAME and delegation records of a zone, which may have been deleted."""
+    for row in state.former_records[apex].rows if apex in state.former_records else ():
+        if row.type in (CNAME, DNAME) or (row.type == NS and row.name != apex):
+            yield row
 
 
 def _iter_redirection_keys(state: State, name: Name) -> Iterator[tuple[Name, int]]:

@@ -163,6 +163,26 @@ def test_redirection_outlasts_the_service_that_replaced_it(log: HostCluster, typ
     assert 60 == cached_s(log)
 
 
+def test_name_servers_of_a_deleted_zone_are_no_delegation(log: HostCluster) -> None:
+    for server in ("a.example.net.", "b.example.net."):
+        log.do(ChangeZone(ORG, (PutRRset(rrset("@", "NS", server, ttl=86_400)),)))
+    log.do(put("www", SERVER, ttl=5))
+    log.do(DeleteZone(ORG))
+    assert 5 == cached_s(log)
+
+
+def test_cname_to_a_name_that_now_points_elsewhere_counts(log: HostCluster) -> None:
+    log.do(put("web", SERVER, ttl=5))
+    log.do(record("lb.example.org", "CNAME", "web.example.org."))
+    log.do(record("lb.example.org", "CNAME", f"{LB}."))
+    log.wait(100)
+    log.do(record(WWW, "CNAME", "lb.example.org."))
+    log.do(record(WWW, "CNAME"))
+    log.do(put("www", SERVER, ttl=5))
+    log.do(put("www", OTHER, ttl=5))
+    assert 60 == cached_s(log, "web.example.org")
+
+
 def test_cname_that_an_alias_of_a_service_replaced(log: HostCluster) -> None:
     log.do(record("shop.example.com", "CNAME", f"{LB}."))
     log.do(record("shop.example.com", "CNAME"))

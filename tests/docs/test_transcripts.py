@@ -24,6 +24,7 @@ from tests.docs.transcripts import read_commands, shows_output
         ("up\n...", "down", False),
         ("www 300 IN A 192.0.2.1", "www 60 IN A 192.0.2.1", False),
         ("imported: 14 records", "imported: 13 records", False),
+        ("9 service.created", "10 service.created", True),
         ("", "warning", False),
     ],
 )

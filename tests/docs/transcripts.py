@@ -12,7 +12,7 @@ _PROMPT = re.compile(r"(\w*)\$ (.*)", re.DOTALL)
 _UNIT = r" ?(?:ms|[smhd]|(?:second|minute|hour|day)s?)\b"
 _VARYING = re.compile(
     r"(?P<exact>\b\d+\.\d+\.\d+\.\d+\b|\b2001:db8:[0-9a-f:]*"
-    r"|\bTTL \d+|\b\d+ (?:IN|A|AAAA|CNAME|MX|NS|TXT|records?|RRsets?|zones?|services?|endpoints?)\b)"
+    r"|\bTTL \d+|\b\d+ (?:IN|A|AAAA|CNAME|MX|NS|TXT|records?|RRsets?|zones?|services?|endpoints?)(?!\.?\w))"
     r"|(?P<secret>[\w+/=-]{24,})"
     rf"|\d[\d,.]*(?:{_UNIT}(?: \d+{_UNIT})*)?"
 )

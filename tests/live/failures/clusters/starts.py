@@ -7,6 +7,7 @@ import resource
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -139,29 +140,51 @@ def address_missing(incident: Incident) -> None:
     wait_for(lambda: nodes.api("GET", 3, "/readyz", timeout_s=60).ok, "ns3 is ready")
 
 
-@scenario("a node is refused more memory, as with `ulimit`")
-def out_of_memory(incident: Incident) -> None:
+def _exhaust_memory(incident: Incident) -> bool:
+    """Refuse ns2 more memory until it restarts itself. Return False if it has only lost its connections.
+
+    That happens if the first refused allocation is one of OpenSSL, which raises no ``MemoryError``.
+    """
     nodes = incident.nodes
-    pid = nodes.pid(2)
-    worker = worker_pid(pid, "udp_worker")
+    pid, log_start, started_s = nodes.pid(2), len(nodes.log(2)), time.monotonic()
     used = re.search(r"VmData:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
     assert used is not None
     former = resource.prlimit(pid, resource.RLIMIT_DATA)
     resource.prlimit(pid, resource.RLIMIT_DATA, (int(used[1]) * 1024, former[1]))
     written = 0
 
+    def has_restarted() -> bool:
+        return (incident.cluster.data(2) / "restarted").exists() or "node.restarting" in nodes.log(2)
+
     def write_until_restart() -> bool:
         nonlocal written
         rdatas = [f'"{number:0250}"' for number in range(200)]
-        incident.put(1, f"/v1/zones/example.org/rrsets/large-{written}.example.org/TXT", {"rdatas": rdatas})
+        incident.put(
+            1, f"/v1/zones/example.org/rrsets/large-{pid}-{written}.example.org/TXT", {"rdatas": rdatas}
+        )
         written += 1
-        return (incident.cluster.data(2) / "restarted").exists() or "node.restarting" in nodes.log(2)
+        is_cut_off = "SSLError" in nodes.log(2)[log_start:] and time.monotonic() - started_s > 30
+        return has_restarted() or is_cut_off
 
     wait_for(write_until_restart, "ns2 runs out of memory")
     resource.prlimit(pid, resource.RLIMIT_DATA, former)
+    return has_restarted()
+
+
+@scenario("a node is refused more memory, as with `ulimit`")
+def out_of_memory(incident: Incident) -> None:
+    nodes = incident.nodes
+    worker = worker_pid(nodes.pid(2), "udp_worker")
+    if not _exhaust_memory(incident):
+        # The page tells the operator to restart such a node.
+        incident.terminate(2)
+        nodes.start(2)
+        nodes.wait_ready(2)
+        worker = worker_pid(nodes.pid(2), "udp_worker")
+        assert _exhaust_memory(incident)
     incident.write("with-memory")
     incident.confirm("ns2", by=2)
-    assert worker == worker_pid(pid, "udp_worker")
+    assert worker == worker_pid(nodes.pid(2), "udp_worker")
 
     def has_same_data() -> bool:
         with contextlib.suppress(requests.RequestException):

@@ -84,11 +84,11 @@ groups:
           description: "Run: qdns service show {{ $labels.service }}"
 
       - alert: QuorumdnsPushFailing
-        expr: max by (target) (qdns_push_state{state=~"failing|held|partial"}) == 1
+        expr: max by (target) (qdns_push_state{state=~"failing|partial"}) == 1
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "push target {{ $labels.target }} is failing, held or incomplete"
+          summary: "push target {{ $labels.target }} is failing or incomplete"
           description: "Its records are outdated. Run: qdns push show {{ $labels.target }}"
 
       - alert: QuorumdnsPushBehind

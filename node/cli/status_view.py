@@ -37,10 +37,9 @@ PUSH_STATES: dict[str, str] = {
     "behind": "! behind",
     "failing": "✕ failing",
     "idle": "-",
-    "held": "✕ held",
     "paused": "! paused",
 }
-_PUSH_ORDER = ("held", "failing", "paused", "behind", "synced")
+_PUSH_ORDER = ("failing", "paused", "behind", "synced")
 """The states of a push target, the worst first."""
 
 
@@ -288,7 +287,7 @@ def nagios(status: ClusterStatus) -> tuple[str, int]:
     for service in status.services:
         endpoints += service.counted_endpoints
     down = sum(endpoint.verdict == "down" for endpoint in endpoints)
-    behind = sum(push.state in ("partial", "behind", "failing", "held") for push in read_pushes(status))
+    behind = sum(push.state in ("partial", "behind", "failing") for push in read_pushes(status))
     lag = max((node.lag_entries or 0 for node in nodes), default=0)
     summary = f"{status.cluster} {cluster_health(status)}, leader {status.leader or 'none'}, {ready}/{len(nodes)} nodes"
     first_problem = f", {status.problems[0].text}" if status.problems else ""

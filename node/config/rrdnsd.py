@@ -239,12 +239,7 @@ def _service(service: ServiceObject) -> dict[str, Any]:
 
 
 def _push(server: str, zones: list[str], tsig: list[dict[str, Any]]) -> dict[str, Any]:
-    push: dict[str, Any] = {
-        "type": "rfc2136",
-        "server": server,
-        "zones": zones,
-        "max_withdrawal": "100%",  # rrdnsd never holds an update back
-    }
+    push: dict[str, Any] = {"type": "rfc2136", "server": server, "zones": zones}
     if tsig:
         push["tsig"] = tsig[0]["name"]
     return push

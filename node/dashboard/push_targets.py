@@ -18,11 +18,10 @@ from node.state.model.command_types import TARGET_KEYS, Target
 from node.util.fields import keys_of
 
 PATH = "/settings/push"
-_CONTROLS: dict[Literal["pause", "resume", "refresh", "release"], str] = {
+_CONTROLS: dict[Literal["pause", "resume", "refresh"], str] = {
     "pause": "Pushes to {name} paused.",
     "resume": "Pushes to {name} resumed.",
     "refresh": "Push to {name} requested.",
-    "release": "Push to {name} released.",
 }
 
 
@@ -59,7 +58,7 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
 
 @form(PATH, "services:write")
 def post_target(context: ApiContext, request: Request) -> Proposal:
-    """Pause, resume, refresh or release a push target. Administrators can also add, change and delete them."""
+    """Pause, resume or refresh a push target. Administrators can also add, change and delete them."""
     request.values = {"name": request.form.get("name", "")}
     for control, message in _CONTROLS.items():
         if control == request.form.get("action"):

@@ -46,10 +46,7 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
     """Yield the problem of a push target, if it has one."""
     name, since_ms = row["name"], entry_time_ms(state, row["desired_index"])
     show, since_at = ("qdns push show", name), format_time(since_ms)
-    if row["state"] == "held":
-        text = f"push target {name} is held: {row['held']}; check it first: qdns push diff {name}"
-        yield problem_row("push_held", "critical", text, "qdns push release", name, since_at=since_at)
-    elif row["state"] == "partial":
+    if row["state"] == "partial":
         text = f"push target {name}: {row['detail']}"
         yield problem_row("push_partial", "warning", text, *show, since_at=row["done_at"])
     elif row["state"] == "failing":

@@ -34,7 +34,7 @@ ENDPOINTS_MAX = 1_000
 TARGETS_MAX = 100
 ROLES = ("leader", "follower", "candidate", "learner")
 VERDICTS = ("up", "down", "undecided")
-PUSH_STATES = ("synced", "partial", "behind", "failing", "held", "paused", "idle")
+PUSH_STATES = ("synced", "partial", "behind", "failing", "paused", "idle")
 BUCKETS_US = tuple(1 << number for number in range(24))
 _DNS_MAPPINGS = (
     ("queries", "dns_queries", "DNS queries answered.", "transport"),

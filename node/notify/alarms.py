@@ -48,7 +48,6 @@ _HAVE_EVENTS = frozenset(
         "endpoint_down",
         "host_unresolved",
         "fail_open",
-        "push_held",
         "zone_expired",
         "refresh_failed",
     }

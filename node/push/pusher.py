@@ -7,7 +7,7 @@ confirms by a linearizable read that it belongs to the majority, so an isolated 
 import asyncio
 import contextlib
 import random
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 import structlog
 
@@ -36,10 +36,9 @@ from node.push.schedule import (
     verify_every_s,
 )
 from node.push.settings import PusherSettings
-from node.push.withdrawal_limit import SuspectWithdrawal, Withdrawals
 from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress
 from node.state.model.command import Command
-from node.state.model.command_types import HoldPush, RecordFailure, ReportPush, Target
+from node.state.model.command_types import RecordFailure, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, State
 from node.state.texts.problems import failure_text
 from node.util.tasks import start_task
@@ -87,9 +86,6 @@ class Pusher:
         self._on_attempt = on_attempt
         self._attempt_slots = asyncio.Semaphore(settings.attempts_max)
         self._diff_slots = asyncio.Semaphore(settings.attempts_max)
-        self._withdrawals = Withdrawals()
-        self._seen = state()
-        """The newest State that the withdrawal limit has processed."""
         self._schedules: dict[str, TargetSchedule] = {}
         self._wakes: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -108,25 +104,15 @@ class Pusher:
             self._remove_target(name)
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def state_changed(self, fqdns: Iterable[Name] | None = None) -> None:
-        """Process a new State in which these services and ALIAS records may have changed; None means any.
-
-        Call it in the event loop after every change.
-        """
+    def state_changed(self) -> None:
+        """Start, stop and wake the tasks of the targets. Call it in the event loop after every change."""
         if not self._running:
             return
-        previous_index, self._seen = self._seen.index, self._state()
-        self._withdrawals.observe(self._seen, fqdns, _now())
-        targets = self._seen.targets
+        targets = self._state().targets
         for name in [name for name in self._schedules if name not in targets]:
             self._remove_target(name)
         for name in sorted(targets):
             self._add_target(targets[name].spec)
-            # A node that catches up sees the withdrawals of hours at once. Those that the target already has were
-            # within the limit of the node that pushed them.
-            delivered = self._seen.deliveries.get(name, _NO_DELIVERY).applied_index
-            if delivered > previous_index and delivered >= latest_change_index(self._seen, targets[name].spec):
-                self._schedules[name].caught_up_index = self._seen.index
         for wake in self._wakes.values():
             wake.set()
 
@@ -224,8 +210,6 @@ class Pusher:
         if action == "report":
             await self._report_success(schedule, "delivered earlier")
             return 0.0
-        if await self._hold_mass_withdrawal(schedule):
-            return _POLL_S
         await self._attempt(schedule, verifying=action == "verify")
         return 0.0
 
@@ -263,7 +247,7 @@ class Pusher:
         check_current = self._check_current(schedule)
         await check_current()
         schedule.sent_plan = None  # not earlier: a node that is cut off has yet to learn of newer pushes
-        now, state, target = _now(), self._seen, schedule.target
+        now, state, target = _now(), self._state(), schedule.target
         delivery = state.deliveries.get(target.name, Delivery())
         plan, zones = latest_change_index(state, target), zones_of(state, target)
         failed = {(zone, zone, 0): too_large_error(state.zones[zone]) for zone in too_large(state, target)}
@@ -289,7 +273,7 @@ class Pusher:
 
         async def check_before_sending() -> None:
             await check_current()
-            if self._seen.deliveries.get(target.name, _NO_DELIVERY).applied_index > plan:
+            if self._state().deliveries.get(target.name, _NO_DELIVERY).applied_index > plan:
                 raise PushError("cut-off", "overtaken", "another node has pushed newer records in the meantime")
             schedule.sent_plan = plan
 
@@ -317,29 +301,6 @@ class Pusher:
         schedule.verified, schedule.serials = plan, serials
         return replaced
 
-    async def _hold_mass_withdrawal(self, schedule: TargetSchedule) -> bool:
-        """Propose to hold the target after a mass withdrawal; return whether there is one."""
-        if self._find_mass_withdrawal(schedule) is None:
-            return False
-        if not await self._is_current():
-            return True
-        withdrawal = self._find_mass_withdrawal(schedule)  # the State may have been old
-        if withdrawal is None:
-            return False
-        name = schedule.target.name
-        logger.error(
-            "push.mass_withdrawal", target=name, withdrawn=withdrawal.withdrawn, total=withdrawal.total
-        )
-        await self._propose(
-            HoldPush(
-                name, self._node, withdrawal.index, withdrawal.zone, withdrawal.withdrawn, withdrawal.total
-            )
-        )
-        return True
-
-    def _find_mass_withdrawal(self, schedule: TargetSchedule) -> SuspectWithdrawal | None:
-        return self._withdrawals.find(self._seen, schedule.target, _now(), schedule.caught_up_index)
-
     def _check_current(self, schedule: TargetSchedule) -> CheckCurrent:
         """Return a check that raises ``PushError`` if this node may not send to the target now."""
         asked_at = -CURRENT_FOR_S
@@ -351,12 +312,9 @@ class Pusher:
                 if not await self._is_current():
                     text = "this node cannot reach the majority; another one pushes"
                     raise PushError("cut-off", "cut-off", text)
-                if self._find_mass_withdrawal(schedule) is not None:
-                    text = "most of a zone's service records were withdrawn at once"
-                    raise PushError("cut-off", "mass-withdrawal", text)
                 asked_at = begun  # the read proves the majority only for the time at which it began
-            if self._seen.deliveries.get(name, _NO_DELIVERY).is_stopped:
-                raise PushError("cut-off", "stopped", f"{name} was paused or held in the meantime")
+            if self._state().deliveries.get(name, _NO_DELIVERY).paused:
+                raise PushError("cut-off", "stopped", f"{name} was paused in the meantime")
 
         return check_current
 

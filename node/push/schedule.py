@@ -71,8 +71,6 @@ class TargetSchedule:
     sent_at: float | None = None
     sent_plan: int | None = None
     """The plan of the last attempt that reached the majority, if it has sent a message."""
-    caught_up_index: int = 0
-    """Withdrawals up to this log index were pushed by others before this node saw them."""
     unreported: int | None = None
     """A delivered plan that is not yet recorded in the log."""
     reported_code: str = ""
@@ -117,7 +115,7 @@ def next_step(
     """Return this node's next action for the target and its earliest time; update ``behind_since``."""
     members = tuple(member.name for member in state.members)
     delivery = state.deliveries.get(schedule.target.name, Delivery())
-    if node not in members or delivery.is_stopped or not zones_of(state, schedule.target):
+    if node not in members or delivery.paused or not zones_of(state, schedule.target):
         return "none", now
     if schedule.unreported is not None:
         return "report", schedule.retry_at

@@ -34,7 +34,6 @@ class TargetStatus(msgspec.Struct):
 
     name: str
     state: DeliveryWord
-    held: Annotated[str, Meta(description="why an operator must release the push; empty if it is not held")]
     applied_index: Annotated[int, Meta(description="log index that the target has")]
     desired_index: Annotated[int, Meta(description="log index that it should have")]
     behind_s: float
@@ -56,7 +55,6 @@ class TargetRow(TargetStatus):
     apex_ns: bool
     fence: bool
     ownership: str
-    max_withdrawal: int | str
     index: Index
 
 

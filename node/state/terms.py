@@ -17,7 +17,7 @@ SigningStep = Literal[
 ]
 
 
-DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused", "held"]
+DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused"]
 
 
 QuotaKind = Literal["zone", "client"]

@@ -64,7 +64,7 @@ CASES = (
         0,
     ),
     ("QuorumdnsPushFailing", 'qdns_push_state{instance="ns1",target="knot",state="failing"}', 1, 0),
-    ("QuorumdnsPushFailing", 'qdns_push_state{instance="ns1",target="knot",state="held"}', 1, 0),
+    ("QuorumdnsPushFailing", 'qdns_push_state{instance="ns1",target="knot",state="failing"}', 1, 0),
     ("QuorumdnsTwoLeaders", 'qdns_raft_is_leader{instance="ns1"}', 2, 1),
     ("QuorumdnsHostUnresolved", 'qdns_host_unresolved{instance="ns1",service="www",host="lb"}', 1, 0),
     ("QuorumdnsFailOpen", 'qdns_service_fail_open{instance="ns1",service="www"}', 1, 0),

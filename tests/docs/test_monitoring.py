@@ -58,7 +58,6 @@ def test_every_event_is_listed_with_its_severity() -> None:
         "endpoint.left",
         "service.up",
         "service.fail_open_ended",
-        "push.released",
         "dnssec.ds_seen",
         "zone.refreshed",
         "node.up",

@@ -120,14 +120,8 @@ def refresh_push(context: ApiContext, request: Request) -> Proposal:
     return control_push(context, request, "refresh")
 
 
-@Route("POST", "/v1/push/{name}/release", "services:write")
-def release_push(context: ApiContext, request: Request) -> Proposal:
-    """Release a held push."""
-    return control_push(context, request, "release")
-
-
 def control_push(
-    context: ApiContext, request: Request, action: Literal["pause", "resume", "refresh", "release"]
+    context: ApiContext, request: Request, action: Literal["pause", "resume", "refresh"]
 ) -> Proposal:
     """Propose an action on the push target that the path names. Raises ``Problem``."""
     name = find_target(context, request).name

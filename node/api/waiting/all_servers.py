@@ -223,5 +223,5 @@ async def _read_push_targets(
         has_detail = detail and word != "behind" and not context.has_zone_view
         reason = "it lacks some changes" if word == "partial" else f"it is {word}"
         progress.unconfirmed[name] = f"{reason}: {detail}" if has_detail else reason
-        progress.can_improve |= not delivery.is_stopped and not delivery.forgotten
+        progress.can_improve |= not delivery.paused and not delivery.forgotten
     return progress

@@ -14,7 +14,7 @@ from node.zone.rrset import ANY
 
 _NOTICE_MS = 60_000
 """An event reports an outage within this time."""
-_OUTAGE_KINDS = frozenset({"node.down", "push.failed", "push.partially_failed", "push.paused", "push.held"})
+_OUTAGE_KINDS = frozenset({"node.down", "push.failed", "push.partially_failed", "push.paused"})
 _RECOVERY_KINDS = frozenset({"node.up", "push.succeeded"})
 
 

@@ -54,7 +54,7 @@ FAILURE_COLUMNS: Sequence[Column[PushFailure]] = (
 def _describe_records(row: TargetRow) -> str:
     records = "all, including apex NS" if row.apex_ns else row.records
     fence = ", fenced" if row.fence else ""
-    return f"{records}, ownership {row.ownership}{fence}, max withdrawal {row.max_withdrawal}"
+    return f"{records}, ownership {row.ownership}{fence}"
 
 
 def _show(row: TargetRow, out: Printer) -> None:
@@ -216,10 +216,4 @@ _add_action(
     "Resume a paused push target.\n\nIt receives all changes made in the meantime.",
     "qdns push resume knot-eu",
     opposite="pause",
-)
-_add_action(
-    "release",
-    "released",
-    "Release a held push.\n\nA push is held if it would remove too many records. Check it first with qdns push diff.",
-    "qdns push release knot-eu --reason 'the old site is gone'",
 )

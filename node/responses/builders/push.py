@@ -41,7 +41,6 @@ def iter_target_statuses(
         yield TargetStatus(
             name=name,
             state=word,
-            held=detail if delivery.held else "",
             applied_index=delivery.applied_index,
             desired_index=desired_index,
             behind_s=behind_s,

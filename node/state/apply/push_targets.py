@@ -7,13 +7,8 @@ import msgspec
 from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
-from node.state.model.command_types import (
-    ControlPush,
-    HoldPush,
-    ReportPush,
-    Target,
-)
-from node.state.state import Delivery, MassWithdrawal, PushAttempt, Result
+from node.state.model.command_types import ControlPush, ReportPush, Target
+from node.state.state import Delivery, PushAttempt, Result
 from node.util.times import is_in_future
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
@@ -133,7 +128,7 @@ def _report_delivered(draft: Draft, command: ReportPush, before: Delivery) -> No
 
 @applies(ControlPush)
 def control_push(draft: Draft, command: ControlPush) -> Result:
-    """Pause, resume, refresh or release a target."""
+    """Pause, resume or refresh a target."""
     if command.target not in draft.state.targets:
         return TARGET.not_found(draft, command.target)
     delivery = draft.state.deliveries.get(command.target, Delivery())
@@ -141,55 +136,19 @@ def control_push(draft: Draft, command: ControlPush) -> Result:
         return draft.accepted() if delivery.paused else _control(draft, command, "paused", paused=True)
     if command.action == "resume":
         return _control(draft, command, "resumed", paused=False) if delivery.paused else draft.accepted()
-    if command.action == "release":
-        return _release(draft, command, delivery)
     return _refresh(draft, command, delivery)
-
-
-@applies(HoldPush)
-def hold_push(draft: Draft, command: HoldPush) -> Result:
-    """Hold a target, unless it is already held or was released since."""
-    if command.target not in draft.state.targets:
-        return TARGET.not_found(draft, command.target)
-    delivery = draft.state.deliveries.get(command.target, Delivery())
-    if delivery.held or command.index <= delivery.released_index:
-        return draft.accepted()
-    _update_delivery(draft, command.target, held=MassWithdrawal(command.zone, command.withdrawn, command.total))
-    draft.add_event(
-        "push.held",
-        command.target,
-        target=command.target,
-        node=command.node,
-        held_zone=to_text(command.zone),
-        withdrawn=str(command.withdrawn),
-        total=str(command.total),
-    )
-    return draft.accepted()
-
-
-def _release(draft: Draft, command: ControlPush, delivery: Delivery) -> Result:
-    if not delivery.held:
-        return draft.refused("precondition", f"{command.target} is not held", "qdns push list")
-    return _control(draft, command, "released", held=None, released_index=draft.index)
 
 
 def _refresh(draft: Draft, command: ControlPush, delivery: Delivery) -> Result:
     if delivery.paused:
         hint = f"qdns push resume {command.target}"
         return draft.refused("precondition", f"{command.target} is paused", hint)
-    if delivery.held:
-        hint = f"qdns push release {command.target}"
-        return draft.refused("precondition", f"{command.target} is held", hint)
     return _control(draft, command, "refreshed", refresh_index=draft.index, forgotten=False)
 
 
 def _control(draft: Draft, command: ControlPush, word: str, **fields: Any) -> Result:
-    _update_delivery(draft, command.target, **fields)
+    before = draft.state.deliveries.get(command.target, Delivery())
+    after = msgspec.structs.replace(before, **fields)
+    draft.update(deliveries=draft.state.deliveries.set(command.target, after))
     draft.add_event(f"push.{word}", command.target, target=command.target)
     return draft.accepted()
-
-
-def _update_delivery(draft: Draft, target: str, **fields: Any) -> None:
-    before = draft.state.deliveries.get(target, Delivery())
-    after = msgspec.structs.replace(before, **fields)
-    draft.update(deliveries=draft.state.deliveries.set(target, after))

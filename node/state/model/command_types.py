@@ -13,7 +13,7 @@ from node.health.terms import OverrideKind
 from node.state.model.command_base import BaseCommand, ServiceCommand, ZoneCommand
 from node.state.model.target_types import TARGET_TITLES, TARGET_TYPES, TargetType
 from node.util.addresses import parse_server, parse_url
-from node.util.field_types import Duration, Percent, Word
+from node.util.field_types import Duration, Word
 from node.util.fields import HIDDEN, Key, Spec, Typed, type_problems
 from node.util.since import ContentFormat
 from node.util.validation import Listed, Text
@@ -497,16 +497,6 @@ class Target(Spec, frozen=True):
             public=True,
         ),
     ] = False
-    withdrawal_percent_max: Annotated[
-        Percent,
-        Key(
-            "maximum share of records to remove within a minute; further removals wait until you run `qdns push release`",
-            label="Hold large removals",
-            hint="Wait for you before removing more than this share within a minute",
-            name="max_withdrawal",
-            public=True,
-        ),
-    ] = 50
     apex_ns: Annotated[
         bool,
         Key(
@@ -579,28 +569,12 @@ class ReportPush(BaseCommand, frozen=True):
 
 
 class ControlPush(BaseCommand, frozen=True):
-    """Pause or resume a push target, compare and repair all its records, or release a held push."""
+    """Pause or resume a push target, or compare and repair all its records."""
 
     scope = "services:write"
 
     target: str
-    action: Literal["pause", "resume", "refresh", "release"]
-
-
-class HoldPush(BaseCommand, frozen=True):
-    """Hold a push that withdraws most of a zone's service records until an operator releases it.
-
-    ``index`` is the log index of the State that the node saw. A release after it makes this void.
-    """
-
-    is_automatic = True
-
-    target: str
-    node: str
-    index: int
-    zone: Name
-    withdrawn: int
-    total: int
+    action: Literal["pause", "resume", "refresh"]
 
 
 class WithdrawnVote(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -11,12 +11,11 @@ from node.health.hosts import KEEP_MS
 from node.state.apply.health_evaluation import LISTED_MAX, describe_field_change
 from node.state.apply.signing import format_minute
 from node.state.model.command_types import RecordFailure
-from node.state.state import Event, EventValues, MassWithdrawal
+from node.state.state import Event, EventValues
 from node.state.texts.problems import (
     ISOLATED,
     describe_host_problem,
     describe_transfer_problem,
-    describe_withdrawal,
     failures_text,
 )
 from node.util.text import format_seconds, pluralize
@@ -276,11 +275,6 @@ def _failed_on_node(values: Values) -> str:
     return f"{values.get('node', '')}: {values.get('detail', '')}"
 
 
-def _push_held(values: Values) -> str:
-    zone = from_text(values["held_zone"])
-    return describe_withdrawal(MassWithdrawal(zone, int(values["withdrawn"]), int(values["total"])))
-
-
 def _push_partially_failed(values: Values) -> str:
     zone = from_text(values["failed_zone"])
     name, type_ = (from_text(values["name"]), type_from_text(values["type"])) if "type" in values else (zone, 0)
@@ -431,11 +425,9 @@ TEXTS: dict[str, Template] = {
     "push.succeeded": lambda values: f"{values.get('node', '')} pushed all changes",
     "push.failed": _failed_on_node,
     "push.partially_failed": _push_partially_failed,
-    "push.held": _push_held,
     "push.paused": "no pushes until it is resumed",
     "push.resumed": "changes are pushed again",
     "push.refreshed": "all records are compared and repaired",
-    "push.released": "the held push continues",
     **_plain_object("receiver", _optional("about")),
     "receiver.deleted": _optional("about"),
     "notification.failed": _failed_on_node,

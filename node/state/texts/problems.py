@@ -5,7 +5,7 @@ from node.state.apply.hosts import TOO_DEEP
 from node.state.apply.secondary_zones import OVERDUE
 from node.state.host_targets import CNAME_LOOP, CNAMES_MAX, NOT_SERVED
 from node.state.model.command_types import RecordFailure
-from node.state.state import Delivery, MassWithdrawal
+from node.state.state import Delivery
 from node.state.terms import DeliveryWord
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
@@ -41,8 +41,6 @@ def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryW
     """Return a target's state in one word, with details."""
     latest = max((attempt for _, attempt in delivery.attempts), key=lambda attempt: attempt.at_ms, default=None)
     detail = latest.detail if latest is not None else ""
-    if delivery.held:
-        return "held", describe_withdrawal(delivery.held)
     if delivery.paused:
         return "paused", ""
     if not desired_index:
@@ -53,12 +51,6 @@ def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryW
     if delivery.failed:
         return "partial", failures_text(delivery.failures[0], delivery.failed)
     return ("partial", _RECORDS_FORGOTTEN) if delivery.forgotten else ("synced", detail)
-
-
-def describe_withdrawal(withdrawal: MassWithdrawal) -> str:
-    """Return why a push is held."""
-    records = f"{withdrawal.withdrawn} of {withdrawal.total} service records of {to_text(withdrawal.zone)}"
-    return f"{records} were withdrawn within a minute"
 
 
 def failures_text(first: RecordFailure, failed: int) -> str:

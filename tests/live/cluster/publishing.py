@@ -55,7 +55,7 @@ class PushCluster:
     def _configure(self) -> None:
         path = self.nodes.folder / "cluster.toml"
         text = path.read_text()
-        text = re.sub(r"(\[\[push\]\]\n)", '\\1fence = true\nmax_withdrawal = "100%"\n', text)
+        text = re.sub(r"(\[\[push\]\]\n)", "\\1fence = true\n", text)
         endpoints = ", ".join(f'"{each}"' for each in ENDPOINTS)
         text += "".join(_SERVICE.format(name=name, endpoints=endpoints) for name in NAMES)
         path.write_text(text)

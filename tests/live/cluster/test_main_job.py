@@ -1,6 +1,6 @@
 """End-to-end test: three nodes, three web servers, Knot DNS and BIND."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +17,8 @@ pytestmark = [
     pytest.mark.skipif(Knot.missing(), reason="knotd is not installed"),
     pytest.mark.skipif(Named.missing(), reason="named is not installed"),
 ]
+WWW, SHOP = "www.example.org", "shop.example.org"
+FALLBACK = "192.0.2.200"
 
 
 class Setup:
@@ -44,23 +46,23 @@ class Setup:
         self._entered.__exit__(None, None, None)
         self.lab.stop()
 
-    def seen(self, *numbers: int) -> dict[str, set[str] | None]:
+    def seen(self, name: str, *numbers: int) -> dict[str, set[str] | None]:
         """Return the answers of every node and both name servers."""
-        answers = {f"ns{number}": self.nodes.answer(number) for number in numbers or self.nodes.numbers}
+        answers = {f"ns{number}": self.nodes.answer(number, name) for number in numbers or self.nodes.numbers}
         for each in (self.knot, self.named):
-            answers[each.program] = ask(each.address, each.port, "www.example.org")
+            answers[each.program] = ask(each.address, each.port, name)
         return answers
 
-    def wait_everywhere(self, expected: set[str], *numbers: int) -> float:
-        """Wait for this answer of all servers; return the seconds."""
+    def wait_everywhere(self, expected: set[str], *numbers: int, name: str = WWW) -> None:
+        """Wait for this answer of all servers."""
         seen: dict[str, set[str] | None] = {}
 
         def all_agree() -> bool:
-            seen.update(self.seen(*numbers))
+            seen.update(self.seen(name, *numbers))
             return all(answer == expected for answer in seen.values())
 
         try:
-            return wait_until(all_agree, f"all answer {sorted(expected)}")
+            wait_until(all_agree, f"all answer {sorted(expected)}")
         except AssertionError as error:
             raise AssertionError(f"{error}\n{seen}") from None
 
@@ -77,66 +79,55 @@ def _setup(tmp_path: Path) -> Iterator[Setup]:
 
 
 def test_end_to_end(setup: Setup) -> None:
-    run_all(setup, lambda _: None)
+    check_endpoint_failure(setup)
+    check_single_down_vote(setup)
+    check_leader_failure(setup)
+    check_name_server_restart(setup)
+    check_record_after_restart(setup)
+    check_drain_of_most_servers(setup)
+    check_fallback(setup)
 
 
-def run_all(setup: Setup, report: Callable[[str], None]) -> None:
-    """Run all steps; ``report`` gets a line for each result."""
-    check_endpoint_failure(setup, report)
-    check_single_down_vote(setup, report)
-    check_leader_failure(setup, report)
-    check_name_server_restart(setup, report)
-    check_record_after_restart(setup, report)
-
-
-def check_endpoint_failure(setup: Setup, report: Callable[[str], None]) -> None:
+def check_endpoint_failure(setup: Setup) -> None:
     one, two, three = setup.addresses
     setup.webs[0].stop()
-    seconds = setup.wait_everywhere({two, three})
-    report(f"endpoint 1 stopped: gone from three nodes, knotd and named after {seconds:.2f} s")
+    setup.wait_everywhere({two, three})
     setup.webs[0].start()
-    seconds = setup.wait_everywhere({one, two, three})
-    report(f"endpoint 1 started: back everywhere after {seconds:.2f} s")
+    setup.wait_everywhere({one, two, three})
 
 
-def check_single_down_vote(setup: Setup, report: Callable[[str], None]) -> None:
+def check_single_down_vote(setup: Setup) -> None:
     nodes, two = setup.nodes, setup.addresses[1]
     setup.lab.cut(1, two)
     wait_until(lambda: _vote(nodes, 2, two, "ns1") is False, "ns1 votes down")
     assert nodes.everywhere(set(setup.addresses))
-    report("endpoint 2 unreachable from ns1 alone: ns1 votes down, every answer stays")
     setup.lab.mend(1, two)
     wait_until(lambda: _vote(nodes, 2, two, "ns1") is True, "ns1 votes up again")
 
 
-def check_leader_failure(setup: Setup, report: Callable[[str], None]) -> None:
+def check_leader_failure(setup: Setup) -> None:
     nodes, (one, two, _) = setup.nodes, setup.addresses
     leader = nodes.leader()
     others = [number for number in nodes.numbers if number != leader]
     nodes.kill(leader)
     setup.webs[2].stop()
-    seconds = setup.wait_everywhere({one, two}, *others)
-    report(
-        f"leader ns{leader} killed, endpoint 3 stopped: gone from the others, knotd and named after {seconds:.2f} s"
-    )
+    setup.wait_everywhere({one, two}, *others)
     nodes.start(leader)
     nodes.wait_ready(leader)
     setup.wait_everywhere({one, two})
     wait_until(lambda: _digests_agree(nodes), "all nodes have one digest")
-    report(f"ns{leader} restarted: it answers like the others and has their digest")
 
 
-def check_name_server_restart(setup: Setup, report: Callable[[str], None]) -> None:
+def check_name_server_restart(setup: Setup) -> None:
     nodes, everything = setup.nodes, set(setup.addresses)
     setup.knot.stop()
     setup.webs[2].start()
     wait_until(lambda: nodes.everywhere(everything), "all nodes answer with three")
     setup.knot.start()
-    seconds = setup.wait_everywhere(everything)
-    report(f"knotd was away while endpoint 3 returned: it converges {seconds:.2f} s after its start")
+    setup.wait_everywhere(everything)
 
 
-def check_record_after_restart(setup: Setup, report: Callable[[str], None]) -> None:
+def check_record_after_restart(setup: Setup) -> None:
     nodes = setup.nodes
     follower = nodes.followers()[0]
     body = {"ttl": 30, "rdatas": ["192.0.2.99"]}
@@ -146,13 +137,32 @@ def check_record_after_restart(setup: Setup, report: Callable[[str], None]) -> N
     for number in nodes.numbers:
         assert nodes.api("GET", number, f"/v1/zones/example.org?min_index={index}").status_code == 200
         assert nodes.answer(number, "new.example.org") == {"192.0.2.99"}
-    report(f"a record written on the follower ns{follower} is answered by all three at index {index}")
     nodes.kill()
     nodes.start()
     nodes.wait_ready()
     assert nodes.everywhere({"192.0.2.99"}, name="new.example.org")
     wait_until(lambda: _digests_agree(nodes), "all nodes have one digest")
-    report("all three killed and started: the record is there, and the digests agree")
+
+
+def check_drain_of_most_servers(setup: Setup) -> None:
+    """Four of the zone's six addresses leave DNS in one change."""
+    nodes, (one, two, three) = setup.nodes, setup.addresses
+    shop = {"healthcheck": "http://{}:8080/", "endpoints": setup.addresses, "fallback": [FALLBACK]}
+    nodes.api("PUT", 1, f"/v1/services/{SHOP}", json=shop).raise_for_status()
+    setup.wait_everywhere({one, two, three}, name=SHOP)
+    endpoints = [f"*/{one}", f"*/{two}"]
+    for action, expected in (("drain", {three}), ("release", {one, two, three})):
+        nodes.api(
+            "POST", 1, "/v1/overrides", json={"endpoints": endpoints, "action": action}
+        ).raise_for_status()
+        setup.wait_everywhere(expected, name=WWW)
+        setup.wait_everywhere(expected, name=SHOP)
+
+
+def check_fallback(setup: Setup) -> None:
+    for web in setup.webs:
+        web.stop()
+    setup.wait_everywhere({FALLBACK}, name=SHOP)
 
 
 def _vote(nodes: Nodes, asked: int, address: str, voter: str) -> bool | None:

@@ -32,7 +32,6 @@ from node.state.model.command import ChangeZone, PutService
 from node.state.model.command_types import (
     ApiToken,
     EndpointKey,
-    HoldPush,
     JoinToken,
     LeaseRequest,
     PutRRset,
@@ -88,7 +87,6 @@ def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
         SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain", NOW_MS + 60_000),
         SetMaintenance(steady.fqdn, True),
         ReportPush("knot", "ns1", 1, ok=False, detail="timed out"),
-        HoldPush("knot", "ns1", 1, ZONE, 7, 8),
         TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",))),
         CATALOG.put(Catalog(from_text("catalog.invalid"), ("*",))),
         KINDS["oidc"].put(EXAMPLES["oidc"].spec),
@@ -228,7 +226,6 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/nodes/{name}/transfer-leader", {}),
     ("DELETE", "/v1/nodes/{name}", {}),
     ("POST", "/v1/upgrade/finish", {}),
-    ("POST", "/v1/push/{name}/release", {}),
     ("POST", "/v1/push/{name}/refresh", {}),
     ("POST", "/v1/notify/{name}/test", {}),
     ("POST", "/v1/batch", {"json": {"operations": [{"method": "DELETE", "path": "/v1/zones/example.org/rrsets/b.example.org/A"}]}}),

@@ -36,9 +36,7 @@ def test_response_has_the_keys_of_the_file(far, api):
     assert row in api.get("/v1/status").json()["pushes"]
 
 
-def test_refusals(far, api):
-    """A target that is not held cannot be released, one that is not there cannot be steered."""
-    assert 412 == api.call("POST", "/v1/push/far/release").status_code
+def test_unknown_target(far, api):
     missing = api.call("POST", "/v1/push/near/pause")
     assert (404, "qdns push list") == (missing.status_code, missing.json()["hint"])
 

@@ -30,7 +30,6 @@ from node.state.model.command import PutService, PutZone
 from node.state.model.command_types import (
     ApplySchedule,
     ControlPush,
-    HoldPush,
     RecordFailure,
     ReportPush,
     Target,
@@ -415,24 +414,21 @@ def test_push_target(api: Api) -> None:
 
 
 @pytest.mark.usefixtures("patience")
-@pytest.mark.parametrize("word", ["paused", "held"])
-def test_stopped_push_target(api: Api, word: str) -> None:
+def test_paused_push_target(api: Api) -> None:
     add_target(api.cluster)
-    hold = HoldPush("knot", "ns1", api.cluster.state.index, ZONE, 9, 10)
-    api.cluster.do(ControlPush("knot", "pause") if word == "paused" else hold)
+    api.cluster.do(ControlPush("knot", "pause"))
     status, body = write(api)
     assert 202 == status
-    assert body["unconfirmed"]["push target knot"].startswith(f"it is {word}")
+    assert body["unconfirmed"]["push target knot"].startswith("it is paused")
 
 
-@pytest.mark.parametrize("action", ["resume", "release", "refresh"])
+@pytest.mark.parametrize("action", ["resume", "refresh"])
 def test_write_that_starts_a_push(api: Api, action: str) -> None:
     """It changes no zone, but the target has yet to get its records."""
     cluster = api.cluster
     add_target(cluster)
-    if action in ("resume", "release"):
-        hold = HoldPush("knot", "ns1", cluster.state.index, ZONE, 9, 10)
-        cluster.do(ControlPush("knot", "pause") if action == "resume" else hold)
+    if action == "resume":
+        cluster.do(ControlPush("knot", "pause"))
         api.put(PATH, json=BODY)
     body = api.call("POST", f"/v1/push/knot/{action}?wait=all").json()
     assert {"push target knot": "it is behind"} == body["unconfirmed"]
@@ -452,7 +448,7 @@ def test_new_push_target(api: Api) -> None:
 def test_limited_client_learns_nothing_of_others(cluster: FakeCluster, server: SerialServer) -> None:
     add_alias(cluster)
     add_target(cluster)
-    cluster.do(HoldPush("knot", "ns1", cluster.state.index, OTHER, 9, 10))
+    deliver(cluster, RecordFailure(OTHER, OTHER, 0, "refused", "knot refuses example.net"))
     api = with_secondary(cluster, server.address, tokens=TOKENS)
     _, body = write(api, DRAIN, {}, headers=TENANT)
     assert {"push target #1", "secondary #1"} == set(body["unconfirmed"])

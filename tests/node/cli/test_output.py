@@ -73,7 +73,6 @@ CASES = {
     "push_pause": ("degraded", "push pause desec --reason migration"),
     "push_resume": ("degraded", "push resume desec"),
     "push_refresh": ("degraded", "push refresh desec"),
-    "push_release": ("degraded", "push release desec"),
     "log_level": ("degraded", "log level"),
     "log_level_debug": ("degraded", "log level debug"),
     "notify_list": ("degraded", "notify list -o wide"),

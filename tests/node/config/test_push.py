@@ -34,11 +34,10 @@ def test_provider_settings(kind, monkeypatch):
             'ownership = "name"',
             'records = "all"',
             'min_interval = "2s"',
-            'max_withdrawal = "80%"',
         )
     )
     target = config.targets[0]
-    assert ("there", kind, "https://dns.example.net/api", "there", "name", "all", 2000, 80) == (
+    assert ("there", kind, "https://dns.example.net/api", "there", "name", "all", 2000) == (
         target.name,
         target.kind,
         target.url,
@@ -46,7 +45,6 @@ def test_provider_settings(kind, monkeypatch):
         target.ownership,
         target.records,
         target.min_interval_ms,
-        target.withdrawal_percent_max,
     )
     settings = node_settings(config)
     assert {token_key(target): "hunter2hunter2"} == settings.secrets.tables.push.tokens

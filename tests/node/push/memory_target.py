@@ -59,7 +59,7 @@ def target(name: str = "far", **fields: Any) -> Target:
     return Target(
         name=name,
         kind="rfc2136",
-        **{"server": "192.0.2.53:53", "zones": (ZONE,), "withdrawal_percent_max": 100, **fields},
+        **{"server": "192.0.2.53:53", "zones": (ZONE,), **fields},
     )
 
 

@@ -527,26 +527,12 @@ def test_node_that_was_cut_off_repairs_its_late_push(monkeypatch: pytest.MonkeyP
     run_pushers(scenario, serial_every_s=600.0, verify_every_s=600.0)
 
 
-def test_node_that_catches_up_sees_no_mass_withdrawal() -> None:
+def test_removal_of_most_addresses_is_pushed() -> None:
     all_addresses = [f"192.0.2.{number}" for number in range(1, 9)]
-    log = with_target(*all_addresses, withdrawal_percent_max=50)
-    nodes = PusherNodes(log, MemoryServer())
 
-    async def main() -> None:
-        away = nodes.pushers[FIRST]
-        async with nodes.running():
-            await until(nodes.is_synced, "synced")
-            log.listeners.remove(away.state_changed)
-            nodes.without_quorum.add(FIRST)
-            for count in (6, 4, 3):
-                log.do(PutService(service(*all_addresses[:count])))
-                await asyncio.sleep(100)
-            assert 3 == len(nodes.server.rdatas())
-            nodes.without_quorum.clear()
-            log.listeners.append(away.state_changed)
-            away.state_changed()
-            away.refresh("far")
-            await asyncio.sleep(10)
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.log.do(PutService(service("192.0.2.1")))
+        await until(lambda: nodes.server.rdatas() == addresses("192.0.2.1"), "seven addresses are removed")
 
-    run_virtually(main())
-    assert log.state.deliveries["far"].held is None
+    run_pushers(scenario, with_target(*all_addresses))

@@ -43,7 +43,6 @@ def record_rare_events() -> None:
     log.require(
         TARGET.put(target), *(ControlPush(target.name, action) for action in ("pause", "resume", "refresh"))
     )
-    log.require(command_types.HoldPush(target.name, "ns1", 9, ZONE, 3, 4), ControlPush(target.name, "release"))
     log.require(command_types.ReportNode("ns2", True), ReportNotification("ops", "ns1", "started"))
     for outcome, further in (("failed", 0), ("abandoned", 1)):
         log.require(ReportNotification("ops", "ns1", outcome, log.state.receivers["ops"].next + further, "503"))

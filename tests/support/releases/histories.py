@@ -105,7 +105,7 @@ WEIGHTS = {
     | {"keep-signatures": 3, "put-service": 4, "stage-import": 4, "commit-import": 3, "batch": 4},
     "objects": {"put": 60, "delete": 14, "put-user": 12, "add-user-token": 10, "try-totp-code": 10, "batch": 4}
     | {"finish-refresh": 12, "follow-catalog": 5, "update-timers": 5, "report-push": 6, "control-push": 5}
-    | {"hold-push": 3, "report-notification": 8, "change-zone": 8, "put-zone": 3, "record-token-uses": 3},
+    | {"report-notification": 8, "change-zone": 8, "put-zone": 3, "record-token-uses": 3},
 }
 """For each generated history, how often its commands come."""
 GENERATED_ENTRIES = 600

@@ -1,0 +1,69 @@
+"""Pausing, resuming and refreshing a push target."""
+
+import asyncio
+
+from node.state.apply.push_targets import TARGET
+from node.state.model.command import PutService
+from node.state.model.command_types import ControlPush
+from node.state.state import Delivery
+from tests.node.push.memory_target import (
+    WWW,
+    A,
+    Log,
+    MemoryServer,
+    addresses,
+    run_virtually,
+    service,
+    target,
+    until,
+)
+from tests.support.push.nodes import PusherNodes
+
+ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+
+
+def test_control_push_events():
+    log = Log(TARGET.put(target()))
+    before = log.state.events_next
+    log.do(ControlPush("far", "pause"), ControlPush("far", "pause"), ControlPush("far", "resume"))
+    kinds = [log.state.events[n].kind for n in range(before, log.state.events_next)]
+    assert ["push.paused", "push.resumed"] == kinds
+    assert "not-found" == log.do(ControlPush("near", "pause")).result.code
+    assert not log.state.deliveries.get("far", Delivery()).paused
+
+
+def test_paused_target():
+    async def scenario() -> None:
+        log = Log(PutService(service(*ADDRESSES)), TARGET.put(target()))
+        server = MemoryServer()
+        async with PusherNodes(log, server).running():
+            await until(
+                lambda: server.rdatas(WWW, A) == addresses(*ADDRESSES), "the server has what was decided"
+            )
+            log.do(ControlPush("far", "pause"), PutService(service(ADDRESSES[1])))
+            await asyncio.sleep(30)
+            assert addresses(*ADDRESSES) == server.rdatas(WWW, A)
+            log.do(ControlPush("far", "resume"))
+            await until(
+                lambda: server.rdatas(WWW, A) == addresses(ADDRESSES[1]), "the server has what was decided"
+            )
+
+    run_virtually(scenario())
+
+
+def test_refresh_command():
+    async def scenario() -> None:
+        log = Log(PutService(service(*ADDRESSES)), TARGET.put(target()))
+        server = MemoryServer()
+        async with PusherNodes(log, server).running():
+            await until(
+                lambda: server.rdatas(WWW, A) == addresses(*ADDRESSES), "the server has what was decided"
+            )
+            await until(lambda: log.delivered() > 0, "it is reported")
+            server.rrsets.clear()  # without another serial: nothing tells that it changed
+            log.do(ControlPush("far", "refresh"))
+            index = log.state.index
+            await until(lambda: log.delivered() >= index, "the refresh is done")
+            assert addresses(*ADDRESSES) == server.rdatas(WWW, A)
+
+    run_virtually(scenario())

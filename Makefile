@@ -87,7 +87,7 @@ COMPILE = $(PYTHON) -m uv pip compile -q --universal --python-version 3.11 --gen
 
 lock:  ## pin the libraries after a change of pyproject.toml; newer ones: make lock UPGRADE=--upgrade
 	$(COMPILE) pyproject.toml --all-extras --group build $(UPGRADE) -o requirements/test.txt
-	$(COMPILE) pyproject.toml --extra octodns -c requirements/test.txt -o requirements/runtime.txt
+	$(COMPILE) pyproject.toml -c requirements/test.txt -o requirements/runtime.txt
 	$(COMPILE) --group build -c requirements/test.txt -o requirements/build.txt
 
 dist:  ## the files of a release: source archive, wheel, Debian package, checksums

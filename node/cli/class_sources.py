@@ -9,7 +9,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import iso3166
 import maxminddb
@@ -68,24 +68,20 @@ class CompiledMap:
     classes: list[str]
     data: bytes
     ranges: int
-    unused_members: list[str]
-    """Group members that got no network: regions, and countries that were given with their continent."""
+    unused_regions: list[str]
+    """The regions of groups that got no network."""
 
 
-class _Values(NamedTuple):
-    """The values that a file has for one network."""
-
-    texts: tuple[str, ...]
-    """Only regions can have several values. The larger region comes first: GB-ENG, GB-LND."""
-    continent: str = ""
+_Values = tuple[str, ...]
+"""The values that a file has for one network. Only regions can have several, the larger one first: GB-ENG, GB-LND."""
 
 
-def _make_values(by: str, codes: Iterable[str], country: str = "", continent: str = "") -> _Values:
+def _make_values(by: str, codes: Iterable[str], country: str = "") -> _Values:
     """Return the values of a database, which has a region such as US-CA in two fields."""
     texts = [code for code in codes if code not in ("", "-")]
     if by == "region" and country:
         texts = [text if "-" in text else f"{country}-{text}" for text in texts]
-    return _Values(tuple(texts), continent.upper())
+    return tuple(texts)
 
 
 class _Grouping:
@@ -102,29 +98,14 @@ class _Grouping:
             if not name or not split_list(texts):
                 raise ValueError(f"{group} is not a group; write it like --assign near={_FORMS[by][1]}")
             for text in split_list(texts):
-                value = self._read_member(text)
+                value = text if text == _REST else self._read(text)
                 if self.members.setdefault(value, name) != name:
                     raise ValueError(f"{value} is in both groups {self.members[value]} and {name}")
         self.classes = list(dict.fromkeys(self.members.values()))
         self.seen: set[str] = set()
         """The values that were read."""
         self.used_members: set[str] = set()
-        self.has_continents = False
         self._numbers: dict[_Values, int] = {}
-
-    def _read_member(self, text: str) -> str:
-        if text == _REST:
-            return text
-        continent, rest = self.split_member(text.upper())
-        return f"{continent}-{self._read(rest)}" if continent else self._read(text)
-
-    def split_member(self, member: str) -> tuple[str, str]:
-        """Return the continent and the value of a member such as NA-US-CA. The continent may be empty."""
-        continent, _, value = member.partition("-")
-        is_place = self.by in ("country", "region") and re.fullmatch(_FORMS[self.by][0], value)
-        return (
-            (continent, value) if is_place and re.fullmatch(_FORMS["continent"][0], continent) else ("", member)
-        )
 
     def _read(self, text: str) -> str:
         value = f"AS{text}" if self.by == "asn" and text.isdigit() else text.upper()
@@ -137,7 +118,7 @@ class _Grouping:
     def number_of(self, values: _Values) -> int:
         """Return the class number of a network, 0 for none. Raises ``ValueError``."""
         if values not in self._numbers:
-            name = self._class_of([self._read(text) for text in values.texts], values.continent)
+            name = self._class_of([self._read(text) for text in values])
             if name and name not in self.classes:
                 self.classes.append(name)
             if len(self.classes) > CLASSES_MAX:
@@ -147,18 +128,16 @@ class _Grouping:
             self._numbers[values] = self.classes.index(name) + 1 if name else 0
         return self._numbers[values]
 
-    def _class_of(self, values: list[str], continent: str) -> str | None:
+    def _class_of(self, values: list[str]) -> str | None:
         if not values:
             return None
         self.seen.update(values)
-        self.has_continents |= bool(continent)
         if not self.members:
             return values[0].lower()
         for value in values:
-            for member in (f"{continent}-{value}", value):
-                if member in self.members:
-                    self.used_members.add(member)
-                    return self.members[member]
+            if value in self.members:
+                self.used_members.add(value)
+                return self.members[value]
         return self.members.get(_REST)
 
 
@@ -176,12 +155,8 @@ def compile_map(path: Path, by: str, groups: Sequence[str]) -> CompiledMap:
     data = zlib.compress(layer)
     if len(data) > COMPRESSED_BYTES_MAX or len(layer) >= LAYER_BYTES_MAX:
         raise ValueError(f"{count_ranges(layer)} ranges are too many for a map; use fewer groups")
-    unused_members = [
-        member
-        for member in sorted(grouping.members.keys() - {_REST, *grouping.used_members})
-        if by == "region" or grouping.split_member(member)[0]
-    ]
-    return CompiledMap(grouping.classes, data, count_ranges(layer), unused_members)
+    unused_regions = sorted(grouping.members.keys() - {_REST, *grouping.used_members}) if by == "region" else []
+    return CompiledMap(grouping.classes, data, count_ranges(layer), unused_regions)
 
 
 def _check_members(grouping: _Grouping) -> None:
@@ -190,14 +165,10 @@ def _check_members(grouping: _Grouping) -> None:
         raise ValueError("it has no region codes; use a geofeed, or a city database such as GeoLite2-City")
     if not grouping.seen:
         raise ValueError(f"it has no values for --by {grouping.by}; use another file or another --by")
-    for member in sorted(grouping.members.keys() - {_REST}):
-        continent, value = grouping.split_member(member)
-        if continent and not grouping.has_continents:
-            raise ValueError(f"it has no continents for {member}; use another file, or write {value}")
+    for value in sorted(grouping.members.keys() - {_REST}):
         # This finds typing errors such as UK for GB. A code that the file itself uses is accepted, too.
-        # With a continent, a warning is enough: maps of gdnsd still have former codes such as AS-AP.
         is_country = value in grouping.seen or value in iso3166.countries_by_alpha2
-        if grouping.by == "country" and not continent and not is_country:
+        if grouping.by == "country" and not is_country:
             raise ValueError(f"{value} is not a country code; use ISO 3166-1 codes, such as GB or DE")
 
 
@@ -264,9 +235,7 @@ def _values_of(record: Any, by: str) -> _Values:
     codes = [_find_field(record, _FIELDS.get(by, ()))]
     if by == "region" and isinstance(record, dict) and isinstance(record.get("subdivisions"), list):
         codes = [_find_field(subdivision, [("iso_code",)]) for subdivision in record["subdivisions"]]
-    return _make_values(
-        by, codes, _find_field(record, _FIELDS["country"]), _find_field(record, _FIELDS["continent"])
-    )
+    return _make_values(by, codes, _find_field(record, _FIELDS["country"]))
 
 
 def _find_field(record: Any, paths: Iterable[tuple[str, ...]]) -> str:
@@ -325,16 +294,16 @@ class _Columns:
             return [heading.index(name) for name in names if name in heading]
 
         self._by = by
-        self._country, self._continent = find(_COLUMNS["country"])[:1], find(_COLUMNS["continent"])[:1]
+        self._country = find(_COLUMNS["country"])[:1]
         self.positions = find(_REGION_COLUMNS) if by == "region" else find(_COLUMNS.get(by, ()))[:1]
 
     def read(self, cells: list[str]) -> _Values:
         """Return the values of a line."""
-        codes, country, continent = (
+        codes, country = (
             [cells[position] for position in positions if position < len(cells)]
-            for positions in (self.positions, self._country, self._continent)
+            for positions in (self.positions, self._country)
         )
-        return _make_values(self._by, codes, "".join(country), "".join(continent))
+        return _make_values(self._by, codes, "".join(country))
 
 
 def _read_locations(blocks: Path, edition: str, by: str) -> dict[str, _Values]:
@@ -346,7 +315,7 @@ def _read_locations(blocks: Path, edition: str, by: str) -> dict[str, _Values]:
         )
     rows = (cells for _, cells in _iter_rows(path))
     columns = _Columns(next(rows, []), by)
-    return {"": _Values(())} | {cells[0]: columns.read(cells) for cells in rows}
+    return {"": ()} | {cells[0]: columns.read(cells) for cells in rows}
 
 
 def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | None) -> list[Range]:

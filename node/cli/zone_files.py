@@ -100,12 +100,7 @@ def zone_of_file_name(name: str) -> str | None:
         for prefix in _PREFIXES:
             name = name.removeprefix(prefix)
     # A name such as db.192.168.1 is short for a reverse zone, and not the name of one.
-    return name if is_domain(name) else None
-
-
-def is_domain(name: str) -> bool:
-    """Return whether a part of a file name looks like a domain; ``example.org_export`` does not."""
-    return _DOMAIN.fullmatch(name) is not None
+    return name if _DOMAIN.fullmatch(name) else None
 
 
 def is_guess_supported(zone: str, path: Path, text: str) -> bool:

@@ -1,22 +1,20 @@
 """Finds what an import would break in the cluster, apart from the records that it replaces.
 
-A client has one class for all zones. So the classes of an import can take clients from those of other zones, and the
-other way round. Example: the class 10.1.0.0/16 of an import hides the records that an office in 10.0.0.0/8 gets.
+A client has one class for all zones. So an import can change a class that other zones use, and their classes can take
+clients from its own. Example: an office has a class without sites, so its clients get all sites of an imported service.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from ipaddress import ip_network
 
 from node.health.service import Service
-from node.state.apply.classes import CLASS, iter_class_rrsets, match_client
+from node.state.apply.classes import CLASS, iter_class_rrsets
 from node.state.model.class_types import ClientClass
 from node.state.state import ServiceState, State
-from node.util.cancellation import until_cancelled
 from node.zone.name import Name, plain
 from node.zone.serial import MODULUS
 
 MARK = "imported"
-"""The tag of the endpoints, and the comment of the class records, that an import has written."""
+"""The tag of the endpoints that an import has written."""
 SERIAL_LAG_MAX = 2**24
 """How far a secondary's serial may be behind during an import: 194 days of ``unixtime``, or 16 years of ``date``."""
 
@@ -72,54 +70,27 @@ class ClassConflicts:
         return self._results[key]
 
     def _iter_damaged(self, classes: Sequence[ClientClass]) -> Iterator[tuple[str, str]]:
-        """Yield the classes that others use, and that would change or lose clients."""
-        names = {spec.name for spec in classes}
+        """Yield the classes that others use, and that would change."""
         for spec in classes:
             present = CLASS.find(self._state, spec.name)
             if present not in (None, spec) and spec.name in self._users:
                 yield spec.name, f"the class {spec.name} would change, but {self._users[spec.name]} uses it"
-            new_networks = set(spec.networks).difference(present.networks if present else ())
-            for network in until_cancelled(sorted(new_networks) if self._users else ()):
-                for name in self._find_former_classes(network) & self._users.keys() - names:
-                    yield (
-                        name,
-                        f"the class {name}, which {self._users[name]} uses, would lose clients in {network}",
-                    )
-
-    def _find_former_classes(self, text: str) -> set[str]:
-        """Return the classes from which a new network may take clients."""
-        network = ip_network(text)
-        match = match_client(self._state, str(network.network_address))
-        names = {match.known.spec.name} if match.known else set()
-        # If the network has clients of several classes, those of any map may be among them.
-        is_uniform = ip_network(match.network).prefixlen <= network.prefixlen
-        return names if is_uniform else names | self._in_maps
 
     def _iter_rivals(self, classes: Sequence[ClientClass]) -> Iterator[tuple[str, str]]:
         """Yield the classes whose clients would not get the answers of the imported zone."""
         names = {spec.name for spec in classes}
         sites = {site for spec in classes for site in spec.sites}
-        networks = {ip_network(network) for spec in classes for network in spec.networks}
-        lengths = {network.prefixlen for network in networks}
         needs_maps = any(spec.sites and not spec.networks for spec in classes)
         for name, row in self._state.classes.items():
             if name in names or not sites.isdisjoint(row.spec.sites):
                 continue
             if needs_maps and (row.spec.networks or name in self._in_maps):
                 yield name, f"the class {name} has none of the zone's sites, so its clients would get all sites"
-                continue
-            for own in map(ip_network, until_cancelled(row.spec.networks)):
-                enclosing = (own.supernet(new_prefix=length) for length in lengths if length <= own.prefixlen)
-                if not networks.isdisjoint(enclosing):
-                    yield name, f"the class {name} takes priority over the zone's classes for clients in {own}"
 
 
 def _find_users(state: State, zones: Collection[Name]) -> dict[str, str]:
     """Return a name that depends on each class. What the import replaces does not count."""
-    users = {}
-    for row in iter_class_rrsets(state):
-        if row.zone not in zones or row.rrset.comment != MARK:
-            users[row.class_name] = plain(row.rrset.name)
+    users = {row.class_name: plain(row.rrset.name) for row in iter_class_rrsets(state)}
     by_site = {}
     for stored in state.services.values():
         service = stored.service

@@ -1,7 +1,7 @@
-"""The services, client classes and class records that ``qdns import`` brings with a zone.
+"""The services and client classes that ``qdns import`` brings with a zone.
 
-An import marks its services and class records, and a later import removes only marked ones. So it can turn a service
-back into records, but does not delete what an operator has created.
+An import marks its services, and a later import removes only marked ones. So it can turn a service back into records,
+but does not delete what an operator has created.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,19 +16,18 @@ from node.health.service import HostName, Service, host_names
 from node.imports.conflicts import MARK, iter_service_conflicts
 from node.imports.errors import ImportRefused
 from node.state import kinds
-from node.state.apply.classes import CLASS, describe_key, iter_class_rrsets
+from node.state.apply.classes import CLASS
 from node.state.changes.plan import PlanBuilder, TooManyDifferences
 from node.state.changes.service_kinds import SERVICE
-from node.state.model.class_types import ClassRRsetKey, ClientClass
+from node.state.model.class_types import ClientClass
 from node.state.model.command import PutService, Step
 from node.state.service_input import read_service_table, require_effective_settings
 from node.state.state import ServiceState, State
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.decoded_data import InvalidData, read_decoded
 from node.zone.diff import RRsetDifference
-from node.zone.files.zone_file import BadZoneFile, parse
 from node.zone.name import Name, from_text, plain, to_text
-from node.zone.rrset import ALIAS, RRset, is_same
+from node.zone.rrset import ALIAS
 
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
 
@@ -52,7 +51,7 @@ class ServicePlan:
     service_steps: dict[Service, list[Step]] = field(default_factory=dict)
     """The steps that write each service."""
     last_steps: list[Step] = field(default_factory=list)
-    """The steps that need the services: ALIAS records and records of classes."""
+    """The steps that need the services: those of ALIAS records."""
     lines: list[str] = field(default_factory=list)
     """The changes, for people."""
 
@@ -64,13 +63,9 @@ class ServicePlanner:
         self._state = state
         self._builder = PlanBuilder(state, raise_if_cancelled)
         self._classes: dict[str, ClientClass] = {}
-        self._read_classes: dict[str, ClientClass] = {}
         self._services: dict[Name, list[ServiceState]] = {}
-        self._class_rrsets: dict[Name, dict[ClassRRsetKey, RRset]] = {}
         for stored in state.services.values():
             self._services.setdefault(stored.service.zone, []).append(stored)
-        for row in iter_class_rrsets(state):
-            self._class_rrsets.setdefault(row.zone, {})[row.key] = row.rrset
 
     def read_services(self, apex: Name, tables: Sequence[dict[str, Any]]) -> dict[Name, Service]:
         """Read services in the form of ``[[services]]``, and mark them."""
@@ -116,8 +111,6 @@ class ServicePlanner:
         services: Mapping[Name, Service],
         records: Sequence[RRsetDifference],
         classes: Sequence[dict[str, Any]],
-        class_prefix: str,
-        class_files: Mapping[str, str],
     ) -> ServicePlan:
         """Plan one zone. ``records`` are the changes that must wait for those of the services."""
         builder, plan = (
@@ -128,8 +121,7 @@ class ServicePlanner:
         builder.steps.clear()  # a refused zone may have left some
         try:
             for table in classes:
-                self._plan_class(self._read_class(table), plan)
-            self._refuse_stale_networks([table["name"] for table in classes], class_prefix)
+                self._plan_class(_read_class(table), plan)
             plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, plan.obsolete)
             for fqdn in sorted(plan.obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
@@ -141,7 +133,6 @@ class ServicePlanner:
                 self._plan_service(service, is_deleted=service.fqdn in plan.obsolete)
                 plan.service_steps[service] = self._take_steps()
             builder.change_records(apex, [(change.before, change.after) for change in aliases])
-            self._plan_class_rrsets(apex, class_files, plan)
         except TooManyDifferences as error:
             raise ImportRefused(
                 "invalid", f"{error} in services and classes: import fewer zones at once"
@@ -159,51 +150,19 @@ class ServicePlanner:
         self._builder.steps.clear()
         return steps
 
-    def _read_class(self, table: dict[str, Any]) -> ClientClass:
-        """Read each table once: hundreds of zones may repeat a class with hundreds of networks."""
-        key = repr(table)
-        if key not in self._read_classes:
-            try:
-                self._read_classes[key] = read_decoded(ClientClass, table)
-            except InvalidData as invalid:
-                raise ImportRefused.from_invalid(invalid) from None
-        return self._read_classes[key]
-
     def _plan_class(self, wanted: ClientClass, plan: ServicePlan) -> None:
         is_first_use = wanted.name not in self._classes
         if self._classes.setdefault(wanted.name, wanted) != wanted:
             raise ImportRefused("invalid", f"another zone defines the class {wanted.name} differently")
         present = CLASS.find(self._state, wanted.name)
         if present is not None:  # what the source does not say stays
-            wanted = replace(
-                wanted, networks=wanted.networks or present.networks, sites=wanted.sites or present.sites
-            )
+            wanted = replace(wanted, networks=present.networks, sites=wanted.sites or present.sites)
         plan.needed_classes.append(wanted)
         if wanted != present:
             plan.classes.append(wanted)
         if wanted != present and is_first_use:
             for difference in CLASS.differences(kinds.Change(CLASS, wanted.name, present, wanted)):
                 self._builder.append(difference)
-
-    def _refuse_stale_networks(self, names: Sequence[str], prefix: str) -> None:
-        """Refuse a zone if a class of an earlier import would keep clients from the zone's classes.
-
-        The class is not changed, because the zones of another server may need it.
-        """
-        if not prefix or not any(name.startswith(prefix) for name in names):
-            return
-        stale = [
-            name
-            for name, row in self._state.classes.items()
-            if name.startswith(prefix)
-            and row.spec.networks
-            and not (name in names and self._classes[name].networks)
-        ]
-        if stale:
-            commands = "; ".join(f"qdns class set {name} --no-networks" for name in sorted(stale))
-            raise ImportRefused(
-                "invalid", f"classes of an earlier import have networks that the source lacks; run: {commands}"
-            )
 
     def _plan_service(self, service: Service, *, is_deleted: bool) -> None:
         present = None if is_deleted else SERVICE.find(self._state, service.fqdn)
@@ -221,22 +180,6 @@ class ServicePlanner:
         elif present != service:
             self._builder.add_change(kinds.Change(SERVICE, service.fqdn, present, service))
 
-    def _plan_class_rrsets(self, apex: Name, class_files: Mapping[str, str], plan: ServicePlan) -> None:
-        present = self._class_rrsets.get(apex, {})
-        wanted = dict(_iter_class_rrsets(apex, class_files))
-        for key in sorted(present.keys() - wanted.keys()):
-            if present[key].comment == MARK:
-                self._builder.change_class_rrset(key, present[key], None)
-        for key, rrset in wanted.items():
-            if (
-                key in present
-                and present[key].comment != MARK
-                and not is_same(replace(present[key], comment=MARK), rrset)
-            ):
-                plan.conflicts.append(f"{describe_key(key)}, which no import created, would be replaced")
-            if present.get(key) != rrset:
-                self._builder.change_class_rrset(key, present.get(key), rrset)
-
 
 def iter_steps(plans: Sequence[ServicePlan]) -> Iterator[Step]:
     """Yield the steps of several zones. Raises ``ImportRefused`` if their services form a loop.
@@ -253,6 +196,16 @@ def iter_steps(plans: Sequence[ServicePlan]) -> Iterator[Step]:
         yield from plan.last_steps
 
 
+def _read_class(table: dict[str, Any]) -> ClientClass:
+    try:
+        spec = read_decoded(ClientClass, table)
+    except InvalidData as invalid:
+        raise ImportRefused.from_invalid(invalid) from None
+    if spec.networks:
+        raise ImportRefused("invalid", f"an import cannot set networks: use qdns class set {spec.name}")
+    return spec
+
+
 def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
     targets = {fqdn: [*map(from_text, host_names(service))] for fqdn, service in services.items()}
     try:
@@ -261,21 +214,3 @@ def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
         raise ImportRefused(
             "invalid", f"the services {', '.join(map(plain, error.args[1][1:]))} form a loop"
         ) from None
-
-
-def _iter_class_rrsets(apex: Name, class_files: Mapping[str, str]) -> Iterator[tuple[ClassRRsetKey, RRset]]:
-    for class_name, text in class_files.items():
-        try:
-            contents = parse(text, apex, 5, pause=raise_if_cancelled, before_generate=_refuse_generate)
-        except BadZoneFile as bad:
-            raise ImportRefused(
-                "invalid", f"records for the class {class_name}: {bad.problems[0].text}"
-            ) from None
-        if contents.dropped:
-            raise ImportRefused("invalid", f"records for the class {class_name}: {contents.dropped[0].text}")
-        for rrset in contents.rrsets:
-            yield (apex, rrset.name, rrset.type, class_name), replace(rrset, comment=MARK)
-
-
-def _refuse_generate(_records: int) -> None:
-    raise ImportRefused("invalid", "records for a class cannot have $GENERATE")

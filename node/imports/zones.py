@@ -43,11 +43,7 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     services: Annotated[list[dict[str, Any]], Meta(max_length=STEPS_MAX)] = []
     """In the form of ``[[services]]``. They replace those of an earlier import."""
     classes: Annotated[list[dict[str, Any]], Meta(max_length=CLASSES_MAX)] = []
-    """The client classes that the zone needs, in the form of ``[[classes]]``."""
-    class_prefix: Annotated[str, Meta(max_length=64)] = ""
-    """If ``classes`` has a name with this prefix, it has all such classes of the source. Others are from an earlier import."""
-    class_files: Annotated[dict[str, str], Meta(max_length=CLASSES_MAX)] = {}
-    """The records of each client class, as a zone file."""
+    """The client classes that the zone needs, in the form of ``[[classes]]`` without ``networks``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,9 +177,7 @@ def _add_services(
             finding for finding in plan.findings if finding not in reported and not finding.endswith(unfounded)
         ),
     )
-    service_plan = planner.plan(
-        plan.zone, services, later, given.classes, given.class_prefix, given.class_files
-    )
+    service_plan = planner.plan(plan.zone, services, later, given.classes)
     return ZoneImportPlan(plan, service_plan, given.accepted_conflicts)
 
 

@@ -121,13 +121,7 @@ def read_zones(
 
 
 def routing_of(zone: SourceZone) -> Json:
-    services = [service.table for service in zone.services]
-    return {
-        "services": services,
-        "classes": zone.classes,
-        "class_prefix": zone.class_prefix,
-        "class_files": zone.class_files,
-    }
+    return {"services": [service.table for service in zone.services], "classes": zone.classes}
 
 
 def _without_invalid_services(zone: SourceZone) -> SourceZone:

@@ -11,7 +11,7 @@ from tests.support.repository import ROOT
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 EXTRAS = PYPROJECT["project"]["optional-dependencies"]
-RUNTIME = PYPROJECT["project"]["dependencies"] + EXTRAS["octodns"]
+RUNTIME = PYPROJECT["project"]["dependencies"]
 BUILD = PYPROJECT["build-system"]["requires"] + PYPROJECT["dependency-groups"]["build"]
 DECLARED = {"runtime": RUNTIME, "build": BUILD, "test": RUNTIME + BUILD + EXTRAS["test"]}
 PIN = re.compile(r"([\w-]+)==(\S+)(?: ; [^\\]+)?(?: \\\n    --hash=sha256:[0-9a-f]{64})+\n")

@@ -1,6 +1,9 @@
 """Small sources for ``qdns import``."""
 
+import gzip
+import io
 import json
+import zipfile
 from pathlib import Path
 
 SOA = "ns1.example.net. host.example.net. 7 3600 600 604800 60"
@@ -21,3 +24,22 @@ def listing(*record_sets: dict[str, object]) -> str:
     """Return a listing with one record set in each line; the first one is in line 3."""
     lines = map(json.dumps, (record_set("example.org.", "SOA", SOA), *record_sets))
     return '{"ResourceRecordSets": [\n' + ",\n".join(lines) + "]}"
+
+
+def _zip_archive() -> bytes:
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("a.test.zone", HEAD)
+    return content.getvalue()
+
+
+UNSUPPORTED_FILES = {
+    "zones.zip": (_zip_archive(), "unpack the archive"),
+    "zones.tar.gz": (gzip.compress(b"www 60 A 192.0.2.1\n", mtime=0), "unpack the file"),
+    "a.test.zone": (b"DZ\4\1a\4test\0;\r\1\n", "export the zones as zone files"),
+    "pdns.sql": (b"INSERT INTO domains VALUES (1,'a.test','NATIVE');\n", "its SQLite file"),
+    "config": (b"plugins => { multifo => { web => [192.0.2.1] } }\n", "import the zone files"),
+    "a.test.yaml": (b"---\nserver:\n  type: A\n  value: 192.0.2.1\n", "octodns-sync"),
+    "data": (b".a.test::ns1.example.net\n+www.a.test:192.0.2.1\n", "dig AXFR"),
+}
+"""By file name: the content of a file that is refused, and a part of the advice."""

@@ -61,8 +61,7 @@ async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.
 
     Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``, ``accepted_conflicts``,
-    ``services``, ``classes``, ``class_prefix`` and ``class_files``. Services and class records of an earlier import
-    are deleted if the line lacks them.
+    ``services`` and ``classes``. Services of an earlier import are deleted if the line lacks them.
     """
     async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))

@@ -176,12 +176,10 @@ def load_map(session: Session, name: str, file: Path, by: str, groups: tuple[str
         reply = session.client.write("PUT", f"/v1/class-maps/{segment(name)}", body)
     note = f"ranges: {grouped(compiled.ranges)}, classes: {len(compiled.classes)}"
     report(session.out, "loaded", f"map {name}", reply, note=note)
-    if compiled.unused_members:
-        places = ", ".join(compiled.unused_members)
-        advice = "check the codes" + (
-            ", and that no group has a larger region around them" if by == "region" else ""
-        )
-        write_stderr(f"warning: these places got no networks: {places}; {advice}")
+    if compiled.unused_regions:
+        regions = ", ".join(compiled.unused_regions)
+        advice = "check the codes, and that no group has a larger region around them"
+        write_stderr(f"warning: these places got no networks: {regions}; {advice}")
 
 
 @class_.command("maps", example="qdns class maps")

@@ -53,7 +53,7 @@ _ALWAYS_PERMITTED = (
 )
 _FILE_CALLS = (
     *("open", "openat", "lstat", "readlink", "readlinkat", "access", "faccessat", "geteuid"),
-    *("pwrite64", "ftruncate", "rename", "renameat", "unlink", "unlinkat"),
+    *("pwrite64", "ftruncate", "unlink", "unlinkat"),
 )
 """What Python and SQLite need to work with files."""
 _SOCKET_TYPE_BITS = 0xF

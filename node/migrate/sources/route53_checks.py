@@ -45,28 +45,24 @@ def translate_check(config: CheckConfig) -> HealthCheck | None:
     if config.type == "TCP":
         check = {"tcp": f"{{}}:{config.port}"}
     elif config.type in _SCHEMES:
-        check = web_check(_SCHEMES[config.type], config.port, config.resource_path)
+        check = _web_check(_SCHEMES[config.type], config.port, config.resource_path)
         if config.type.endswith("_STR_MATCH"):
             check["expect_body"] = re.escape(config.search_string)
     else:
         raise Inexact(f"it has the type {config.type}")
-    keys = {"healthcheck": check} | probe_keys(config.request_interval, config.failure_threshold)
-    return HealthCheck(keys, config.address, config.host and plain_name(config.host))
-
-
-def web_check(scheme: str, port: int, path: str) -> Table:
-    """Return a check by HTTP or HTTPS; port 0 is the usual one. Route 53 accepts any certificate."""
-    url = f"{scheme}://{{}}{f':{port}' if port else ''}/{path.removeprefix('/')}"
-    return {"url": url, "verify": False} if scheme == "https" else {"url": url}
-
-
-def probe_keys(interval_s: int, threshold: int) -> Table:
-    """Return the keys of a service whose verdict changes after ``threshold`` probes."""
-    interval = f"{interval_s}s"
-    return {
+    interval = f"{config.request_interval}s"
+    keys = {
+        "healthcheck": check,
         "interval": interval,
         "recheck": interval,
         "timeout": _TIMEOUT,
-        "rise": threshold,
-        "fall": threshold,
+        "rise": config.failure_threshold,
+        "fall": config.failure_threshold,
     }
+    return HealthCheck(keys, config.address, config.host and plain_name(config.host))
+
+
+def _web_check(scheme: str, port: int, path: str) -> Table:
+    """Return a check by HTTP or HTTPS; port 0 is the usual one. Route 53 accepts any certificate."""
+    url = f"{scheme}://{{}}{f':{port}' if port else ''}/{path.removeprefix('/')}"
+    return {"url": url, "verify": False} if scheme == "https" else {"url": url}

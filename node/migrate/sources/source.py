@@ -17,7 +17,6 @@ import msgspec
 from node.cli.errors import usage
 from node.cli.key_files import decode_text
 from node.cli.zone_files import FILE_BYTES_MAX, is_within_reach, resolve_links
-from node.migrate.sources.geography import NeededMap
 from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.files.zone_file_entries import IncludeLimit, TooManyIncludes
 
@@ -87,15 +86,6 @@ class SourceZone:
     services: tuple[SourceService, ...] = ()
     classes: tuple[dict[str, Any], ...] = ()
     """The client classes that the zone needs, with the keys of ``[[classes]]``. All zones must agree on a class."""
-    class_prefix: str = ""
-    """The prefix of the source's class names.
-
-    If ``classes`` contains one such class, it contains them all, so any others are from an earlier import.
-    """
-    class_files: dict[str, str] = field(default_factory=dict)
-    """The records of each client class, in the format of a zone file."""
-    needed_maps: tuple[NeededMap, ...] = ()
-    """The maps for ``classes``, except those of locations, which depend on all zones of the cluster."""
 
 
 @dataclass(slots=True)
@@ -108,24 +98,14 @@ class SourceZoneBuilder:
     services: list[SourceService] = field(default_factory=list)
     classes: dict[str, dict[str, Any]] = field(default_factory=dict)
     """The tables of ``SourceZone.classes``, by name."""
-    class_prefix: str = ""
-    needed_maps: list[NeededMap] = field(default_factory=list)
-    _class_lines: dict[str, list[str]] = field(default_factory=dict)
     _lines: list[str] = field(default_factory=list)
     _places: list[str] = field(default_factory=list)
 
-    def add(self, line: str, place: str, class_name: str = "") -> None:
-        """Add one line of a zone file, without its line break; ``place`` is as in ``Loss``.
-
-        With ``class_name``, only that client class gets the record.
-        """
+    def add(self, line: str, place: str) -> None:
+        """Add one line of a zone file, without its line break; ``place`` is as in ``Loss``."""
         # Otherwise the data of one record could add other records or directives.
         if "\n" in line or "\r" in line:
             self.losses.append(Loss(str(ProblemKind.INVALID), place, f"{line!r} has a line break"))
-            return
-        if class_name:
-            self.classes.setdefault(class_name, {"name": class_name})
-            self._class_lines.setdefault(class_name, []).append(f"{line}\n")
             return
         self._lines.append(f"{line}\n")
         self._places.append(place)
@@ -140,9 +120,6 @@ class SourceZoneBuilder:
             line_places=tuple(self._places),
             services=tuple(self.services),
             classes=tuple(self.classes.values()),
-            class_prefix=self.class_prefix,
-            class_files={name: "".join(lines) for name, lines in self._class_lines.items()},
-            needed_maps=tuple(self.needed_maps),
         )
 
 
@@ -217,7 +194,7 @@ def read_text(path: Path) -> str:
     return decode_text(read_bytes(path))
 
 
-RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
+_RAW_FORMATS = (b"\0\0\0\2", b"\0\0\0\3")
 """The first bytes of BIND's raw and map files."""
 _RETURN_IN_COMMENT = re.compile(rb"^[^;\n]*;[^\r\n]*\r[\r \t]*+[^\s\0]", re.MULTILINE)
 
@@ -225,13 +202,8 @@ _RETURN_IN_COMMENT = re.compile(rb"^[^;\n]*;[^\r\n]*\r[\r \t]*+[^\s\0]", re.MULT
 def read_zone_file(path: Path) -> str:
     """Return the text of a zone file. Raises ``OSError``."""
     content = read_bytes(path)
-    if content[:4] in RAW_FORMATS:
+    if content[:4] in _RAW_FORMATS:
         raise OSError(0, "it is binary: transfer the zone, or convert it with named-compilezone -f raw")
-    return decode_zone_file(content)
-
-
-def decode_zone_file(content: bytes) -> str:
-    """Return the text of a zone file. Raises ``OSError``."""
     # For BIND, only a line feed ends a comment. Here the rest of the comment would become a record.
     if b"\r" in content and b"\n" in content and (match := _RETURN_IN_COMMENT.search(content)):
         line = content.count(b"\n", 0, match.start()) + 1

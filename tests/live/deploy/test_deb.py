@@ -46,7 +46,7 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
         "./usr/share/man/man1/qdns.1.gz",
     ):
         assert each in paths
-    assert any(path.endswith("/site-packages/octodns/manager.py") for path in paths)
+    assert any(path.endswith("/site-packages/dns/zone.py") for path in paths)
     outside = [path for path in paths if not path.startswith("./usr/")]
     assert ["./"] == outside
     assert all("root/root" in line for line in listed.splitlines())

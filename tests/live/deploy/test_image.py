@@ -258,7 +258,7 @@ def test_image_has_its_python_and_the_compiled_reader(buildah_run: Callable[[lis
     assert run(*python, "--version").startswith(f"Python {python_version}."), (
         "change the version in .ci/run, too"
     )
-    run(*python, "-c", f"{CHECK_READER}import node.migrate.sources.octodns")
+    run(*python, "-c", CHECK_READER)
 
 
 def test_services_of_compose_read_their_secrets_and_find_each_other(

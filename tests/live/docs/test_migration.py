@@ -11,7 +11,7 @@ import pytest
 
 from tests.docs.commands import QDNS, ROOT, titled
 from tests.live.conftest import Shell, user_shell
-from tests.live.imports.old_servers import gdnsd_options, running, write_files
+from tests.live.imports.old_servers import running, write_files
 from tests.support.pebble import is_open
 from tests.support.ports import free_port
 from tests.support.servers import TSIG_SECRET, Named
@@ -113,8 +113,7 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
         assert "2 zones imported" in shell(script)
         compare = f"qdns compare 127.0.0.1:{server.port}"
         assert "2 zones, 14 queries: no differences" in shell(compare)
-        assert "2 zones: 2 unchanged" in shell("qdns import pdns/db --yes")
-        script = titled(PAGE, "import from a dump of PowerDNS").replace(
+        script = titled(PAGE, "import from the SQLite file").replace(
             "/var/lib/powerdns/pdns.sqlite3", "pdns/db"
         )
         assert "2 zones: 2 unchanged" in shell(script)
@@ -124,32 +123,23 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
 
 
 @pytest.mark.skipif(not Path("/usr/sbin/gdnsd").exists(), reason="needs gdnsd")
-def test_gdnsd(tmp_path: Path, shell: Shell) -> None:
-    folder, address = tmp_path / "old" / "etc" / "gdnsd", ("127.0.0.1", free_port())
-    plugins = "plugins => { weighted => { web => { a => [192.0.2.1, 3], b => [192.0.2.2, 1] } } }"
-    zone = f"{ZONE}web DYNA weighted!web\n"
-    write_files(folder, {"config": gdnsd_options(tmp_path, address) + plugins, "zones/example.org": zone})
+def test_weights_are_compared_with_gdnsd(tmp_path: Path, shell: Shell) -> None:
+    folder, address = tmp_path / "gdnsd", ("127.0.0.1", free_port())
+    config = (
+        f'options => {{ listen => 127.0.0.1:{address[1]}, run_dir => "{folder}/run", state_dir => "{folder}/state" }}\n'
+        "plugins => { weighted => { web => { a => [192.0.2.1, 3], b => [192.0.2.2, 1] } } }"
+    )
+    write_files(folder, {"config": config, "zones/example.org": f"{ZONE}web DYNA weighted!web\n"})
     with running(f"gdnsd -c {folder} start", tmp_path, address, ["example.org"]):
-        assert "1 zone imported" in shell(titled(PAGE, "import from gdnsd"))
-        compare = f"qdns compare 127.0.0.1:{address[1]}"
+        assert "1 zone imported" in shell("qdns import gdnsd/zones --zone example.org --accept-loss --yes")
+        shell(
+            "qdns service create web.example.org 192.0.2.1 192.0.2.2 --check none --selection weighted --ttl 300"
+        )
+        shell("qdns endpoint set web.example.org/192.0.2.1 --weight 3")
+        compare = f"qdns compare 127.0.0.1:{address[1]} --skip SOA"  # gdnsd lowers its TTL
         assert "no differences" in shell(compare)
         shell("qdns endpoint set web.example.org/192.0.2.2 --weight 9")
         assert ": 1 difference" in shell(f"{compare} || test $? = 12")
-
-
-OCTODNS = """\
-providers:
-  files: {class: octodns.provider.yaml.YamlProvider, directory: ./zones, default_ttl: 300}
-zones:
-  example.org.: {sources: [files], targets: [route53]}
-"""
-
-
-def test_octodns(tmp_path: Path, shell: Shell) -> None:
-    zone = "www: {type: CNAME, value: web.example.net}"
-    write_files(tmp_path / "dns", {"config/production.yaml": OCTODNS, "zones/example.org.yaml": zone})
-    assert "1 zone imported" in shell(titled(PAGE.with_name("import-providers.md"), "import from octoDNS"))
-    assert "www 300 IN CNAME web.example.net.\n" in shell("qdns zone export example.org")
 
 
 @pytest.mark.skipif(Named.missing() or os.geteuid() != 0, reason="needs BIND and root")

@@ -4,7 +4,6 @@ import contextlib
 import io
 import itertools
 import json
-import os
 import random
 import shutil
 import subprocess
@@ -39,13 +38,11 @@ def write_files(folder: Path, files: Mapping[str, str]) -> None:
 
 
 @contextlib.contextmanager
-def running(
-    command: str, folder: Path, address: Address, zones: Iterable[str], **environment: str
-) -> Iterator[None]:
+def running(command: str, folder: Path, address: Address, zones: Iterable[str]) -> Iterator[None]:
     """Run a server in a folder, and wait until it has loaded the zones."""
     with (folder / "log").open("wb") as log:
         words = f"/usr/sbin/{command}".split()
-        process = subprocess.Popen(words, stdout=log, stderr=log, cwd=folder, env={**os.environ, **environment})
+        process = subprocess.Popen(words, stdout=log, stderr=log, cwd=folder)
 
     def has_loaded(zone: str) -> bool:
         assert process.poll() is None, (folder / "log").read_text(errors="replace")[-3000:]
@@ -62,12 +59,6 @@ def running(
         process.wait(60)
 
 
-def gdnsd_options(folder: Path, address: Address, more: str = "") -> str:
-    """Return the options with which gdnsd keeps its state in a folder."""
-    folders = f'run_dir => "{folder}/run", state_dir => "{folder}/state"'
-    return f"options => {{ listen => {address[0]}:{address[1]}, {folders}, {more} }}\n"
-
-
 class Answer(NamedTuple):
     """What a resolver learns about the name in the question."""
 
@@ -75,10 +66,10 @@ class Answer(NamedTuple):
     records: frozenset[str] = frozenset()
 
 
-def ask(address: Address, question: Question, timeout_s: float = 30, source: str | None = None) -> Answer:
+def ask(address: Address, question: Question, timeout_s: float = 30) -> Answer:
     """Send a query. An RRset gets its lowest TTL, and what follows a CNAME is left out: not all servers add it."""
     query = dns.message.make_query(*question, use_edns=0, flags=0)
-    response = dns.query.udp(query, address[0], timeout_s, address[1], source, raise_on_truncation=True)
+    response = dns.query.udp(query, address[0], timeout_s, address[1], raise_on_truncation=True)
     rrsets = [rrset for rrset in response.answer if rrset.name == query.question[0].name]
     rcode = "NOERROR" if rrsets else dns.rcode.to_text(response.rcode())
     if rcode == "NOERROR" and not response.flags & dns.flags.AA:
@@ -118,18 +109,16 @@ def run_import(node: Process, source: Path | str, *options: str) -> Import:
     return Import(code, zones, losses, {row["name"] for row in document["skipped"]})
 
 
-def find_differences(
-    old: Address, node: Process, questions: Iterable[Question], source: str | None = None
-) -> list[str]:
-    """Return the questions that the node answers differently for a client at the address ``source``.
+def find_differences(old: Address, node: Process, questions: Iterable[Question]) -> list[str]:
+    """Return the questions that the node answers differently.
 
-    tinydns and an unrectified PowerDNS deny a name that only has names below it. This hides these names from
+    An unrectified PowerDNS denies a name that only has names below it. This hides these names from
     resolvers (RFC 8020), so the node may answer that the name has no records.
     """
     differences = []
     has_records = False
     for question in questions:
-        theirs, ours = ask(old, question, source=source), ask(("127.0.0.1", node.port), question, source=source)
+        theirs, ours = ask(old, question), ask(("127.0.0.1", node.port), question)
         has_records |= bool(ours.records)
         if theirs != ours and (theirs, ours) != (Answer("NXDOMAIN"), Answer("NOERROR")):
             differences.append(f"{question}: {theirs} there, {ours} here")

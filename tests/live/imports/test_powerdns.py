@@ -1,4 +1,4 @@
-"""The API, the database and its dump give the answers of PowerDNS."""
+"""The API and the database give the answers of PowerDNS."""
 
 import contextlib
 import sqlite3
@@ -130,10 +130,8 @@ def powerdns(folder: Path, zones: dict[str, list[Row]], rectified: list[str]) ->
     )
     if rectified:
         subprocess.run(["pdnsutil", f"--config-dir={folder}", "rectify-zone", *rectified], check=True)
-    (folder / "dump.sql").write_bytes(subprocess.check_output(["sqlite3", folder / "db", ".dump"]))
     sources = {
         "database": [str(folder / "db")],
-        "dump": [str(folder / "dump.sql")],
         "api": [f"http://127.0.0.1:{api}", "--key", str(folder / "key")],
     }
     with running(f"pdns_server --config-dir={folder}", folder, ("127.0.0.1", port), [next(iter(zones))]):
@@ -141,7 +139,7 @@ def powerdns(folder: Path, zones: dict[str, list[Row]], rectified: list[str]) ->
         yield PowerDns(("127.0.0.1", port), sources)
 
 
-@pytest.mark.parametrize("way", ["database", "dump", "api"])
+@pytest.mark.parametrize("way", ["database", "api"])
 def test_all_kinds_of_rows(node: Process, tmp_path: Path, way: str) -> None:
     zones = {f"{way}.test": EXACT if way == "api" else EXACT + ONLY_IN_DATABASE}
     if way == "api":
@@ -172,11 +170,8 @@ def test_generated_zones(node: Process, tmp_path: Path, way: str) -> None:
 def test_losses_refuse_their_zones(node: Process, tmp_path: Path) -> None:
     zones = {f"{name}.test": records for name, records in LOSSES.items()}
     with powerdns(tmp_path, {"fine.test": [], **zones}, []) as old:
-        for way in ("database", "dump"):
-            done = run_import(node, *old.sources[way])
-            assert (3, {"fine.test"}, zones.keys()) == (done.code, done.zones, done.losses.keys())
-        lines = (tmp_path / "dump.sql").read_text().split("\n")
-        number = next(number for number, line in enumerate(lines, 1) if "'ALIAS'" in line)
-        assert done.losses["alias.test"].startswith(f"{tmp_path}/dump.sql, line {number}, id 5: ")
+        done = run_import(node, *old.sources["database"])
+        assert (3, {"fine.test"}, zones.keys()) == (done.code, done.zones, done.losses.keys())
+        assert done.losses["alias.test"].startswith(f"{tmp_path}/db, table records, id 5: ")
         done = run_import(node, *old.sources["api"])
         assert (3, {"fine.test", "serial.test", "auth.test", "stale.test"}) == (done.code, done.zones), done

@@ -106,12 +106,12 @@ BOTH_SCOPES = ["records:write", "services:write"]
     ("scopes", "fields", "status"),
     [
         (["records:write"], {"services": [service_table()]}, 403),
-        (BOTH_SCOPES, {"classes": [{"name": "all", "networks": ["0.0.0.0/0"]}]}, 403),
+        (BOTH_SCOPES, {"classes": [{"name": "all", "sites": ["fra"]}]}, 403),
+        (BOTH_SCOPES, {"classes": [{"name": "all", "networks": ["0.0.0.0/0"]}]}, 422),
         (BOTH_SCOPES, {"services": [service_table(healthcheck={"exec": "probe"})]}, 403),
         (BOTH_SCOPES, {"services": [service_table(healthcheck="{}:80", endpoints=["169.254.169.254"])]}, 403),
         (BOTH_SCOPES, {"services": [service_table("new.example.org", zone="example.org")]}, 422),
         (BOTH_SCOPES, {"services": [service_table("www.example.org")]}, 403),
-        (BOTH_SCOPES, {"class_files": {"all": "x.example.org. A 192.0.2.1"}}, 422),
     ],
 )
 def test_tenant_gains_no_rights(api: Api, scopes: list[str], fields: dict[str, object], status: int) -> None:

@@ -45,9 +45,9 @@ def mmdb(folder: Path, record: object, kind: str = "Country", padding_mib: int =
         ({"continent": {"code": "EU"}}, "continent", "EU"),
         ({"autonomous_system_number": 64496}, "asn", "AS64496"),
         ({"asn": "AS64496"}, "asn", "64496"),
-        (LONDON, "country", "eu-gb"),
+        (LONDON, "country", "gb"),
         (LONDON, "region", "GB-ENG"),
-        (LONDON, "region", "EU-GB-LND"),
+        (LONDON, "region", "GB-LND"),
         ({"country_code": "US", "region_code": "CA"}, "region", "US-CA"),
     ],
 )
@@ -61,10 +61,9 @@ def test_mmdb_with_records_of_28_bits(tmp_path: Path) -> None:
 
 def test_regions_without_networks(tmp_path: Path) -> None:
     path = mmdb(tmp_path, LONDON, "GeoLite2-City")
-    groups = ["city=GB-LND", "asia=AS-GB-ENG", "land=GB-ENG,GB-XXX"]
+    groups = ["city=GB-LND", "land=GB-ENG,GB-XXX"]
     assert "land - land" == classes(path, "region", *groups)
-    assert ["AS-GB-ENG", "GB-LND", "GB-XXX"] == compile_map(path, "region", groups).unused_members
-    assert ["AS-AP", "AS-GB"] == compile_map(path, "country", ["a=AS-AP,AS-GB,FR", "b=EU-GB"]).unused_members
+    assert ["GB-LND", "GB-XXX"] == compile_map(path, "region", groups).unused_regions
 
 
 def test_unfit_mmdb(tmp_path: Path) -> None:
@@ -105,7 +104,6 @@ def test_csv(tmp_path: Path, text: str, words: str, expected: str) -> None:
         ("", "eu=DE,UK", "UK is not a country code"),
         ("", "a=DE b=de", "DE is in both groups"),
         ("", "eu", "not a group"),
-        ("", "eu=EU-DE", "no continents for EU-DE"),
         ("", "eu=FR", "none of its networks"),
         ("192.0.2.0/24,FR", "", "192.0.2.0 on are in two classes"),
         ("192.0.2.9,192.0.2.1,FR", "", "line 6: .* not an address range"),
@@ -179,6 +177,6 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
         "geoname_id,continent_code,country_iso_code,subdivision_1_iso_code,subdivision_2_iso_code\n"
         "1,EU,GB,ENG,LND\n2,NA,US,CA,\n3,NA,US,,\n"
     )
-    assert "a - b" == classes(blocks, "region", "a=GB-LND", "b=NA-US-CA")
+    assert "a - b" == classes(blocks, "region", "a=GB-LND", "b=US-CA")
     with pytest.raises(ValueError, match="keep the original"):
         classes(blocks.rename(tmp_path / "blocks.csv"), "country")

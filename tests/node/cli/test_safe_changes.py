@@ -10,7 +10,7 @@ from node.zone.name import from_text
 from node.zone.rrset import CNAME, A
 from tests.node.api.conftest import WWW, FakeCluster
 from tests.node.cli.conftest import RunCommands
-from tests.support.import_sources import HEAD, write
+from tests.support.import_sources import HEAD, listing, record_set, write
 
 ONE, TWO, SIX = "192.0.2.10", "192.0.2.11", "2001:db8::12"
 SITES = (
@@ -155,18 +155,25 @@ def test_dry_run_of_an_import_lists_answers(run_commands: RunCommands, tmp_path:
 def test_import_can_allow_an_empty_service(
     run_commands: RunCommands, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def write_gdnsd(endpoints: str) -> None:
-        monitors = "service_types => { t => { plugin => tcp_connect, port => 80 } }"
-        plugins = f"plugins => {{ multifo => {{ r => {{ service_types => t, {endpoints} }} }} }}"
-        write({"old/config": f"{monitors}\n{plugins}", "old/zones/a.test": f"{HEAD}www DYNA multifo!r\n"})
+    def write_route53(*addresses: str) -> None:
+        record_sets = [
+            record_set("www.example.org.", "A", ip, SetIdentifier=ip, MultiValueAnswer=True, HealthCheckId=ip)
+            for ip in addresses
+        ]
+        write({"zone.json": listing(*record_sets).replace("example.org", "a.test")})
 
     monkeypatch.chdir(tmp_path)
-    write_gdnsd(f"a => {ONE}, b => {TWO}")
-    prepare(run_commands, "import old -y --accept-loss")
+    checks = [
+        {"Id": ip, "HealthCheckConfig": {"Type": "TCP", "IPAddress": ip, "Port": 80}} for ip in (ONE, TWO)
+    ]
+    write({"checks.json": json.dumps({"HealthChecks": checks})})
+    command = "import zone.json --health-checks checks.json --ns ns1.example.net -y"
+    write_route53(ONE, TWO)
+    prepare(run_commands, command)
     for address in (ONE, TWO):
         cluster.vote(address, address == ONE, fqdn=from_text("www.a.test"))
-    write_gdnsd(f"b => {TWO}")
-    refused, allowed = run_commands("import old -y --accept-loss", "import old -y --accept-loss --allow-empty")
+    write_route53(TWO)
+    refused, allowed = run_commands(command, f"{command} --allow-empty")
     assert (ExitCode.CONFIG, ExitCode.DONE) == (refused.code, allowed.code), (refused, allowed)
     assert "repair it first, or add --allow-empty" in refused.out
 

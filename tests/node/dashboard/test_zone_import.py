@@ -3,18 +3,17 @@
 import base64
 import contextlib
 import hashlib
-import io
 import os
 import sqlite3
 import subprocess
 import sys
-import zipfile
 from pathlib import Path
 
 import pytest
 
 from node.api.http.problem_details import Problem
 from node.dashboard import zone_import
+from node.imports.uploads import UploadedFile
 from node.migrate import import_preview, upload
 from node.migrate.sources import exports, route53
 from node.state.apply.tokens import TOKEN
@@ -26,20 +25,13 @@ from node.zone.rrset import A
 from tests.node.api.conftest import Api
 from tests.support.api.forms import fields, send
 from tests.support.api.previews import commit
-from tests.support.import_sources import HEAD, listing, record_set
+from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, listing, record_set
 
 APEX, WWW = from_text("new.test"), from_text("www.new.test")
 FORM = {"name": "new.test", "new_nameservers": "ns1.example.net"}
 
 
-def archive() -> str:
-    content = io.BytesIO()
-    with zipfile.ZipFile(content, "w") as opened:
-        opened.writestr("new.test.zone", f"{HEAD}www A 192.0.2.1\n")
-    return "data:application/octet-stream;base64," + base64.b64encode(content.getvalue()).decode()
-
-
-DUMP = """CREATE TABLE domains (id INTEGER, name TEXT, master TEXT, type TEXT);
+TABLES = """CREATE TABLE domains (id INTEGER, name TEXT, master TEXT, type TEXT);
 CREATE TABLE records (id INTEGER, domain_id INTEGER, name TEXT, type TEXT, content TEXT, ttl INTEGER, prio INTEGER);
 INSERT INTO domains VALUES (1, 'new.test', NULL, 'NATIVE');
 INSERT INTO records VALUES (1, 1, 'new.test', 'SOA', 'ns1.example.net h.new.test 1 3600 600 604800 60', 60, 0);
@@ -47,21 +39,21 @@ INSERT INTO records VALUES (2, 1, 'www.new.test', 'A', '192.0.2.1', 60, 0);
 """
 
 
-def database() -> str:
-    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
-        connection.executescript(DUMP)
-        content = bytearray(connection.serialize())
-    content[18:20] = 2, 2  # in WAL mode, SQLite creates and locks further files
+def encode_binary(content: bytes | bytearray) -> str:
     return "data:application/octet-stream;base64," + base64.b64encode(content).decode()
 
 
+def database() -> str:
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+        connection.executescript(TABLES)
+        content = bytearray(connection.serialize())
+    content[18:20] = 2, 2  # in WAL mode, SQLite creates and locks further files
+    return encode_binary(content)
+
+
 FILES = {
-    "dump": DUMP,
     "sqlite": database(),
     "cloudflare": "www.new.test. 1 IN A 192.0.2.1 ; cf_tags=cf-proxied:false",
-    "octodns": "---\r\nwww:\r\n  type: A\r\n  value: 192.0.2.1",
-    "tinydns": ".new.test::ns1.example.net\r\n+www.new.test:192.0.2.1",
-    "zip": archive(),
 }
 
 
@@ -90,6 +82,14 @@ def test_weights_become_a_service(api: Api) -> None:
 def test_refusal(api: Api, file: str, told: str) -> None:
     assert told in send(api, "/new-zone", **FORM, file=file, step="commit").text
     assert APEX not in api.cluster.state.zones
+
+
+@pytest.mark.parametrize("name", UNSUPPORTED_FILES)
+def test_unsupported_format(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    content, advice = UNSUPPORTED_FILES[name]
+    monkeypatch.chdir(tmp_path)
+    (error,) = upload.convert_upload(UploadedFile("a.test", content, (), 60, 0)).errors
+    assert advice in error
 
 
 def test_accepted_loss_is_in_preview(api: Api) -> None:
@@ -122,6 +122,8 @@ def test_clients_leave_a_reader_for_administrators() -> None:
 def test_notes_name_no_options() -> None:
     constants = [text for module in (import_preview, exports, route53) for text in vars(module).values()]
     advice = [text for text in constants if isinstance(text, str) and " --" in text and "aws " not in text]
+    # The form names the zone, so that the readers never guess it.
+    advice = [text for text in advice if "--zone" not in text]
     assert advice
     assert [] == [text for text in map(upload.reword, advice) if " --" in text]
 

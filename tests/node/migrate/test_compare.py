@@ -12,7 +12,7 @@ import pytest
 
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
-from node.migrate.compare import _answer, _Server, _show_differences
+from node.migrate.compare import _answer, _Server, _show_differences, _Variation
 from tests.node.cli.conftest import RunCommands
 from tests.support.ports import free_port
 
@@ -79,3 +79,11 @@ def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:
         "service delete www.example.org --yes", "zone delete example.org --yes", "compare 192.0.2.53"
     )
     assert (6, True) == (compared.code, "the cluster has no zones to compare" in compared.err)
+
+
+@pytest.mark.parametrize(
+    ("ttl_min", "theirs", "ours", "is_allowed"),
+    [(0, 60, 30, False), (10, 60, 10, True), (10, 30, 60, True), (10, 5, 60, False), (10, 60, 30, False)],
+)
+def test_lowered_ttl_is_no_difference(ttl_min: int, theirs: int, ours: int, is_allowed: bool) -> None:
+    assert is_allowed == _Variation(ttl_min=ttl_min).allows_ttls(theirs, ours)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.node.cli.conftest import RunCommands
-from tests.support.import_sources import HEAD, write
+from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, write
 
 
 @pytest.mark.parametrize(
@@ -13,6 +13,8 @@ from tests.support.import_sources import HEAD, write
     [
         ({"a.test.zone": f"{HEAD}@ TXT v=spf1 mx ~all\n"}, "put the text in quotes"),
         ({"a.test.zone": f"{HEAD}_dmarc TXT v=DMARC1; p=reject\n"}, "put the text in quotes"),
+        ({"a.test.zone": f"{HEAD}www 60/10 DYNA multifo!web\n"}, "DYNA multifo!web"),
+        ({"a.test.zone": f"{HEAD}ftp CNAME www.@Z\n"}, "only gdnsd reads @Z"),
         ({"a.test.export.txt": HEAD}, "is a guess"),
         ({"a.test.zone": HEAD, "Corefile": "a.test {\n}\n"}, "Corefile: its format is unknown"),
         ({"a.test.zone": HEAD, "more/b.csv": "www,A,192.0.2.1\n"}, "b.csv: its format is unknown"),
@@ -30,7 +32,6 @@ def test_doubt_is_a_loss(run_commands: RunCommands, files: dict[str, str], told:
     [
         ("zones/a.test_dns_data.txt", HEAD, "--zone"),
         ("zones/a.test.csv", "www,A,192.0.2.1\n", "its format is unknown"),
-        ("a.test./www.shop.yaml", "www.shop: {type: A, value: 192.0.2.1}\n", "several files of a zone"),
     ],
 )
 def test_file_is_refused(run_commands: RunCommands, name: str, text: str, told: str) -> None:
@@ -40,6 +41,18 @@ def test_file_is_refused(run_commands: RunCommands, name: str, text: str, told: 
         assert told in done.out
 
 
+@pytest.mark.parametrize("name", UNSUPPORTED_FILES)
+def test_unsupported_format_is_refused_with_advice(run_commands: RunCommands, name: str) -> None:
+    content, advice = UNSUPPORTED_FILES[name]
+    write({"old/zones/b.test.zone": HEAD})
+    Path("old/zones", name).write_bytes(content)
+    Path("old/other").mkdir()
+    Path("old/other", name).write_bytes(content)
+    sources = (f"old/zones/{name} --zone a.test", "old/zones", "old")
+    for done in run_commands(*(f"import {source} --yes --accept-loss" for source in sources)):
+        assert (3, True) == (done.code, advice in done.out), done
+
+
 def test_zone_import_does_not_guess(run_commands: RunCommands) -> None:
     write({"a.test.zone": f"{HEAD}@ TXT v=spf1 ~all\n", "a.test.copy": HEAD})
     unquoted, unnamed = run_commands("zone import a.test.zone --yes", "zone import a.test.copy --yes")
@@ -47,7 +60,7 @@ def test_zone_import_does_not_guess(run_commands: RunCommands) -> None:
 
 
 def test_notes_have_real_names(run_commands: RunCommands) -> None:
-    write({"a.test.zone": f"{HEAD}@ MX 10 mail.example.net\n@ TXT word ; comment\n"})
+    write({"a.test.zone": f"{HEAD}@ MX 10 mail.example.net\n@ TXT word ; not @Z\n"})
     (done,) = run_commands("import a.test.zone --yes")
     assert 0 == done.code
     assert "probably mail.example.net" in done.out

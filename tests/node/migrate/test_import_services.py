@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from node.api.v1 import zone_imports
+from node.cli.errors import ExitCode
 from node.migrate import import_zones
 from node.migrate.sources import detect
 from node.migrate.sources.source import SourceService, SourceZone
@@ -124,18 +125,6 @@ def test_operators_service_is_a_loss(source: Source, run_commands: RunCommands, 
     assert from_text("www.example.org") in cluster.state.services
 
 
-def test_class_records(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
-    classes = ({"name": "office", "networks": ["10.0.0.0/8"]},)
-    source("www A 192.0.2.1\n", classes=classes, class_files={"office": "www 60 A 10.0.0.1\n"})
-    done, again = run_commands(IMPORT, "import source --dry-run")
-    assert (0, 0) == (done.code, again.code), (done, again)
-    assert ("10.0.0.0/8",) == cluster.state.classes["office"].spec.networks
-    assert [(bytes([10, 0, 0, 1]),)] == [row.rrset.rdatas for row in cluster.state.class_rrsets[WWW]]
-    source("www A 192.0.2.1\n")
-    assert 0 == run_commands(IMPORT)[0].code
-    assert WWW not in cluster.state.class_rrsets
-
-
 def test_preview_shows_different_weights(source: Source, run_commands: RunCommands) -> None:
     endpoints = [{"address": "192.0.2.1", "weight": 9}, {"address": "192.0.2.2", "weight": 0}]
     source("", service(selection="weighted") | {"endpoints": endpoints})
@@ -186,15 +175,10 @@ IN_MAP = ("class load world world.csv --by class", OFFICE[1])
 @pytest.mark.parametrize(
     ("commands", "table", "is_loss"),
     [
-        (OFFICE, {"name": "office", "networks": ["10.2.0.0/16"]}, True),
-        (OFFICE, {"name": "new", "networks": ["10.1.2.0/24"]}, True),
-        (OFFICE, {"name": "new", "networks": ["10.0.0.0/8"]}, True),
+        (OFFICE, {"name": "office", "sites": ["fra"]}, True),
+        (OFFICE[:1], {"name": "office", "sites": ["fra"]}, False),
         (OFFICE, {"name": "new", "sites": ["fra"]}, True),
-        (IN_MAP, {"name": "new", "networks": ["0.0.0.0/0"]}, True),
         (IN_MAP, {"name": "new", "sites": ["fra"]}, True),
-        (IN_MAP, {"name": "new", "networks": ["10.2.0.0/16"]}, False),
-        (OFFICE, {"name": "new", "networks": ["10.2.0.0/16"]}, False),
-        (OFFICE[:1], {"name": "new", "networks": ["10.1.2.0/24"]}, False),
         (("class set office 10.1.0.0/16 --sites fra",), {"name": "new", "sites": ["fra"]}, False),
     ],
 )
@@ -210,7 +194,9 @@ def test_classes_that_compete_for_clients(
     source("www A 192.0.2.1\n", classes=(table,))
     *setup, result = run_commands(*commands, IMPORT)
     assert {0} == {step.code for step in setup}, setup
-    assert (3 if is_loss else 0, is_loss) == (result.code, "class office" in result.out), result
+    assert (3 if is_loss else ExitCode.DEGRADED, is_loss) == (result.code, "the class office" in result.out), (
+        result
+    )
     assert is_loss == (from_text("shop.test") not in cluster.state.zones)
 
 
@@ -232,37 +218,44 @@ def test_conflict_after_the_preview(
         cluster.do(CLASS.command(kinds.Change(CLASS, "office", None, rival), cluster.state))
 
     monkeypatch.setattr(module, step, add_rival)
-    source("www A 192.0.2.1\n", classes=({"name": "new", "networks": ["10.0.0.0/8"]},))
+    source("www A 192.0.2.1\n", classes=({"name": "new", "sites": ["fra"]},))
     (result,) = run_commands(IMPORT)
     assert (True, True) == (result.code != 0, "new conflict with the cluster: the class office" in result.err)
     assert (False, False) == (from_text("shop.test") in cluster.state.zones, "new" in cluster.state.classes)
 
 
+def nearest_service(zone: str) -> dict[str, Any]:
+    endpoints = [{"address": "192.0.2.1", "site": "fra"}]
+    return service(fqdn=f"app.{zone}", prefer="nearest") | {"endpoints": endpoints}
+
+
 def test_refused_zone_keeps_its_class(
     run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def zone(name: str, network: str, text: str = "") -> SourceZone:
-        classes = ({"name": "office", "networks": [network]},)
-        return SourceZone(name, HEAD + text, "zone", classes=classes, class_files={"office": "in A 10.0.0.1"})
+    def zone(name: str, sites: list[str], text: str = "") -> SourceZone:
+        services = (SourceService(nearest_service(name), ""),)
+        return SourceZone(
+            name, HEAD + text, "zone", services=services, classes=({"name": "office", "sites": sites},)
+        )
 
-    zones = [zone("example.org", "10.1.0.0/16")]
+    zones = [zone("example.org", ["fra"])]
     monkeypatch.setattr(detect, "read_source", lambda *_: zones)
-    assert 0 == run_commands(IMPORT)[0].code
+    assert ExitCode.DEGRADED == run_commands(IMPORT)[0].code
     # A service has the name www.example.org, so only the cluster finds the loss of this zone.
-    zones[:] = zone("example.org", "10.2.0.0/16", "www A 192.0.2.1\n"), zone("shop.test", "10.2.0.0/16")
+    zones[:] = zone("example.org", ["ams", "fra"], "www A 192.0.2.1\n"), zone("shop.test", ["ams", "fra"])
     (result,) = run_commands(IMPORT)
     assert (3, True) == (result.code, "! refused: example.org, shop.test" in result.out), result
-    assert ("10.1.0.0/16",) == cluster.state.classes["office"].spec.networks
+    assert ("fra",) == cluster.state.classes["office"].spec.sites
 
 
 def test_second_import_changes_its_own_class(
     source: Source, run_commands: RunCommands, cluster: FakeCluster
 ) -> None:
-    for network in ("10.1.0.0/16", "10.0.0.0/8"):
-        classes = ({"name": "office", "networks": [network]},)
-        source("www A 192.0.2.1\n", classes=classes, class_files={"office": "www 60 A 10.0.0.1\n"})
-        assert 0 == run_commands(IMPORT)[0].code
-        assert (network,) == cluster.state.classes["office"].spec.networks
+    assert 0 == run_commands("class set office 10.1.0.0/16")[0].code
+    for sites in (("fra",), ("ams", "fra")):
+        source("", nearest_service("shop.test"), classes=({"name": "office", "sites": sites},))
+        assert ExitCode.DEGRADED == run_commands(IMPORT)[0].code
+        assert ClientClass("office", ("10.1.0.0/16",), sites) == cluster.state.classes["office"].spec
 
 
 def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -275,12 +268,9 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
             if rrset.type != SOA
         }
         services = {fqdn: stored.service for fqdn, stored in state.services.items()}
-        return rrsets, services, set(state.classes), set(state.class_rrsets)
+        return rrsets, services, set(state.classes)
 
-    office = {
-        "classes": ({"name": "office", "networks": ["10.0.0.0/8"]},),
-        "class_files": {"office": "in A 10.0.0.1"},
-    }
+    office = {"classes": ({"name": "office", "sites": ["fra"]},)}
     pool = service("192.0.2.1", fqdn="pool.shop.test")
     versions: list[tuple[str, list[dict[str, Any]], dict[str, Any]]] = [
         ("@ ALIAS www\n", [service("pool.shop.test"), pool], office),
@@ -292,12 +282,12 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
     ]
     for text, tables, fields in versions:
         source(text, *tables, **fields)
-        before = contents()
-        assert 0 == run_commands(IMPORT)[0].code
+        before, code = contents(), ExitCode.DEGRADED if fields else ExitCode.DONE
+        assert code == run_commands(IMPORT)[0].code
         assert before != contents()
         (undone,) = run_commands(f"undo {cluster.state.index} --yes")
         assert (0, before) == (undone.code, contents()), (text, undone)
-        assert 0 == run_commands(IMPORT)[0].code
+        assert code == run_commands(IMPORT)[0].code
 
 
 def test_drained_address_of_a_pool_does_not_return(source: Source, run_commands: RunCommands) -> None:
@@ -305,10 +295,3 @@ def test_drained_address_of_a_pool_does_not_return(source: Source, run_commands:
     results = run_commands(IMPORT, "endpoint drain _pool1.www.shop.test/192.0.2.1 --reason repair")
     source("", service("192.0.2.1", "192.0.2.2"))
     assert [0, 0, 3] == [result.code for result in (*results, *run_commands(IMPORT))]
-
-
-def test_operators_class_records_are_not_replaced(source: Source, run_commands: RunCommands) -> None:
-    fields: dict[str, Any] = {"classes": ({"name": "office"},), "class_files": {"office": "wiki 60 A 10.0.0.1"}}
-    source("", name="example.org", **fields)
-    *_, refused = run_commands(*OFFICE, IMPORT)
-    assert (3, True) == (refused.code, "wiki.example.org A for office, which no import" in refused.out)

@@ -13,7 +13,6 @@ from node.api.http.body_data import read_data
 from node.api.http.http_types import Proposal, Reply, Request
 from node.api.http.names import closest_zone, read_name
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.last_queried import refresh_last_queried
 from node.api.v1 import services
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.dashboard import check_form
@@ -194,12 +193,8 @@ def _read_endpoint_rows(sent: Mapping[str, str], policy: str) -> list[dict[str, 
 
 
 @page("/services/{fqdn}/settings", accepts_zone_scopes=True)
-async def get_settings(context: ApiContext, request: Request) -> Response:
+def get_settings(context: ApiContext, request: Request) -> Response:
     """Show the settings of a service."""
-    state = context.state()
-    service = services.find_service(state, request.values["fqdn"]).service
-    if service.zone in state.zones:
-        await refresh_last_queried(context, state.zones[service.zone], [service.fqdn], wait_s=0.25)
     return _settings_page(context, request)
 
 
@@ -210,7 +205,6 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
     check = stored.service.check if may_change else Check("none", 0)
     return render_service_page(
         "service_settings.html.j2", context, request, stored, tab="settings", groups=form_fields(Service), test=test,
-        last_queried=context.last_queries.get(stored.service.zone, stored.service.fqdn),
         service=full_row(stored, with_secrets=may_change), **_form_values(context, check),
     )  # fmt: skip
 

@@ -4,10 +4,7 @@ The filter, the type and the page are the view. Links keep it in their query and
 survives an edit.
 """
 
-import asyncio
-import contextlib
 from collections.abc import Mapping
-from concurrent.futures import CancelledError
 from hashlib import blake2b
 from shlex import quote
 from urllib.parse import parse_qsl, urlencode
@@ -18,7 +15,6 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Reply, Request
 from node.api.http.names import named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.last_queried import refresh_last_queried
 from node.api.record_index import IndexedRecord, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.models import COMMENT_CHARACTERS_MAX
@@ -58,17 +54,13 @@ CHECKED_RECORDS_MAX = 1_000
 """Of a zone with more records, the page checks only the apex and the rows that it shows."""
 CLASS_RRSETS_SHOWN = 100
 FILTER_CHARACTERS_MAX = 255
-LAST_QUERIES_SHOWN = 5
-STATISTICS_WAIT_S = 0.04
-"""The list waits this long for the statistics of the nodes. Its next update has the rest."""
 _VIEW_PARAMETERS = ("q", "type", "page")
 
 
 @page("/zones/{zone}", accepts_zone_scopes=True)
-async def get_zone(context: ApiContext, request: Request) -> Compute:
+def get_zone(context: ApiContext, request: Request) -> Compute:
     """Show the records of a zone. ``add`` (a type) or ``edit`` (the key of a record) opens a form."""
-    loop = asyncio.get_running_loop()
-    return Compute(lambda: _records_page(context, request, loop))
+    return Compute(lambda: _records_page(context, request))
 
 
 def _read_view(request: Request) -> dict[str, str]:
@@ -81,7 +73,7 @@ def _address(zone: Zone, parameters: Mapping[str, str]) -> str:
     return zone_path(zone.name) + (f"?{urlencode(parameters)}" if parameters else "")
 
 
-def _records_page(context: ApiContext, request: Request, loop: asyncio.AbstractEventLoop) -> Response:
+def _records_page(context: ApiContext, request: Request) -> Response:
     apex = named_zone(context.state(), request.values["zone"]).name
     listing = context.record_indexes.list_records(apex, context.state)
     if listing is None:
@@ -92,13 +84,7 @@ def _records_page(context: ApiContext, request: Request, loop: asyncio.AbstractE
     paging = read_page(view, matches.count)
     scopes = () if is_read_only(state, zone) else request.identity.scopes
     records = list(matches.records(paging.start, paging.size))
-    refresh = refresh_last_queried(context, zone, [record.rrset.name for record in records], STATISTICS_WAIT_S)
-    with contextlib.suppress(TimeoutError, CancelledError):  # the event loop is busy, or the node stops
-        asyncio.run_coroutine_threadsafe(refresh, loop).result(timeout=1)
-    rows = [
-        _row(state, zone, record, scopes) | {"last_queried": context.last_queries.get(apex, record.rrset.name)}
-        for record in records
-    ]
+    rows = [_row(state, zone, record, scopes) for record in records]
     findings = _find_problems(state, zone, records)
     for row, record in zip(rows, records, strict=True):
         at_name = (finding for finding in findings if finding.name == record.rrset.name)
@@ -270,17 +256,6 @@ def _delete(state: State, zone: Zone, request: Request) -> Proposal:
     return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
 
 
-def _describe_last_queries(context: ApiContext, zone: Zone, records: list[IndexedRecord]) -> list[str]:
-    """Return what the list has shown about the names of these records, those queried last first."""
-    results = (context.last_queries.get(zone.name, record.rrset.name) for record in records)
-    by_name = {result.name: result for result in results if result is not None}
-    ordered = sorted(by_name.values(), key=lambda result: (result.days_ago is None, result.unused_s))
-    sentences = [result.sentence for result in ordered[:LAST_QUERIES_SHOWN]]
-    if rest := ordered[LAST_QUERIES_SHOWN:]:
-        sentences.append(f"For {pluralize(len(rest), 'more name')}, see the Last queried column.")
-    return sentences
-
-
 def _change_selected(context: ApiContext, state: State, zone: Zone, request: Request) -> Proposal | Response:
     keys = dict.fromkeys(request.form_lists.get("selected", ()))
     if not keys:
@@ -294,7 +269,6 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         title, message = f"Delete {count}", f"{count} deleted."
         for record in records:
             edit.remove(record)
-        notes += _describe_last_queries(context, zone, records)
     else:
         ttl = read_seconds(request.form, "new_ttl")
         if ttl is None:

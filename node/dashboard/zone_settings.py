@@ -1,17 +1,15 @@
 """The Settings tab of a zone: SOA, import, export, check and deletion."""
 
 from dataclasses import replace
-from functools import partial
 from shlex import quote
 
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Compute, Download, Proposal, Reply, Request
+from node.api.http.http_types import Download, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.record_index import count_records
-from node.api.traffic import RANGES_S, Traffic, ask_nodes
 from node.api.v1 import zone_files
 from node.api.v1.zones import delete_zone, put_zone
 from node.dashboard.layout import form, page, redirect_after
@@ -21,11 +19,8 @@ from node.dashboard.zone_import import import_file
 from node.dashboard.zones import render_zone_page, zone_path
 from node.responses.builders.zones import zone_row
 from node.state.apply.quotas import zone_usage
-from node.state.apply.signing import format_minute
 from node.state.quota_limits import zone_limits
 from node.state.state import is_read_only
-from node.stats.reader import TrafficQuestion
-from node.stats.samples import DAY_S
 from node.util.field_types import write_seconds
 from node.util.text import pluralize, split_list
 from node.zone.name import plain
@@ -103,40 +98,13 @@ def post_zone_settings(context: ApiContext, request: Request) -> Reply:
 def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
     name = plain(zone.name)
     proposal = call_api(delete_zone, context, request, {"zone": name})
-    if request.form.get("step") == "commit":
-        return redirect_after(proposal, "/zones", f"Zone {name} deleted.")
-
-    def preview(traffic: Traffic) -> Proposal | Response:
-        records = pluralize(count_records(context.state(), zone), "record")
-        return propose_or_preview(
-            context, request, proposal, part="zones", title=f"Delete zone {name}", next_path="/zones",
-            command=f"qdns zone delete {quote(name)}", submit_label="Delete zone", is_destructive=True,
-            notes=[f"This deletes {records}.", _describe_last_query(name, traffic)],
-            no_undo="The DNSSEC keys of the zone are deleted too." if zone.name in context.state().signing else "",
-        )  # fmt: skip
-
-    async def ask_and_preview() -> Compute:
-        question = TrafficQuestion(context.cluster.now_ms() // 1000, RANGES_S["30d"], zones=(name,))
-        return Compute(partial(preview, await ask_nodes(context, question)))
-
-    return ask_and_preview()
-
-
-def _describe_last_query(name: str, traffic: Traffic) -> str:
-    """Say on which day (UTC) any name of a zone was last queried."""
-    starts_s: list[int] = []
-    for report in traffic.reports:
-        for steps in report.counts.values():
-            starts_s += [start_s for start_s, queries in steps.items() if queries]
-    since_s = max([traffic.question.starts_s.start, *(report.complete_since_s for report in traffic.reports)])
-    sentence = f"No queries for {name} have been recorded since {format_minute(int(since_s))}."
-    if starts_s:
-        days_ago = traffic.question.now_s // DAY_S - max(starts_s) // DAY_S
-        day = {0: "today", 1: "yesterday"}.get(days_ago, f"{days_ago} days ago")
-        sentence = f"{name} was last queried {day}."
-    if traffic.missing:
-        sentence += f" Queries to {', '.join(node.node for node in traffic.missing)} are not included."
-    return sentence
+    records = pluralize(count_records(context.state(), zone), "record")
+    return propose_or_preview(
+        context, request, proposal, part="zones", title=f"Delete zone {name}", next_path="/zones",
+        command=f"qdns zone delete {quote(name)}", submit_label="Delete zone", is_destructive=True,
+        notes=[f"This deletes {records}."], message=f"Zone {name} deleted.",
+        no_undo="The DNSSEC keys of the zone are deleted too." if zone.name in context.state().signing else "",
+    )  # fmt: skip
 
 
 def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposal:

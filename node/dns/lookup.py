@@ -70,8 +70,6 @@ class Answer:
     """The name, wildcard, delegation or denying zone that the answer comes from."""
     choice: Choice | None = None
     """The variants of the last RRset in ``answer``. A response must have one of them in its place."""
-    owner: Name | None = None
-    """The queried name if it exists, else its wildcard, delegation or DNAME; statistics note it as used."""
 
     def with_variant(self, number: int) -> "Answer":
         """Return the answer with one variant of ``choice``, signed if its RRset is."""
@@ -137,7 +135,6 @@ class _Walk:
         self.seen: set[Name] = set()
         self.kind = AnswerKind.OUTSIDE
         self.source = ROOT
-        self.owner: Name | None = None
         self.authoritative = True
         self.answers: list[RRset] = []
         self.authorities: list[RRset] = []
@@ -157,8 +154,6 @@ class _Walk:
             return None
         location = locate(zone, name, self.type)
         self.source = location.owner
-        if len(self.seen) == 1 and location.status is not NameStatus.MISSING:
-            self.owner = location.owner
         match location.status:
             case NameStatus.CUT:
                 self._add_referral(zone, location)
@@ -189,7 +184,6 @@ class _Walk:
             tuple(additional.values()),
             self.source,
             self.choice,
-            self.owner,
         )
 
     def _answer_from_node(self, zone: Zone, soa: RRset, location: NameLocation, name: Name) -> Name | None:

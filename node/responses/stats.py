@@ -14,19 +14,6 @@ class MissingNode(Struct):
     reason: Annotated[str, doc("why, in words")]
 
 
-class LastQueried(Struct):
-    """When a name was last queried. Days begin at midnight UTC."""
-
-    name: str
-    days_ago: Annotated[int | None, doc("day of the last known query: 0 is today; null if none is known")]
-    unused_s: Annotated[int, doc("time for which it was certainly not queried")]
-    text: Annotated[str, doc("such as: today, 3 days ago, not in 30 days, unknown")]
-    reason: Annotated[
-        str, doc("why nothing is known about the time before unused_s; empty if it was queried then")
-    ]
-    sentence: Annotated[str, doc("the result as a full sentence")]
-
-
 class TopRow(Struct):
     """The queries with one name, client network or other key."""
 
@@ -67,9 +54,3 @@ class RecentQueries(Struct):
     next: Annotated[str, doc("the value to send as `after` to get newer samples")]
     has_gap: Annotated[bool, doc("whether samples newer than `after` were left out")]
     missing: list[MissingNode]
-
-
-class LastQueriedList(Struct):
-    """When names were last queried."""
-
-    items: list[LastQueried]

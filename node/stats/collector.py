@@ -20,22 +20,22 @@ from pathlib import Path
 from typing import Any
 
 from node.stats.dnstap import DnstapSender
-from node.stats.memory import RECORD, STOP, WORD_DAY, WORD_NEW_BITS, CaptureMemory
-from node.stats.samples import DAY_S, NAME_FIELD_BYTES, NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
-from node.stats.store import GAP_S_MAX, Store, StoreError
-from node.util.shared_words import fence
+from node.stats.memory import RECORD, STOP, CaptureMemory
+from node.stats.samples import NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
+from node.stats.store import Store, StoreError
 from node.zone.name import Name, is_canonical, is_within, plain
 
 MESSAGE_BYTES_MAX = 65_536
 _COLLECT_INTERVAL_S = 0.4
 """Shorter than the time between two messages of the main process, so that each of them starts a round."""
-_BITS_INTERVAL_S = 2.0
 _FLUSH_INTERVAL_S_MIN, _FLUSH_INTERVAL_S_MAX = 1.5, 5.0
 _FLUSH_SHARE = 0.003
 """The part of a core for flushes. After one that took 12 ms, the next follows in 4 seconds."""
 _IDLE_FLUSH_INTERVAL_S = 10.0
 """Without queries, a flush only notes that the node was running."""
 _FLUSH_LATE_S = 30.0
+_CATCH_UP_S_MAX = 3_600
+"""Only this much of a pause is made up for. The rest is a gap in the charts."""
 _IDLE_MS, _DNSTAP_MS = 1500, 50
 """The longest sleep without and with dnstap."""
 _CLOSING_S = 0.3
@@ -104,23 +104,6 @@ def take_counts(memory: CaptureMemory) -> Counts:
     return dict(counts)
 
 
-def take_name_bits(memory: CaptureMemory, now_s: float) -> dict[int, bytes]:
-    """Return the bits of queried names by day, if there are new ones. A day's bits include those of earlier calls."""
-    today, fields = int(now_s // DAY_S), {}
-    if memory.words[WORD_DAY] != today:
-        # After days without a collector, older bits count for yesterday or today. That only makes names look used.
-        yesterday, empty = memory.name_field(today - 1), bytes(NAME_FIELD_BYTES)
-        if (bits := bytes(yesterday)) != empty:
-            fields[today - 1] = bits
-            yesterday[:] = empty
-        memory.words[WORD_DAY] = today
-    if memory.ordered.load(WORD_NEW_BITS):
-        memory.ordered.store(WORD_NEW_BITS, 0)
-        fence()  # a bit that is set during the copy must not count as seen
-        fields[today] = bytes(memory.name_field(today))
-    return fields
-
-
 def save_pause(store: Store, samples: list[Sample], counts: Counts, began_s: float, now_s: float) -> None:
     """Make up for the flushes missed since ``began_s``, so that the charts have neither a gap nor a peak.
 
@@ -128,7 +111,7 @@ def save_pause(store: Store, samples: list[Sample], counts: Counts, began_s: flo
     are left in the store for its next flush, and so are all later ones when this raises ``StoreError``.
     """
     waiting, unsaved = deque(sorted(samples)), Counter(counts)
-    flush_s = max(began_s, now_s - GAP_S_MAX)
+    flush_s = max(began_s, now_s - _CATCH_UP_S_MAX)
     try:
         while (flush_s := flush_s + _IDLE_FLUSH_INTERVAL_S) < now_s:
             while waiting and waiting[0].time_s <= flush_s:
@@ -225,9 +208,8 @@ class Collector:
         self._classes: dict[int, str] = {}
         self._dnstap: DnstapSender | None = None
         self._dnstap_settings: dict[str, Any] | None = None
-        self._collected_at_s = self._bits_at_s = 0.0
+        self._collected_at_s = 0.0
         self._flusher = Flusher(store)
-        memory.ordered.store(WORD_NEW_BITS, 1)  # a killed collector may not have saved the bits that it took
 
     def run(self, paused_s: float) -> str:
         """Work until ``STOP``, and then save all. Return why that has failed, or an empty text.
@@ -242,12 +224,12 @@ class Collector:
             if now_s - self._collected_at_s >= _COLLECT_INTERVAL_S:
                 self._collected_at_s = now_s
                 if not self._flusher.is_catching_up:
-                    self._collect(now_s)
+                    self._collect()
                 self._flusher.proceed(now_s)
             if self._dnstap is None or not self._dnstap.proceed(now_s):
                 self._sleep()
         self._flusher.wait()
-        self._collect(float("inf"))
+        self._collect()
         self._flusher.close()
         if self._dnstap is not None:
             deadline_s = time.monotonic() + _CLOSING_S
@@ -263,17 +245,11 @@ class Collector:
             poll.register(*awaited)
         poll.poll(_IDLE_MS if self._dnstap is None else _DNSTAP_MS)
 
-    def _collect(self, monotonic_s: float) -> None:
-        now_s = time.time()
-        samples, counts = take_samples(self._memory, self._classes, now_s), take_counts(self._memory)
-        fields = {}
-        if monotonic_s - self._bits_at_s >= _BITS_INTERVAL_S:
-            self._bits_at_s, fields = monotonic_s, take_name_bits(self._memory, now_s)
+    def _collect(self) -> None:
+        samples, counts = take_samples(self._memory, self._classes, time.time()), take_counts(self._memory)
         self._store.add_samples(samples)
         self._store.add_counts(counts)
-        for day, bits in fields.items():
-            self._store.add_bits(day, bits)
-        self._flusher.has_news |= bool(samples or counts or fields)
+        self._flusher.has_news |= bool(samples or counts)
 
     def _read_messages(self) -> bool:
         """Apply the settings and reply; return False after ``STOP``."""

@@ -9,12 +9,10 @@ from typing import Literal, NamedTuple
 from node.stats.samples import DAY_S
 
 FILE_NAME = "traffic.sqlite"
-VERSION = 3
+VERSION = 4
 BYTES_MAX = 256 * 2**20
 ALL_ZONES = " "
 """The zone of the figures for the whole node. No name is written like this."""
-NAME_DAYS = 90
-"""Days for which the last query of a name is remembered."""
 RECENT_MAX = 5_000
 """Number of samples that are kept for the live view."""
 
@@ -55,10 +53,9 @@ CREATE TABLE recorded (tier INT, start_s INT, seconds REAL, PRIMARY KEY (tier, s
 CREATE TABLE tops (tier INT, start_s INT, zone TEXT, topic TEXT, size INT, floor INT, counts TEXT, credits TEXT,
     PRIMARY KEY (tier, start_s, zone, topic));
 CREATE TABLE zones (zone TEXT PRIMARY KEY, first_s INT, last_day INT) WITHOUT ROWID;
-CREATE TABLE queried (bit INTEGER PRIMARY KEY, day INT);
 CREATE TABLE recent (number INTEGER PRIMARY KEY, time_s REAL, name TEXT, type INT, rcode TEXT, zone TEXT,
     client_class TEXT, network TEXT, protocol TEXT, weight INT);
-CREATE TABLE progress (only INTEGER PRIMARY KEY, complete_since_s REAL, flushed_s REAL);
+CREATE TABLE progress (only INTEGER PRIMARY KEY, flushed_s REAL);
 PRAGMA user_version = {VERSION};
 COMMIT;
 """

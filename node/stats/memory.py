@@ -4,7 +4,6 @@ Each such process writes its own line, so nobody takes a lock or waits. ``node/d
 layout. A page costs memory only after its first use.
 
 - The header has the words below, and then the words of each line.
-- Two fields have the bits of queried names: one for even days, one for odd days.
 - Each line has an index that only C uses, the counts by zone, a ring of samples and a ring for dnstap.
 
 The collector keeps its progress here, too. So the next collector, also that of the next main process, counts
@@ -17,7 +16,7 @@ import os
 import struct
 from collections.abc import Iterator
 
-from node.stats.samples import NAME_FIELD_BYTES, RCODES
+from node.stats.samples import RCODES
 from node.util.shared_words import OrderedWords
 
 MAIN_LINE, TCP_LINE, FIRST_UDP_LINE = 0, 1, 2
@@ -30,10 +29,6 @@ WORD_PAUSED = 0
 """Workers record nothing while it is set. The benchmark measures their cost that way."""
 WORD_DNSTAP_INTERVAL = 1
 """Every Nth query goes to dnstap; 0 for none."""
-WORD_NEW_BITS = 2
-"""A bit of a name was set since the collector has cleared this word."""
-WORD_DAY = 3
-"""The day on which the collector has last emptied the previous day's field of bits."""
 
 LINE_ANSWERS, LINE_ZONES = 0, 1
 """Indexes of two words of a line: its number of responses, and its number of zones with a row of counts."""
@@ -62,7 +57,6 @@ _ROWS_BYTES = ZONES_MAX * _ROW_WORDS * 8
 _SAMPLES_BYTES = 1 << 19
 _DNSTAP_BYTES = 1 << 25
 """Enough for a stall of 2 seconds at 20,000 queries a second with responses of 600 bytes."""
-_LINES_AT = _HEADER_BYTES + 2 * NAME_FIELD_BYTES
 _LINE_BYTES = _INDEX_BYTES + _ROWS_BYTES + _SAMPLES_BYTES + _DNSTAP_BYTES
 _HEAD, _TAIL, _DROPPED = range(3)
 _WORD_MASK = 2**64 - 1
@@ -70,7 +64,7 @@ _WORD_MASK = 2**64 - 1
 
 def size_bytes(lines: int = LINES_MAX) -> int:
     """Return the size of the memory for this number of lines."""
-    return _LINES_AT + lines * _LINE_BYTES
+    return _HEADER_BYTES + lines * _LINE_BYTES
 
 
 class Ring:
@@ -202,18 +196,12 @@ class CaptureMemory:
         data = memoryview(self.buffer)
         self.words = data[:_HEADER_BYTES].cast("Q")
         self.ordered = OrderedWords(self.words)
-        self._fields = data[_HEADER_BYTES:_LINES_AT]
         self.lines = []
-        for number, start in enumerate(range(_LINES_AT, size, _LINE_BYTES)):
+        for number, start in enumerate(range(_HEADER_BYTES, size, _LINE_BYTES)):
             word = _FIRST_LINE_WORD + number * _LINE_WORDS
             self.lines.append(
                 CaptureLine(self.words[word : word + _LINE_WORDS], data[start : start + _LINE_BYTES])
             )
-
-    def name_field(self, day: int) -> memoryview:
-        """Return the bits of the names that are queried on a day."""
-        start = day % 2 * NAME_FIELD_BYTES
-        return self._fields[start : start + NAME_FIELD_BYTES]
 
     def count_answers(self) -> int:
         """Return the number of responses that were ever recorded in this memory."""

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from node.stats.database import ALL_ZONES, FILE_NAME, OPEN, TIERS, Tier, Topic
-from node.stats.samples import DAY_S, NAME_BITS, Sample
+from node.stats.samples import DAY_S, Sample
 from node.stats.top_keys import KEYS_MAX
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob, pluralize
 
@@ -48,7 +48,6 @@ class TrafficQuestion(Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     limit: Annotated[int, Meta(ge=1, le=KEYS_MAX)] = KEYS_MAX
     after: dict[str, Annotated[int, Meta(ge=0, le=2**62)]] | None = None
     """Asks for samples: by node, the ``last_sample`` of its previous report."""
-    bits: tuple[Annotated[int, Meta(ge=0, lt=NAME_BITS)], ...] = ()
 
     @property
     def tier(self) -> Tier:
@@ -67,7 +66,6 @@ class Report(Struct):
     name: str
     error: str = ""
     """Why the figures are missing or out of date."""
-    complete_since_s: float = 0
     seconds: dict[int, float] = {}
     """The time in which the node has counted, by start of the step."""
     counts: dict[str, dict[int, int]] = {}
@@ -76,8 +74,6 @@ class Report(Struct):
     samples: list[Sample] = []
     last_sample: int = 0
     skipped_samples: bool = False
-    days: dict[int, int] = {}
-    """The last day on which a bit was set, by bit."""
 
 
 def read_report(directory: Path, node: str, question: TrafficQuestion, *, is_paused: bool = False) -> Report:
@@ -117,23 +113,21 @@ class _Reader:
 
     def read(self, node: str, *, is_paused: bool) -> Report:
         question = self._question
-        progress = self._execute("SELECT complete_since_s, flushed_s FROM progress").fetchone()
+        progress = self._execute("SELECT flushed_s FROM progress").fetchone()
         if progress is None:
             return Report(node, error="it has no statistics yet")
-        report = Report(node, complete_since_s=progress[0])
-        if question.now_s - progress[1] > STALE_S and not is_paused:
+        report, flushed_s = Report(node), progress[0]
+        if question.now_s - flushed_s > STALE_S and not is_paused:
             report.error = (
-                f"its statistics ended {pluralize(round((question.now_s - progress[1]) / 60), 'minute')} ago"
+                f"its statistics ended {pluralize(round((question.now_s - flushed_s) / 60), 'minute')} ago"
             )
         if question.span_s:
             self._add_counts(report)
             if is_paused:
-                self._add_pause(report, progress[1])
+                self._add_pause(report, flushed_s)
             report.tops = [self._read_top(topic, rcode) for topic, rcode in question.tops]
         if question.after is not None:
             self._add_samples(report, question.after.get(node))
-        statement = "SELECT bit, day FROM queried WHERE bit IN (SELECT value FROM json_each(?))"
-        report.days = dict(self._execute(statement, (json.dumps(question.bits),)))
         return report
 
     def _step_of(self, start_s: int) -> int:

@@ -4,9 +4,8 @@ import random
 from collections.abc import Callable
 from typing import NamedTuple
 
-from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, WORD_NEW_BITS, CaptureMemory
-from node.stats.samples import DAY_S, PROTOCOLS, RCODES, name_bit
-from node.util.shared_words import set_bits
+from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, CaptureMemory
+from node.stats.samples import PROTOCOLS, RCODES
 
 _INTERVAL_MAX = 1 << 24
 
@@ -22,8 +21,6 @@ class AnsweredQuery(NamedTuple):
     type: int
     rcode: int
     zone: bytes
-    owner: bytes
-    """The name whose bit is set; see ``name_bit``."""
 
 
 class Sampler:
@@ -76,8 +73,6 @@ class Recorder:
         if answered.zone not in self._rows and (row := self._line.add_zone(answered.zone)):
             self._rows[answered.zone] = row
         self._line.count(self._rows.get(answered.zone, 0), rcode)
-        if answered.owner:
-            self._set_bit(name_bit(answered.owner), second // DAY_S)
 
         def pack(first: bytes, last: bytes, weight: int, class_number: int) -> bytes:
             packed = address()
@@ -94,9 +89,3 @@ class Recorder:
             if self._since_dnstap >= interval:
                 self._since_dnstap = 0
                 self._line.dnstap.put(pack(answered.query, answered.response, 1, 0))
-
-    def _set_bit(self, bit: int, day: int) -> None:
-        field, mask = self._memory.name_field(day), 1 << bit % 8
-        if not field[bit // 8] & mask:
-            set_bits(field, bit // 8, mask)
-            self._memory.ordered.store(WORD_NEW_BITS, 1)

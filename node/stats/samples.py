@@ -1,4 +1,4 @@
-"""What the collector learns about queries: samples, exact counts by zone, and one bit for each queried name.
+"""What the collector learns about queries: samples, and exact counts by zone.
 
 The collector has only the standard library, so that it starts fast and stays small.
 """
@@ -13,13 +13,6 @@ NO_ZONE = ""
 
 DAY_S = 86_400
 """Days are numbered from 1970 on, and begin at midnight UTC."""
-_NAME_HASH_BITS = 22
-NAME_BITS = 1 << _NAME_HASH_BITS
-NAME_FIELD_BYTES = NAME_BITS // 8
-"""Size of one day's bits of queried names. Bit n is ``field[n // 8] >> n % 8 & 1``."""
-
-_MULTIPLIER = 0x9E37_79B9_7F4A_7C15
-_WORD_MASK = 2**64 - 1
 
 
 class Sample(NamedTuple):
@@ -45,28 +38,3 @@ class Sample(NamedTuple):
 
 Counts = dict[tuple[str, str], int]
 """The exact number of responses since the previous counts, by zone and rcode as in ``Sample``."""
-
-
-def hash_name(wire: bytes) -> int:
-    """Return the 64-bit hash of a name in wire format and lower case. It is the same on all nodes and at all times."""
-    state = 0
-    for start in range(0, len(wire), 8):
-        state = (state ^ int.from_bytes(wire[start : start + 8], "little")) * _MULTIPLIER & _WORD_MASK
-        state ^= state >> 32
-    return state * _MULTIPLIER & _WORD_MASK
-
-
-def name_bit(wire: bytes) -> int:
-    """Return the number of a name's bit, below ``NAME_BITS``.
-
-    A response sets the bit of the name that has answered: the queried name if it exists (whatever the type), the
-    wildcard such as ``*.example.com``, or the delegation. It sets none for the target of a CNAME, or for glue.
-
-    The hash has no key, so a client can find a name in its zone that has the bit of a name in another client's zone.
-    """
-    return hash_name(wire) >> 64 - _NAME_HASH_BITS
-
-
-def transfer_mark(zone: bytes) -> bytes:
-    """Return the bytes whose ``name_bit`` a transfer of a zone sets. They are not a name: no label is that long."""
-    return b"\xff" + zone

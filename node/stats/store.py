@@ -4,22 +4,19 @@
 
 import contextlib
 import json
-import re
 import sqlite3
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 from node.stats import database
-from node.stats.database import ALL_ZONES, NAME_DAYS, OPEN, OPEN_STEP_S, RECENT_MAX, TIERS, Topic
+from node.stats.database import ALL_ZONES, OPEN, OPEN_STEP_S, RECENT_MAX, TIERS, Topic
 from node.stats.samples import DAY_S, NO_ZONE, Counts, Sample
 from node.stats.top_keys import KEYS_MAX, TopKeys, fair_share
 
 ZONE_KEYS_MAX = 20_000
 """Keys that the tables of all zones share in one period."""
-GAP_S_MAX = 3_600
-"""After a longer time without a flush, the node no longer claims to know what was queried before."""
 _PAUSE_S_MAX = 30
 """A longer time between two flushes is a gap in the charts."""
 _SAMPLES_PER_TRIM = 5_000
@@ -45,8 +42,6 @@ class _Batch:
         self.counts: Counter[tuple[str, str]] = Counter()
         self.recent: deque[Sample] = deque(maxlen=RECENT_MAX)
         self.sample_count = 0
-        self.bits: dict[int, int] = {}
-        """The bits of queried names as one number, by day."""
 
 
 class Store:
@@ -63,8 +58,6 @@ class Store:
         self._connection: sqlite3.Connection | None = None
         self._lock = threading.Lock()
         self._batch = _Batch()
-        self._saved_bits: dict[int, int] = {}
-        """The bits that the file is known to have, by day."""
 
     def add_samples(self, samples: Iterable[Sample]) -> None:
         with self._lock:
@@ -96,12 +89,6 @@ class Store:
                     self._batch.counts[ALL_ZONES, rcode] += queries
                     self._batch.tables[ALL_ZONES, "zone"].add(f"{rcode} {zone}", queries)
 
-    def add_bits(self, day: int, name_field: bytes) -> None:
-        """Note the names that were queried on a day. Bits that were added before may be set again."""
-        bits = int.from_bytes(name_field, "little")
-        with self._lock:
-            self._batch.bits[day] = self._batch.bits.get(day, 0) | bits
-
     def flush(self, now_s: float) -> None:
         """Write all that was added, as traffic of the time ``now_s``.
 
@@ -119,23 +106,17 @@ class Store:
                 self._write(self._connection, batch, now_s)
         except (sqlite3.Error, OSError, ValueError) as error:
             self.close()
-            with self._lock:  # a lost bit would make a name look unused
-                for day, bits in batch.bits.items():
-                    if day >= now_s // DAY_S - NAME_DAYS:
-                        self._batch.bits[day] = self._batch.bits.get(day, 0) | bits
             # Errors of reads and writes have an extended code, whose low byte is the primary one.
             if isinstance(error, ValueError) or getattr(error, "sqlite_errorcode", 0) & 0xFF in _DAMAGE_CODES:
                 self._remove_files()
                 raise StoreError(f"{self._path} was damaged, so the traffic history starts again") from error
             raise StoreError(f"cannot write {self._path}: {error}") from error
-        if batch.bits:
-            self._saved_bits = {day: bits | self._saved_bits.get(day, 0) for day, bits in batch.bits.items()}
 
     def close(self) -> None:
         """Close the file without a flush."""
         if self._connection is not None:
             self._connection.close()
-        self._connection, self._saved_bits = None, {}
+        self._connection = None
 
     def _open(self) -> None:
         """Raises ``ValueError`` for a file that is damaged or has another layout."""
@@ -172,11 +153,6 @@ class Store:
         connection.executemany(_NOTE_ZONE, [(zone, int(now_s), int(now_s) // DAY_S) for zone in zones])
         _merge_tables(connection, OPEN, start_s, batch.tables)
         _append_recent(connection, batch.recent, now_s)
-        for day, bits in batch.bits.items():
-            connection.executemany(
-                "INSERT INTO queried VALUES (?, ?) ON CONFLICT DO UPDATE SET day = max(day, excluded.day)",
-                ((bit, day) for bit in _iter_bits(bits & ~self._saved_bits.get(day, 0))),
-            )
 
     def _drop_old_periods(self, connection: sqlite3.Connection, now_s: float) -> None:
         """Delete what has expired. If the file is nearly full, also delete the oldest top keys, and then counts."""
@@ -184,7 +160,8 @@ class Store:
             for table in ("counts", "recorded", "tops"):
                 statement = f"DELETE FROM {table} WHERE tier = ? AND start_s < ?"
                 connection.execute(statement, (tier.span_s, tier.first_s(now_s, tier.span_s)))
-        connection.execute("DELETE FROM zones WHERE last_day < ?", (now_s // DAY_S - NAME_DAYS,))
+        first_day = TIERS[-1].first_s(now_s, TIERS[-1].span_s) // DAY_S
+        connection.execute("DELETE FROM zones WHERE last_day < ?", (first_day,))
         for tables in (("tops",), ("counts", "recorded")):
             while _used_pages(connection) > self._pages_max * 0.75:
                 oldest = f"SELECT tier, start_s FROM {tables[0]} WHERE tier != {OPEN} ORDER BY start_s LIMIT 1"
@@ -217,12 +194,9 @@ def _used_pages(connection: sqlite3.Connection) -> int:
 
 def _advance_progress(connection: sqlite3.Connection, now_s: float) -> float:
     """Note the time of this flush, and return the seconds that it covers."""
-    progress = connection.execute("SELECT complete_since_s, flushed_s FROM progress").fetchone()
-    complete_since_s, flushed_s = progress or (now_s, now_s)
+    (flushed_s,) = connection.execute("SELECT flushed_s FROM progress").fetchone() or (now_s,)
     passed_s = float(now_s - flushed_s)
-    if abs(passed_s) > GAP_S_MAX:
-        complete_since_s = now_s
-    connection.execute("REPLACE INTO progress VALUES (1, ?, ?)", (complete_since_s, now_s))
+    connection.execute("REPLACE INTO progress VALUES (1, ?)", (now_s,))
     return passed_s if 0 < passed_s <= _PAUSE_S_MAX else 1.0
 
 
@@ -320,11 +294,3 @@ def _append_recent(connection: sqlite3.Connection, samples: deque[Sample], now_s
     rows = [(number, *sample) for number, sample in enumerate(sorted(samples), first)]
     connection.execute("DELETE FROM recent WHERE number < ?", (first + len(rows) - RECENT_MAX,))
     connection.executemany("INSERT INTO recent VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
-
-
-def _iter_bits(bits: int) -> Iterator[int]:
-    """Yield the positions of the bits that are set."""
-    packed = bits.to_bytes((bits.bit_length() + 7) // 8, "little")
-    for match in re.finditer(rb"[^\0]", packed):
-        byte = match[0][0]
-        yield from (match.start() * 8 + shift for shift in range(8) if byte >> shift & 1)

@@ -22,7 +22,6 @@ def _load_library() -> ctypes.PyDLL | None:
         return None
     library.native_load.argtypes, library.native_load.restype = [ctypes.c_void_p], ctypes.c_uint64
     library.native_store.argtypes, library.native_store.restype = [ctypes.c_void_p, ctypes.c_uint64], None
-    library.native_set_bits.argtypes = [ctypes.c_void_p, ctypes.c_uint8]
     return library
 
 
@@ -36,14 +35,6 @@ def fence() -> None:
     lock.acquire()
     lock.release()
     lock.acquire()
-
-
-def set_bits(data: memoryview, index: int, mask: int) -> None:
-    """Set bits of a byte without losing those that a worker sets at the same time."""
-    if library := _load_library():
-        library.native_set_bits(address_of(data[index:]), mask)
-    else:
-        data[index] |= mask
 
 
 class OrderedWords:

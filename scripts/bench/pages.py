@@ -184,6 +184,3 @@ def measure_writes(browser: Browser, rounds: int) -> None:
         form = {"form_token": token, "action": "save", "name": f"new{number}", "type": "A", "ipv4": "192.0.2.1"}
         saved = browser.request("adding a record", RECORDS_PATH, form)
         browser.request("/zones/{zone} right after that", saved.headers["Location"])
-        # The column "Last queried" of these rows is not known yet.
-        browser.request("adding a record", RECORDS_PATH, form | {"name": f"other{number}"})
-        browser.request("another page of the zone right after that", f"{RECORDS_PATH}?page={100 + number}")

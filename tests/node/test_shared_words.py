@@ -3,7 +3,7 @@
 import pytest
 
 from node.util import shared_words
-from node.util.shared_words import OrderedWords, set_bits
+from node.util.shared_words import OrderedWords
 
 
 @pytest.fixture(autouse=True, params=["compiled", "lock"])
@@ -31,9 +31,3 @@ def test_other_memory_is_never_touched() -> None:
     words.release()
     with pytest.raises(ValueError, match="released"):
         ordered.store(0, 1)
-
-
-def test_other_bits_stay() -> None:
-    data = bytearray(b"\0\1\0")
-    set_bits(memoryview(data), 1, 0x80)
-    assert b"\0\x81\0" == data

@@ -10,21 +10,13 @@ from node.api.http import names
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
-from node.api.http.routes import LIMIT, LIMIT_MAX, Route, name_parameter
-from node.api.last_queried import find_last_queried
+from node.api.http.routes import LIMIT, Route, name_parameter
 from node.api.traffic import NODE_PATH, Traffic, ask_nodes, read_own_report, visible_zones
-from node.responses.stats import (
-    LastQueriedList,
-    QueryRow,
-    RecentQueries,
-    Statistics,
-    TopRow,
-)
+from node.responses.stats import QueryRow, RecentQueries, Statistics, TopRow
 from node.responses.times import format_time
 from node.stats.database import Topic
 from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S, RCODES
-from node.zone.name import is_within, plain
 from node.zone.rrset import type_to_text
 
 GROUPS = ("name", "zone", "client", "class", "type", "rcode", "node")
@@ -149,35 +141,6 @@ async def get_recent_queries(context: ApiContext, request: Request) -> Response:
     return json_response(
         RecentQueries(rows[-limit:], next_text, has_gap, traffic.missing), context.state().index
     )
-
-
-@Route(
-    "GET",
-    "/v1/stats/last-queried",
-    "read",
-    returns=LastQueriedList,
-    query=(
-        Parameter("names", {"type": "string"}, "up to 1,000 names of one zone, separated by spaces"),
-        Parameter(
-            "zone",
-            {"type": "string"},
-            "the zone of the names; default: the closest zone that contains the first name",
-        ),
-    ),
-    accepts_zone_scopes=True,
-)
-async def get_last_queried(context: ApiContext, request: Request) -> Response:
-    """Show when names were last queried."""
-    texts = request.query.get("names", "").split()
-    if not 0 < len(texts) <= LIMIT_MAX:
-        raise Problem("bad_request", f"names needs 1 to {LIMIT_MAX} names, separated by spaces")
-    wanted = [names.read_name(text) for text in texts]
-    zone = names.named_zone(context.state(), request.query.get("zone", "-"), wanted[0])
-    for name in wanted:
-        if not is_within(name, zone.name):
-            raise Problem("bad_request", f"{plain(name)} is not in the zone {plain(zone.name)}")
-    rows = await find_last_queried(context, zone, wanted)
-    return json_response(LastQueriedList(list(rows.values())), context.state().index)
 
 
 @Route("GET", NODE_PATH, "read", documented=False, answers_early=True)

@@ -6,7 +6,6 @@ The functions import the structs of responses themselves, so that ``--help`` doe
 from __future__ import annotations
 
 import shlex
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
@@ -17,10 +16,8 @@ import click
 from node.cli.api_address import segment
 from node.cli.commands.bulk import replace_records, set_ttl
 from node.cli.errors import ExitCode, Failure, usage
-from node.cli.last_queried import iter_last_queried, remark_last_query
 from node.cli.main import Command, Group
 from node.cli.options import (
-    Duration,
     Seconds,
     client_options,
     combine_options,
@@ -30,9 +27,7 @@ from node.cli.options import (
 from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
 from node.cli.session import Session
 from node.cli.writes import write_options
-from node.stats.database import NAME_DAYS
-from node.stats.samples import DAY_S
-from node.util.text import format_seconds, format_wait, pluralize
+from node.util.text import format_seconds, format_wait
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -116,51 +111,19 @@ def record() -> None:
 @click.argument("zone", required=False, shell_complete=complete_zones)
 @click.option("--name", metavar="PATTERN", help="Name pattern; * matches anything.")
 @click.option("--type", "type_", metavar="TYPE", help="Record type.")
-@click.option("--unused", type=Duration(), metavar="TIME", help="Only names without queries in this period.")
 @_CLASS
 @client_options
 def list_records(
-    session: Session,
-    zone: str | None,
-    name: str | None,
-    type_: str | None,
-    unused: float | None,
-    class_name: str | None,
-) -> int | None:
+    session: Session, zone: str | None, name: str | None, type_: str | None, class_name: str | None
+) -> None:
     """List records."""
-    if unused is not None and (zone is None or not 0 < unused <= NAME_DAYS * DAY_S):
-        raise usage(
-            f"--unused needs a zone, and a time of up to {NAME_DAYS}d",
-            "qdns record list example.org --unused 30d",
-        )
     client = session.client
     zones = [zone] if zone else _zone_names(client)
     # Both are lazy, so the ordinary records are not fetched for a class.
     ordinary = chain.from_iterable(_iter_rrsets(client, zone_name, name, type_) for zone_name in zones)
     for_classes = _iter_class_rrsets(client, zone, name, type_, class_name)
     rrsets: Iterable[RRsetRow | ClassRRsetRow] = for_classes if class_name else chain(ordinary, for_classes)
-    if zone is not None and unused is not None:
-        return _list_unused(session, zone, list(rrsets), unused)
     write_rrsets(session.out, rrsets)
-    return None
-
-
-def _list_unused(session: Session, zone: str, rrsets: list[RRsetRow | ClassRRsetRow], period_s: float) -> int:
-    """Print the records whose names were certainly not queried, and warn about uncertain names."""
-    names = list(dict.fromkeys(rrset.name for rrset in rrsets))
-    unused_names, doubts = set(), Counter[str]()
-    for row in iter_last_queried(session.client, zone, names):
-        if row.unused_s >= period_s:
-            unused_names.add(_dotted(row.name))
-        elif row.reason and (row.days_ago is None or row.days_ago * DAY_S > period_s):
-            doubts[row.reason] += 1
-    if unused_names or not session.out.is_for_people:
-        write_rrsets(session.out, [rrset for rrset in rrsets if rrset.name in unused_names])
-    else:
-        session.out.line("no records are known to be unused" if doubts else "no unused records")
-    for reason, count in doubts.items():
-        write_stderr(f"warning: cannot tell whether {pluralize(count, 'name')} had queries: {reason}")
-    return ExitCode.DEGRADED if doubts else ExitCode.DONE
 
 
 @record.command("show", example="qdns record show www.example.org")
@@ -377,7 +340,6 @@ def delete_record(
     """
     name = _full_name(name, zone)
     path = _path(zone, name, type_, class_name)
-    remark_last_query(session, name, zone)
     if values:
         reply = session.client.write("PATCH", path, {"remove": _records(type_, values)})
     else:

@@ -23,7 +23,6 @@ from node.cli.commands.secondaries import (
 )
 from node.cli.decoding import as_sent, decode, decode_result
 from node.cli.errors import ExitCode, Failure, usage
-from node.cli.last_queried import remark_zone_traffic
 from node.cli.machine.atomic_files import is_standard_output, replacing, unwritable
 from node.cli.main import Command, Group
 from node.cli.options import Seconds, client_options, combine_options, complete_zones
@@ -469,7 +468,6 @@ def set_zone(session: Session, name: str, **options: Any) -> None:
 @write_options
 def delete_zone(session: Session, name: str) -> None:
     """Delete a zone and all its records."""
-    remark_zone_traffic(session, name)
     session.confirm("delete zone", name)
     reply = session.client.write("DELETE", _path(name))
     report(session.out, "deleted", f"zone {name}", reply, note="with all its records")

@@ -18,7 +18,7 @@ from node.dns.lookup import zone_for
 from node.dns.query import QUERY, parse
 from node.dns.query_types import QueryClient, Send, View
 from node.dns.worker.process import describe_exit, read_stderr, start_module
-from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, WORD_NEW_BITS, CaptureMemory
+from node.stats.memory import MAIN_LINE, STOP, WORD_DNSTAP_INTERVAL, CaptureMemory
 from node.stats.recorder import AnsweredQuery, Recorder
 from node.util.addresses import parse_endpoint, read_plain
 from node.util.faults import Fault, faults
@@ -87,10 +87,8 @@ class Capture:
         if name is None and (query := parse(packet)) is not None and query.question is not None:
             name, type_ = query.question.name, query.question.type
         zone = None if name is None else zone_for(view.zones, name, type_)
-        apex, owner = b"" if zone is None else zone.name, result.owner or b""
-        answered = AnsweredQuery(
-            packet, response, client.transport, name or b"", type_, result.rcode, apex, owner
-        )
+        apex = b"" if zone is None else zone.name
+        answered = AnsweredQuery(packet, response, client.transport, name or b"", type_, result.rcode, apex)
         address, client_class = partial(_packed_address, client), partial(_find_class, packet, client, view)
         self._recorder.record(answered, time.time_ns(), address, client_class)
 
@@ -119,9 +117,7 @@ class Capture:
             self._needed_until_s = now_s + _QUIET_S
         self._client_answers.append(client_answers)
         has_dnstap = self._view().settings.table.dnstap is not None
-        # Lost test queries can hide those of clients. Their counts can wait, but a name must not look unused.
-        has_new_names = bool(self.memory.ordered.load(WORD_NEW_BITS))
-        return now_s < self._needed_until_s or has_dnstap or has_new_names or any(self._errors.values())
+        return now_s < self._needed_until_s or has_dnstap or any(self._errors.values())
 
     async def _pause(self) -> float:
         """Wait until the next collector is due; return the seconds that it must add to the history."""

@@ -55,10 +55,8 @@ looks for a change::
     tail of a ring                 collector  the end of its reads
     LINE_ZONES                     its line   the name in the row
     LINE_ANSWERS                   its line   the counts in the rows
-    WORD_NEW_BITS (*)              all        the bit of the name, which is set with an atomic OR
 
-(*) A full fence separates the store from later loads: of the readers' epochs, of the table, and of the bits after the
-collector has cleared the word.
+(*) A full fence separates the store from later loads: of the readers' epochs, and of the table.
 
 **Relaxed**, because no other memory depends on them. Python loads and stores them through a ``memoryview``:
 
@@ -70,13 +68,13 @@ collector has cleared the word.
 
 - ``WORD_MAGIC`` and ``WORD_FORMAT``: workers get each new table as a descriptor
 - the cleared epoch of a worker that has ended, and the index of its line
-- what a collector leaves for the next: ``WORD_DAY``, and the counts that it saw
+- what a collector leaves for the next: the counts that it saw
 """
 
 import struct
 
 MAGIC = int.from_bytes(b"qdnstabl", "little")
-FORMAT = 9
+FORMAT = 10
 """Increase it with every change of the layout: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------

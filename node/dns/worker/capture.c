@@ -10,7 +10,7 @@
 
 #include "native.h"
 
-enum { NAME_HASH_BITS = 22, DAY_S = 86400, RCODES = 8, ZONES_MAX = 1 << 16, INDEX_BITS = 17, PROBES_MAX = 64 };
+enum { RCODES = 8, ZONES_MAX = 1 << 16, INDEX_BITS = 17, PROBES_MAX = 64 };
 enum { SAMPLES_BYTES = 1 << 19, DNSTAP_BYTES = 1 << 25, SAMPLES_PER_S = 200, INTERVAL_MAX = 1 << 24 };
 
 struct ring {
@@ -36,9 +36,8 @@ struct line {
 };
 
 struct capture_memory {
-    uint64_t is_paused, dnstap_interval, has_new_bits, day, unused[12];
+    uint64_t is_paused, dnstap_interval, unused[14];
     struct line_words words[127];
-    uint8_t name_fields[2][(1 << NAME_HASH_BITS) / 8];
     struct line lines[];
 };
 
@@ -48,7 +47,6 @@ struct capture_memory {
 
 size_t native_capture_size(uint32_t lines) { return sizeof(struct capture_memory) + lines * sizeof(struct line); }
 
-/* `hash_name` of stats/samples.py */
 static inline uint64_t hash_name(const uint8_t *name, int bytes)
 {
     const uint64_t multiplier = 0x9E3779B97F4A7C15u;
@@ -83,23 +81,6 @@ static struct zone_row *find_row(struct line *line, struct line_words *words, co
         return row;
     }
     return line->rows;
-}
-
-/* Start loading the bit of a queried name. It is rarely in the cache, and arrives while the name is looked up. */
-void capture_prefetch(const struct capture *capture, const struct question *q, uint32_t now_s)
-{
-    if (!capture->memory || LOAD_RELAXED(capture->memory->is_paused)) return;
-    uint64_t bit = hash_name(q->name, q->bytes) >> (64 - NAME_HASH_BITS);
-    __builtin_prefetch(capture->memory->name_fields[now_s / DAY_S % 2] + bit / 8);
-}
-
-static void set_name_bit(struct capture_memory *memory, const uint8_t *name, int bytes, uint32_t now_s)
-{
-    uint64_t bit = hash_name(name, bytes) >> (64 - NAME_HASH_BITS);
-    uint8_t *byte = memory->name_fields[now_s / DAY_S % 2] + bit / 8, mask = (uint8_t)(1 << bit % 8);
-    if (LOAD_RELAXED(*byte) & mask) return; /* a write would take the cache line from all other workers */
-    __atomic_fetch_or(byte, mask, __ATOMIC_SEQ_CST);
-    STORE(memory->has_new_bits, 1);
 }
 
 /* `Sampler.weigh` of stats/recorder.py */
@@ -176,7 +157,6 @@ bool capture_query(struct capture *capture, const struct answered_query *answere
     uint64_t *count = find_row(line, words, answered->zone)->counts + answered->rcode;
     STORE(*count, *count + 1);
     STORE(words->answers, words->answers + 1);
-    if (answered->owner) set_name_bit(memory, answered->owner, answered->owner_bytes, now_s);
     uint32_t weight = weigh(capture, now_s);
     if (weight) put_sample(capture, answered, weight);
     uint64_t dnstap_interval = LOAD_RELAXED(memory->dnstap_interval);

@@ -20,7 +20,7 @@
 
 #include "native.h"
 
-enum { TABLE_FORMAT = 9, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
+enum { TABLE_FORMAT = 10, WORD_SLOTS = 2, WORD_ZONES = 3, WORD_NOTICES = 6, WORD_LEASES = 7, WORD_CLASSES = 8 };
 enum { WORD_CONSTANTS = 4, WORD_EPOCH = 5, WORD_HASH_MODULUS = 10, WORD_HASH_MULTIPLIER = 11 };
 enum { HAS_SIGNED = 1, SOA_SIGNED = 2, HAS_SIGNATURES = 4, SIGNATURE_AFTER_SERIAL = 32 };
 enum { HAS_SLOTS = 64, STICKY = 128 };
@@ -95,7 +95,6 @@ struct answer {
     int shift; /* length of the question minus that of the record's question */
     const uint8_t *source;
     int source_bytes;
-    const struct node *owner; /* the queried name, its wildcard or its delegation; NULL: it does not exist */
     uint32_t serial;
     const uint8_t *soa_signature; /* its size and its rdata */
     const struct zone *zone;
@@ -312,7 +311,6 @@ static bool take(const struct question *q, const struct zone *zone, const struct
 {
     const uint8_t *head = node->name + node->name_bytes, *at = head + 4;
     const struct record *record = NULL, *other = NULL;
-    answer->owner = node;
     for (int number = 0; number < head[2] && !record; number++) {
         const struct record *each = (const struct record *)at;
         if (each->type == q->type || (number == head[1] && q->type == TYPE_ANY)) record = each;
@@ -341,7 +339,6 @@ static bool refer(const struct question *q, const struct node *cut, struct answe
     if (head[0] & NODE_LEASED) return false;
     for (int entries = head[2]; entries; entries--) at += read16(at + 2);
     answer->client.matters = false;
-    answer->owner = cut;
     answer->source = cut->name;
     answer->source_bytes = cut->name_bytes;
     return from_template(q, at, head[3], answer);
@@ -530,7 +527,6 @@ static bool record_query(struct reader *r, const struct question *q, const struc
         .address = address, .address_bytes = address_bytes, .classes = classes ? r->table + classes + 4 : NULL,
         .transport = r->options.transport, .rcode = (uint8_t)(rcode < 7 ? rcode : 7),
     };
-    if (answer->owner) answered.owner = answer->owner->name, answered.owner_bytes = answer->owner->name_bytes;
     return capture_query(&r->capture, &answered, r->options.now_s);
 }
 
@@ -546,7 +542,6 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     if (is_ipv4_mapped(address, address_bytes)) address += 12, address_bytes = 4;
     q.address = address, q.width = address_bytes;
     if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
-    capture_prefetch(&r->capture, &q, r->options.now_s);
     if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
     /* A response above the rate has no records, so it needs neither hashes for proofs nor the main process. */
     uint64_t *account = q.options.is_trusted ? NULL : find_account(r, address, address_bytes, &answer);

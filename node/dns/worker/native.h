@@ -117,14 +117,12 @@ struct answered_query {
     const struct question *question;
     const struct zone *zone; /* NULL: none of ours */
     const uint8_t *packet, *address;
-    const uint8_t *owner; /* the name whose bit is set, or NULL */
     const uint8_t *classes; /* the classes of all addresses, or NULL */
-    int packet_bytes, address_bytes, owner_bytes;
+    int packet_bytes, address_bytes;
     uint8_t transport, rcode; /* at most 7 */
 };
 
 #pragma GCC visibility push(hidden)
-void capture_prefetch(const struct capture *capture, const struct question *q, uint32_t now_s);
 bool capture_query(struct capture *capture, const struct answered_query *answered, uint32_t now_s);
 void capture_response(struct capture *capture, const uint8_t *response, int bytes);
 void find_class(const uint8_t *stack, const struct question *q, struct client *client);

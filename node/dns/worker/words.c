@@ -5,6 +5,4 @@ uint64_t native_load(const uint64_t *word) { return __atomic_load_n(word, __ATOM
 
 void native_store(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELEASE); }
 
-void native_set_bits(uint8_t *byte, uint8_t mask) { __atomic_fetch_or(byte, mask, __ATOMIC_SEQ_CST); }
-
 void native_fence(void) { __atomic_thread_fence(__ATOMIC_SEQ_CST); }

@@ -62,9 +62,3 @@ def test_top_names_are_right_and_survive_a_restart(tmp_path: Path) -> None:
         assert 4_500 == count_nxdomain()
         assert set(FREQUENT) == set(qdns("stats --by name --since 7d --limit 10 -o name").stdout.split())
         assert re.search(r"127\.0\.0\.0/24 +[\d,]+ ", qdns("stats --by client").stdout)
-        last = requests.get(f"{url}/v1/stats/last-queried?names=*.w.example.net", timeout=30).json()
-        assert last["items"][0]["text"] in ("today", "yesterday")
-        qdns("record set new.example.net A 192.0.2.3")
-        unused = qdns("record list example.net --name new.* --unused 30d -o name")
-        assert (10, "") == (unused.returncode, unused.stdout)
-        assert "cannot tell whether 1 name had queries: ns1 has statistics for less than a day" in unused.stderr

@@ -3,28 +3,24 @@
 import asyncio
 import hashlib
 import threading
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 
 from node.api.http.names import default_settings
 from node.api.traffic import read_own_report, read_report
 from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.context import Token
-from node.state.apply.push_targets import TARGET
 from node.state.model.command import DeleteZone, PutZone
 from node.stats.reader import Report, TrafficQuestion
-from node.stats.samples import DAY_S, NAME_FIELD_BYTES, Sample, name_bit, transfer_mark
+from node.stats.samples import DAY_S, Sample
 from node.stats.store import Store
 from node.util.capacity import Holder
 from node.zone.name import from_text
 from tests.node.api.conftest import NOW_MS, Api, FakeCluster
-from tests.support.api.forms import send
 from tests.support.api.pages import text
 
 NOW_S = NOW_MS // 1000
@@ -143,32 +139,9 @@ def test_page_escapes_names(make_api: MakeApi, store: Store) -> None:
         assert "Queries to ns3 are missing." in text(page)
 
 
-def put_records(api: Api, zone: str, records: dict[str, tuple[str, str]]) -> None:
-    for name, (type_, rdata) in records.items():
-        response = api.put(
-            f"/v1/zones/{zone}/rrsets/{name}.{zone}/{type_}", json={"rdatas": [rdata], "ttl": 60}
-        )
-        assert response.is_success, response.text
-
-
 def create_zone(cluster: FakeCluster, zone: str) -> None:
     cluster.do(PutZone(from_text(zone), default_settings(cluster.state, from_text(zone))))
     assert from_text(zone) in cluster.state.zones
-
-
-def pass_days(cluster: FakeCluster, store: Store, days: int, *queried: bytes) -> None:
-    """Let the node count for these days. The wire names are queried on the last one."""
-    for _ in range(24 * days):
-        store.flush(cluster.now_ms // 1000)
-        cluster.now_ms += 3_600_000
-    bits = sum(1 << name_bit(name) for name in queried)
-    store.add_bits(cluster.now_ms // 1000 // DAY_S, bits.to_bytes(NAME_FIELD_BYTES, "little"))
-    store.flush(cluster.now_ms // 1000)
-
-
-def last_queried(api: Api, name: str, zone: str = "team.example") -> str:
-    reply = api.get("/v1/stats/last-queried", params={"names": f"{name}.{zone}", "zone": zone}).json()
-    return str(reply["items"][0]["text"])
 
 
 @pytest.mark.parametrize("span_s", [3_600, 30 * DAY_S])
@@ -202,150 +175,7 @@ def test_new_owner_of_a_zone_sees_no_traffic_of_the_former(
     assert (3, {"own.team.example"}, {"own.team.example"}) == shown()
 
 
-def test_names_of_a_new_zone_are_not_unused(cluster: FakeCluster, make_api: MakeApi, store: Store) -> None:
-    api = make_api()
-    pass_days(cluster, store, 2, from_text("former.team.example"))
-    pass_days(cluster, store, 1)
-    create_zone(cluster, "team.example")
-    put_records(api, "team.example", dict.fromkeys(("www", "former"), ("A", "192.0.2.1")))
-    assert ["unknown"] * 2 == [last_queried(api, name) for name in ("www", "former")]
-    pass_days(cluster, store, 2)
-    assert ["not in 2 days"] * 2 == [last_queried(api, name) for name in ("www", "former")]
-
-
-@pytest.mark.parametrize(
-    ("records", "queried", "name", "expected"),
-    [
-        ({"flat": ("ALIAS", "host.wild.team.example.")}, "flat", "*.wild", "unknown"),
-        ({"old": ("DNAME", "new.wild.team.example.")}, "old", "*.wild", "today"),
-        ({}, "*.wild", "host.wild", "today"),
-        ({}, "other", "absent", "unknown"),
-        ({}, "other", "*.wild", "not in 2 days"),
-        (
-            {"sub": ("NS", "ns.example."), "host.sub": ("A", "192.0.2.2"), "web": ("CNAME", "host.sub.team.example.")},
-            *("web", "sub", "today"),
-        ),
-    ],
-)  # fmt: skip
-def test_name_in_indirect_use_is_not_unused(
-    cluster: FakeCluster,
-    make_api: MakeApi,
-    store: Store,
-    records: dict[str, tuple[str, str]],
-    queried: str,
-    name: str,
-    expected: str,
-) -> None:
-    api = make_api()
-    create_zone(cluster, "team.example")
-    put_records(api, "team.example", {"*.wild": ("A", "192.0.2.1")} | records)
-    pass_days(cluster, store, 2, from_text(f"{queried}.team.example"))
-    assert expected == last_queried(api, name)
-
-
-def test_parent_zone_tells_nothing_of_a_child_zone(
-    cluster: FakeCluster, make_api: MakeApi, store: Store
-) -> None:
-    api = make_api()
-    create_zone(cluster, "team.example")
-    put_records(api, "team.example", {"child": ("NS", "ns.example."), "secret.child": ("A", "192.0.2.1")})
-    create_zone(cluster, "child.team.example")
-    put_records(api, "child.team.example", {"secret": ("A", "192.0.2.1")})
-    pass_days(cluster, store, 2, from_text("secret.child.team.example"))
-    assert "today" == last_queried(api, "secret", "child.team.example")
-    assert ["unknown"] * 2 == [last_queried(api, name) for name in ("secret.child", "child")]
-
-
-def test_transferred_zone_has_no_unused_names(cluster: FakeCluster, make_api: MakeApi, store: Store) -> None:
-    api = make_api()
-    create_zone(cluster, "team.example")
-    put_records(api, "team.example", {"www": ("A", "192.0.2.1")})
-    pass_days(cluster, store, 1, transfer_mark(from_text("team.example")))
-    pass_days(cluster, store, 1)
-    assert "unknown" == last_queried(api, "www")
-
-
 @pytest.mark.parametrize("query", ["since_s=0", "since_s=2592001", "by=name-client", "rcode=x"])
 def test_bad_parameter_is_refused(make_api: MakeApi, store: Store, query: str) -> None:
     add_traffic(store)
     assert 400 == make_api().get(f"/v1/stats?{query}").status_code
-
-
-def test_last_queried(cluster: FakeCluster, make_api: MakeApi, store: Store) -> None:
-    api = make_api()
-    records = {
-        "alias": ("CNAME", "middle.example.org."),
-        "middle": ("CNAME", "host.wild.example.org."),
-        "*.wild": ("A", "192.0.2.1"),
-        "child": ("NS", "ns.child.example.org."),
-        "ns.child": ("A", "192.0.2.2"),
-        "idle": ("A", "192.0.2.3"),
-    }
-    put_records(api, "example.org", records)
-    cluster.now_ms += 3_000 * DAY_S
-    now_s = cluster.now_ms // 1000
-    for name, days_ago in (("alias", 0), ("child", 2)):
-        bits = 1 << name_bit(from_text(f"{name}.example.org"))
-        store.add_bits(now_s // DAY_S - days_ago, bits.to_bytes(NAME_FIELD_BYTES, "little"))
-
-    def ask(api: Api) -> list[str]:
-        names = " ".join(f"{name}.example.org" for name in ("*.wild", "ns.child", "idle"))
-        return [
-            row["text"] for row in api.get("/v1/stats/last-queried", params={"names": names}).json()["items"]
-        ]
-
-    for flushed_s in range(NOW_S, now_s + 1, 3_600):
-        store.flush(flushed_s)
-    unknown = ["today", "unknown", "unknown"]
-    assert unknown == ask(api)  # the zone has a push target
-    cluster.do(TARGET.delete("knot"))
-    assert ["today", "2 days ago", "not in 3 days"] == ask(api)
-    assert unknown == ask(make_api(silent="ns2"))
-    assert unknown == ask(make_api(dns__monitor__has_secondaries=lambda _zone: True))
-    cluster.now_ms += 7_200_000
-    store.flush(now_s + 7_200)
-    assert "unknown" == ask(make_api())[2]
-
-
-def test_pages_tell_of_the_last_query_before_a_deletion(make_api: MakeApi, store: Store) -> None:
-    api = make_api()
-    path = "/v1/zones/example.org/rrsets/mail.example.org/A"
-    assert api.put(path, json={"rdatas": ["192.0.2.1"], "ttl": 60}).is_success
-    for name in ("mail", "www"):
-        bits = 1 << name_bit(from_text(f"{name}.example.org"))
-        store.add_bits(NOW_S // DAY_S, bits.to_bytes(NAME_FIELD_BYTES, "little"))
-    store.flush(NOW_S)
-
-    async def wait_for_sentences(client: httpx.AsyncClient) -> None:
-        async with asyncio.timeout(30):
-            for name, page in (("mail", "/zones/example.org"), ("www", "/services/www.example.org/settings")):
-                shown = ""
-                while f"{name}.example.org was queried today." not in shown:
-                    shown = (await client.get(page)).text
-
-    api.run(wait_for_sentences)
-
-
-def test_deletion_of_a_zone_says_when_it_was_queried(
-    cluster: FakeCluster, make_api: MakeApi, store: Store
-) -> None:
-    create_zone(cluster, "team.example")
-    create_zone(cluster, "idle.example")
-    store.add_counts({("team.example", "NOERROR"): 1})
-    store.flush(NOW_S)
-    pass_days(cluster, store, 3)
-    api = make_api(silent="ns3")
-    preview = text(send(api, "/zones/team.example/settings", action="delete").text)
-    assert "team.example was last queried 3 days ago. Queries to ns3 are not included." in preview
-    assert "No queries for idle.example" in send(api, "/zones/idle.example/settings", action="delete").text
-
-
-def test_deletion_of_a_service_says_when_it_was_queried(
-    cluster: FakeCluster, make_api: MakeApi, store: Store
-) -> None:
-    pass_days(cluster, store, 2, from_text("www.example.org"))
-    api = make_api()
-    assert "today" == last_queried(api, "www", "example.org")
-    deadline_s = time.monotonic() + 30
-    while "www.example.org was queried today." not in api.get("/services/www.example.org/settings").text:
-        assert time.monotonic() < deadline_s  # the page does not wait for slow nodes

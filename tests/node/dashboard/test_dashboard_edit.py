@@ -47,7 +47,7 @@ def test_delete_zone(api: Api) -> None:
     commit(
         api,
         "/zones/new.test/settings",
-        "This deletes 1 record. No queries for new.test have been recorded",
+        "This deletes 1 record.",
         action="delete",
     )
     assert from_text("new.test") not in api.cluster.state.zones

@@ -18,11 +18,11 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker.native import load_library
 from node.stats import memory
-from node.stats.collector import read_sample, take_counts, take_name_bits, take_samples
+from node.stats.collector import read_sample, take_counts, take_samples
 from node.stats.dnstap import encode_frames
 from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, CaptureMemory, Ring
 from node.stats.recorder import AnsweredQuery, Recorder, Sampler
-from node.stats.samples import DAY_S, NO_ZONE, Sample, name_bit, transfer_mark
+from node.stats.samples import NO_ZONE, Sample
 from node.zone.name import Name, from_text
 from tests.node.dns.tables import LOOPBACK, AnswerTable, packet
 from tests.node.dns.zones import view, zones
@@ -75,16 +75,6 @@ def answerer(request: pytest.FixtureRequest) -> Answerer:
     return Answerer(is_compiled=request.param == "compiled reader")
 
 
-def bits_of(fields: dict[int, bytes]) -> set[int]:
-    numbers = set()
-    for field in fields.values():
-        bits = int.from_bytes(field, "little")
-        while bits:
-            numbers.add(bits.bit_length() - 1)
-            bits ^= 1 << bits.bit_length() - 1
-    return numbers
-
-
 def test_both_languages_have_one_layout() -> None:
     library = load_library()
     assert library is not None
@@ -93,34 +83,29 @@ def test_both_languages_have_one_layout() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "type_", "zone", "rcode", "owner"),
+    ("name", "type_", "zone", "rcode"),
     [
-        ("www.example", 1, "example", "NOERROR", "www.example"),
-        ("www.example", 28, "example", "NOERROR", "www.example"),
-        ("example", 6, "example", "NOERROR", "example"),
-        ("alias.example", 1, "example", "NOERROR", "alias.example"),
-        ("x.y.w.example", 1, "example", "NOERROR", "*.w.example"),
-        ("x.w.example", 16, "example", "NOERROR", "*.w.example"),
-        ("x.sub.example", 1, "example", "NOERROR", "sub.example"),
-        ("empty.example", 1, "example", "NOERROR", "empty.example"),
-        ("x.ab", 1, "ab", "NOERROR", "x.ab"),
-        ("www.a-much-longer-name.example", 1, "a-much-longer-name.example", "NOERROR", "www.a-much-longer-name.example"),
-        ("\\027[2j.example", 1, "example", "NXDOMAIN", None),
-        ("elsewhere", 1, NO_ZONE, "REFUSED", None),
+        ("www.example", 1, "example", "NOERROR"),
+        ("www.example", 28, "example", "NOERROR"),
+        ("example", 6, "example", "NOERROR"),
+        ("alias.example", 1, "example", "NOERROR"),
+        ("x.y.w.example", 1, "example", "NOERROR"),
+        ("x.w.example", 16, "example", "NOERROR"),
+        ("x.sub.example", 1, "example", "NOERROR"),
+        ("empty.example", 1, "example", "NOERROR"),
+        ("x.ab", 1, "ab", "NOERROR"),
+        ("www.a-much-longer-name.example", 1, "a-much-longer-name.example", "NOERROR"),
+        ("\\027[2j.example", 1, "example", "NXDOMAIN"),
+        ("elsewhere", 1, NO_ZONE, "REFUSED"),
     ],
-)  # fmt: skip
-def test_query_is_recorded(
-    answerer: Answerer, name: str, type_: int, zone: str, rcode: str, owner: str | None
-) -> None:
+)
+def test_query_is_recorded(answerer: Answerer, name: str, type_: int, zone: str, rcode: str) -> None:
     before_s = time.time()
     answerer.ask(packet(Name(from_text(name).upper()), type_), bytes((192, 0, 2, 77)))
     (sample,) = answerer.samples()
     assert Sample(sample.time_s, name, type_, rcode, zone, "", "192.0.2.0/24", "udp", 1) == sample
     assert before_s - 0.001 <= sample.time_s <= time.time()
     assert {(zone, rcode): 1} == take_counts(answerer.memory)
-    assert ({name_bit(from_text(owner))} if owner else set()) == bits_of(
-        take_name_bits(answerer.memory, time.time())
-    )
     assert ([], {}) == (answerer.samples(), take_counts(answerer.memory))
 
 
@@ -133,12 +118,10 @@ def test_samples_have_networks_only(answerer: Answerer, address: str, network: s
     assert [network] == [sample.network for sample in answerer.samples()]
 
 
-def test_transfer_marks_its_zone() -> None:
-    answerer, zone = Answerer(is_compiled=False), from_text("example.")
-    answerer.server._answer(packet(zone, 252), "192.0.2.1", "tcp")  # refused
-    assert set() == bits_of(take_name_bits(answerer.memory, time.time()))
-    answerer.server._answer(packet(zone, 252), "127.0.0.1", "tcp")
-    assert {name_bit(transfer_mark(zone))} == bits_of(take_name_bits(answerer.memory, time.time()))
+def test_transfer_is_counted() -> None:
+    answerer = Answerer(is_compiled=False)
+    answerer.server._answer(packet(from_text("example."), 252), "127.0.0.1", "tcp")
+    assert {("example", "NOERROR"): 1} == take_counts(answerer.memory)
 
 
 def test_counts_are_exact_and_few_samples_estimate_them() -> None:
@@ -191,22 +174,8 @@ def test_full_ring_drops_and_counts(answerer: Answerer) -> None:
 
 
 def record_at(recorder: Recorder, name: Name, time_s: int) -> None:
-    answered = AnsweredQuery(b"", b"", "tls", name, 1, 0, name, name)
+    answered = AnsweredQuery(b"", b"", "tls", name, 1, 0, name)
     recorder.record(answered, time_s * 10**9, lambda: LOOPBACK, lambda: 2)
-
-
-def test_each_day_has_its_own_bits() -> None:
-    mapped, first, second = new_memory(), from_text("a."), from_text("b.")
-    recorder = Recorder(mapped, 0)
-    assert {} == take_name_bits(mapped, 10 * DAY_S)
-    record_at(recorder, first, 11 * DAY_S - 1)
-    record_at(recorder, second, 11 * DAY_S)
-    fields = take_name_bits(mapped, 11 * DAY_S + 1)
-    assert {10: {name_bit(first)}, 11: {name_bit(second)}} == {
-        day: bits_of({day: fields[day]}) for day in fields
-    }
-    record_at(recorder, second, 12 * DAY_S)
-    assert {name_bit(second)} == bits_of({12: take_name_bits(mapped, 12 * DAY_S)[12]})
 
 
 def test_next_main_process_continues_the_counts() -> None:

@@ -23,11 +23,9 @@ from node.stats.collector import Collector, save_pause
 from node.stats.database import FILE_NAME
 from node.stats.memory import STOP, CaptureMemory, size_bytes
 from node.stats.reader import TrafficQuestion, read_report
-from node.stats.recorder import AnsweredQuery, Recorder
-from node.stats.samples import Sample, name_bit
+from node.stats.samples import Sample
 from node.stats.store import Store
 from node.util.faults import faults
-from node.zone.name import from_text
 from tests.support.wait import wait_until
 
 START_S = 1_700_000_040
@@ -97,20 +95,6 @@ def test_own_queries_are_saved_after_the_longest_pause(tmp_path: Path, monkeypat
             capture.memory.lines[0].count(0, 0)
             monkeypatch.setattr(capture_module, "_PAUSE_S_MAX", 0)
             await until(lambda: count_saved(tmp_path) == 1)
-
-    asyncio.run(scenario())
-
-
-def test_lost_test_queries_do_not_hide_a_queried_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    name = from_text("a.")
-    question = TrafficQuestion(int(time.time()), bits=(name_bit(name),))
-
-    async def scenario() -> None:
-        async with paused_capture(tmp_path, monkeypatch) as capture:
-            capture.test_queries += 1
-            answered = AnsweredQuery(b"", b"", "udp", name, 1, 0, name, name)
-            Recorder(capture.memory, 0).record(answered, time.time_ns(), lambda: bytes(4), int)
-            await until(lambda: read_report(tmp_path, "ns1", question).days)
 
     asyncio.run(scenario())
 

@@ -5,48 +5,68 @@ from itertools import product
 
 from node.state.model.token_scopes import Scope, includes, iter_valid
 from node.state.state import State, find_publisher
-from node.zone.grant import Grant
-from node.zone.name import ROOT, Name, iter_ancestors
+from node.zone.grant import Grant, grant_from_text
+from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, DNAME, NS, A
 
 _ADDRESS_TYPES = frozenset({A, AAAA, ALIAS, CNAME, DNAME, NS})
 """The types of records that decide which addresses a name has."""
+_ALL_NAMES = grant_from_text("**")
+_Place = tuple[Name | None, Name]
+"""A zone, or None for all, and the name at and below which a right holds."""
 
 
 class AddressRights:
-    """The rights of some clients. A name pattern is taken to cover all names below its fixed suffix."""
+    """The rights of some clients."""
 
     def __init__(self, clients: Iterable[Sequence[str]], grants: Iterable[Grant]) -> None:
         """``clients`` has the scopes of each token or user; administrators among them do not count."""
         limited = (scopes for scopes in clients if not includes(scopes, "cluster:admin"))
-        # Each right is a zone, or None for all, and the name at and below which it holds.
-        self._rights = {
-            (scope.zone, ROOT if scope.names is None else scope.names.domain)
+        rights = [
+            (scope.zone, Grant((scope.names or _ALL_NAMES).pattern, scope.types))
             for scopes in limited
             for scope in filter(_writes_addresses, iter_valid(scopes))
-        } | {(None, grant.domain) for grant in grants if _has_address_type(grant.types)}
+        ]
+        rights += [(None, grant) for grant in grants if _has_address_type(grant.types)]
+        self._rights: dict[_Place, set[Grant]] = {}
+        for zone, grant in rights:
+            self._rights.setdefault((zone, grant.domain), set()).add(grant)
 
     def __bool__(self) -> bool:
         return bool(self._rights)
 
     def covers(self, state: State, name: Name) -> bool:
-        """Return whether one of the clients can write the addresses of a name."""
-        return bool(self._rights_at(state, name))
+        """Return whether one of the clients can write the addresses of a name.
+
+        To be safe, a name pattern is taken to cover all names below its fixed suffix.
+        """
+        return bool(self._places_above(state, name))
 
     def covers_as_tenant(self, state: State, name: Name) -> bool:
-        """Like ``covers``, but the right to all names of all zones does not count."""
-        return bool(self._rights_at(state, name) - {(None, ROOT)})
+        """Like ``covers``, but patterns count exactly, and the right to all names of all zones does not count."""
+        return any(
+            _decides_addresses(grant, name)
+            for zone, domain in self._places_above(state, name)
+            for grant in self._rights[zone, domain]
+            if zone is not None or grant.pattern != _ALL_NAMES.pattern
+        )
 
-    def _rights_at(self, state: State, name: Name) -> set[tuple[Name | None, Name]]:
+    def _places_above(self, state: State, name: Name) -> set[_Place]:
         # The right to a zone does not extend to the zones below it. But a service can be older than such a zone.
         publisher = find_publisher(state, name)
         zones = {None, find_apex(state, name), publisher and publisher.zone}
-        return self._rights.intersection(product(zones, iter_ancestors(name)))
+        return self._rights.keys() & set(product(zones, iter_ancestors(name)))
 
 
 def find_apex(state: State, name: Name) -> Name | None:
     """Return the name of our closest zone that contains a name, or None."""
     return next((above for above in iter_ancestors(name) if above in state.zones), None)
+
+
+def _decides_addresses(grant: Grant, name: Name) -> bool:
+    """Return whether a grant covers the name itself, or a delegation or DNAME above it."""
+    above = product(iter_ancestors(name), (NS, DNAME))
+    return grant.covers_name(name) or any(grant.covers(ancestor, type_) for ancestor, type_ in above)
 
 
 def _has_address_type(types: frozenset[int]) -> bool:

@@ -1,4 +1,7 @@
-"""Work of the leader: the address records of name servers follow a node that was replaced or has moved."""
+"""Background work for the cluster's name servers.
+
+Their address records follow a node that was replaced or has moved, and those of a customer's zone cease to be the default.
+"""
 
 import ipaddress
 from collections.abc import Callable
@@ -8,12 +11,16 @@ import structlog
 from msgspec.structs import replace
 
 from node.cluster.cluster import Cluster
+from node.state.apply.settings import FIRST_ZONE
+from node.state.kinds import SINGLE_KEY
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import Change, Prerequisite, PutRRset, RemoveRdatas
 from node.state.name_servers import (
     NodeRecord,
     addresses_in,
     all_name_servers,
+    first_zone,
+    is_foreign,
     iter_node_records,
     node_addresses,
     node_rrset,
@@ -60,6 +67,22 @@ async def follow_nodes(cluster: Cluster, is_writable: Callable[[Name], bool]) ->
                 logger.warning(
                     "name_server.not_updated", name=plain(server)
                 )  # the status reports the old address
+
+
+async def watch_first_zone(cluster: Cluster, has_tenant: Callable[[Name], bool]) -> None:
+    """Record that a limited client can change the name servers of the first zone.
+
+    Otherwise a customer could point them at a server of its own, and they would be the default again when its token expires.
+    Every node does this, as each knows only the keys and tokens of its own configuration file.
+    """
+    while True:
+        await next_period(PERIOD_S)
+        status, state = cluster.status(), cluster.state
+        first = first_zone(state)
+        if status.has_quorum and not first.has_had_tenant and is_foreign(state, first.zone, has_tenant):
+            marked = replace(first, has_had_tenant=True)
+            command = FIRST_ZONE.put(marked, FIRST_ZONE.index_of(state, SINGLE_KEY))
+            await cluster.propose(command, actor=status.node)  # if it fails, the next period repeats it
 
 
 def may_follow(state: State, apex: Name, server: Name, is_writable: Callable[[Name], bool]) -> bool:

@@ -27,8 +27,11 @@ from node.config.secret import Secret
 from node.health.service import Service, ServiceDefaults
 from node.state.all_kinds import KINDS
 from node.state.apply.push_targets import TARGET
+from node.state.apply.settings import FIRST_ZONE
 from node.state.model.command import Member, PutZone, Seed
 from node.state.model.command_types import Put, Target
+from node.state.model.settings_types import FirstZone
+from node.state.name_servers import follows_node
 from node.util.addresses import host_of, is_host_name, read_plain
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
@@ -126,7 +129,11 @@ class Config:
     def seed(self) -> Seed:
         """Return the command that seeds an empty cluster."""
         members = tuple(Member(node.name, node.raft, node.api, node.site) for node in self.nodes)
-        return Seed(members, self.zones, self.services, self.objects, self.service_defaults)
+        objects = self.objects
+        with_nodes = [zone.zone for zone in self.zones if any(map(follows_node, zone.rrsets))]
+        if with_nodes:
+            objects += (FIRST_ZONE.put(FirstZone(with_nodes[0])),)
+        return Seed(members, self.zones, self.services, objects, self.service_defaults)
 
     @property
     def targets(self) -> tuple[Target, ...]:

@@ -13,7 +13,7 @@ from node.zone.name import Name
 
 
 class AddressWriters:
-    """Tracks the rights of tokens, users, TSIG keys and primaries. When in doubt, a name counts as writable."""
+    """Tracks the rights of tokens, users, roles of single sign-on, TSIG keys and primaries. When in doubt, a name counts as writable."""
 
     def __init__(
         self, cluster: Cluster, file: FileSettings, grants: Callable[[], Mapping[Name, tuple[Grant, ...]]]
@@ -37,7 +37,7 @@ class AddressWriters:
 
     def _current_rights(self, state: State) -> AddressRights:
         # A table that did not change is the same object.
-        inputs = state.tokens, state.users, state.tsig_keys, self._file.tokens, self._grants()
+        inputs = state.tokens, state.users, state.tsig_keys, state.oidc, self._file.tokens, self._grants()
         cached = self._cached  # read once, as several threads get here
         if cached is None or not all(map(is_, inputs, cached[0])):
             cached = self._cached = inputs, self._read_rights(state)
@@ -49,6 +49,7 @@ class AddressWriters:
             *(user.scopes for user in state.users.values()),
             *(token.spec.scopes for user in state.users.values() for token in user.tokens),
             *(token.scopes for token in self._file.tokens),
+            *(role.scopes for row in state.oidc.values() for role in row.spec.roles),
         )
         # The DNS server gets the keys of the cluster only when all components have started.
         tables = decrypt_tables(state, self._cluster.keyring, ())

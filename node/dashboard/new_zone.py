@@ -19,7 +19,6 @@ from node.dashboard.zone_import import import_file
 from node.dashboard.zone_settings import FILE_BYTES_MAX
 from node.dashboard.zones import read_field, zone_path
 from node.state.model.command import BatchCommand, Step
-from node.state.name_servers import default_name_servers
 from node.util.text import split_list
 from node.zone.name import ROOT, Name, plain, sort_key
 
@@ -33,7 +32,7 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
     names = sorted(context.state().zones, key=lambda name: (len(sort_key(name)), sort_key(name)))
     return render_page(
         "new_zone.html.j2", context, request, part="zones", command="qdns zone create ZONE",
-        defaults=[plain(name) for name in default_name_servers(context.state(), ROOT)],
+        defaults=[plain(name) for name in context.default_name_servers(ROOT)],
         templates=[plain(name) for name in names[:TEMPLATES_SHOWN]],
     )  # fmt: skip
 

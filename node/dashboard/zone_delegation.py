@@ -12,7 +12,7 @@ from node.dashboard.badges import DELEGATION_BADGES
 from node.dashboard.layout import page
 from node.dashboard.zones import render_zone_page
 from node.monitoring.delegations import delegation_status
-from node.state.name_servers import default_name_servers, is_internal
+from node.state.name_servers import is_internal
 from node.state.state import parent_zone
 from node.zone.name import plain
 from node.zone.reverse import is_reverse
@@ -36,7 +36,7 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
         for address in server.glue or ():
             is_unusable = has_registrar and not ipaddress.ip_address(address).is_global
             fields.append(("Its address", address, "Not reachable from the Internet" if is_unusable else ""))
-    defaults = sorted(map(plain, default_name_servers(state, zone.name)))
+    defaults = sorted(map(plain, context.default_name_servers(zone.name)))
     return render_zone_page(
         "delegation.html.j2", context, request, state, zone, command="qdns zone list -o wide", tab="delegation",
         status=status, badge=status and DELEGATION_BADGES[status.state], servers=fields, is_signed=zone.is_signed,

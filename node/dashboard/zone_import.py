@@ -56,7 +56,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     if upload.errors:
         raise invalid_body([("/file", _summarize(upload.errors))])
     with translate_import_refusal():
-        plan, commands, service_lines, conflicts = _plan(context.state(), request, apex, upload)
+        plan, commands, service_lines, conflicts = _plan(context, request, apex, upload)
     losses = [*upload.losses, *conflicts]
     if losses and not request.form.get("accept_loss"):
         raise invalid_body([("/file", f"{_summarize(losses)}. Correct the file, or accept the losses.")])
@@ -99,15 +99,19 @@ def _summarize(problems: list[str]) -> str:
 
 
 def _plan(
-    state: State, request: Request, apex: Name, upload: ConvertedUpload
+    context: ApiContext, request: Request, apex: Name, upload: ConvertedUpload
 ) -> tuple[ImportPlan, list[Command], list[str], list[str]]:
     """Return the plan of the records, all commands, the changes of services, and the conflicts with the cluster."""
+    state = context.state()
     given = msgspec.convert(upload.zone_file, ZoneFile)
     generated = zone_files.start_counting(state, request.identity)
     if upload.is_zone_file:  # it may be the zone's own export, so all services stay
-        records = plan_file(state, apex, given.file.encode(), generated, shows_lines=False)
+        records = plan_file(
+            state, apex, given.file.encode(), generated, context.default_name_servers(apex), shows_lines=False
+        )
         return records, list(records.iter_commands(state)), [], []
-    planner = ZonesPlanner(state, generated, {read_name(table["fqdn"]) for table in given.services})
+    service_names = {read_name(table["fqdn"]) for table in given.services}
+    planner = ZonesPlanner(state, generated, service_names, context.default_name_servers)
     planner.add(apex, given)
     if planner.refused:
         raise invalid_body([("/file", planner.refused[plain(apex)])])

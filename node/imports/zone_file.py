@@ -21,7 +21,6 @@ from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, c
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
-from node.state.name_servers import default_name_servers
 from node.state.quota_limits import limits_of, zone_limits
 from node.state.state import State, ZoneSigning, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
@@ -189,11 +188,17 @@ def _require_quota(state: State, zone: Name, records: int) -> None:
 
 
 def plan_file(
-    state: State, apex: Name, file: bytes, generated: GeneratedRecords, *, shows_lines: bool = True
+    state: State,
+    apex: Name,
+    file: bytes,
+    generated: GeneratedRecords,
+    default_servers: tuple[Name, ...],
+    *,
+    shows_lines: bool = True,
 ) -> ImportPlan:
     """Read a zone file and compare it with the zone. Raises ``ImportRefused`` with every bad line.
 
-    Without ``shows_lines`` the findings do not name lines.
+    A new zone gets ``default_servers`` if the file has no NS records. Without ``shows_lines`` the findings do not name lines.
     """
     if find_cloudflare_zone(open_text(file).read(HEADER_CHARACTERS)) is not None:
         detail = "the file is a Cloudflare export, whose TTLs and comments have special meanings"
@@ -216,8 +221,8 @@ def plan_file(
         raise ImportRefused("invalid", "the file contains no records")
     rrsets = contents.rrsets
     is_new_without_servers = apex not in state.zones and (apex, NS) not in contents.places
-    if is_new_without_servers and (servers := default_name_servers(state, apex)):
-        rrsets = (*rrsets, make_rrset(apex, NS, default_ttl(state, apex), servers))
+    if is_new_without_servers and default_servers:
+        rrsets = (*rrsets, make_rrset(apex, NS, default_ttl(state, apex), default_servers))
     key_warnings: list[str] = []
     if apex in state.signing:
         rrsets, key_warnings = without_signatures(state, apex, rrsets)
@@ -255,7 +260,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     soa = next((rrset for rrset in rrsets if rrset.type == SOA and rrset.name == apex), None)
     # An SOA record ends with five 32-bit numbers, of which the serial is the first (RFC 1035 section 3.3.13).
     serial = int.from_bytes(soa.rdatas[0][-20:-16], "big") if soa is not None else None
-    create = None if zone is not None else _new_zone_settings(state, rrsets, apex)
+    create = None if zone is not None else _new_zone_settings(rrsets, apex)
     is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
     is_left_alone = _unmanaged_filter(state, apex, is_signed=is_signed)
     present = Zone(apex, 0) if zone is None else _with_own_records(state, zone)
@@ -351,7 +356,7 @@ def pause() -> None:
     time.sleep(_PAUSE_S)
 
 
-def _new_zone_settings(state: State, rrsets: tuple[RRset, ...], apex: Name) -> ZoneSettings:
+def _new_zone_settings(rrsets: tuple[RRset, ...], apex: Name) -> ZoneSettings:
     """Return a new zone's settings from its own SOA and NS. Raises ``ImportRefused`` without name servers."""
     by_type = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
     soa, servers = by_type.get(SOA), by_type.get(NS)
@@ -362,8 +367,6 @@ def _new_zone_settings(state: State, rrsets: tuple[RRset, ...], apex: Name) -> Z
     if soa is not None:
         return settings_of(soa, names)
     try:
-        return msgspec.structs.replace(
-            initial_settings(state, apex), nameservers=names, default_ttl=servers.ttl
-        )
+        return msgspec.structs.replace(initial_settings(apex, names), default_ttl=servers.ttl)
     except BadName as error:
         raise ImportRefused("invalid", str(error), "choose a shorter name") from None

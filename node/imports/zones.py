@@ -1,6 +1,6 @@
 """Plans the import of several zones with their services and client classes, which take effect together."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
 from uuid import uuid4
@@ -68,10 +68,17 @@ class ZoneImportPlan:
 class ZonesPlanner:
     """Plans the zones of one import, one at a time. ``service_names`` are those of all its zones."""
 
-    def __init__(self, state: State, generated: GeneratedRecords, service_names: set[Name]) -> None:
+    def __init__(
+        self,
+        state: State,
+        generated: GeneratedRecords,
+        service_names: set[Name],
+        default_servers: Callable[[Name], tuple[Name, ...]],
+    ) -> None:
         self._state = state
         self._generated = generated
         self._service_names = service_names
+        self._default_servers = default_servers
         self._services = ServicePlanner(state)
         self.plans: dict[Name, ZoneImportPlan] = {}
         self.refused: dict[str, str] = {}
@@ -80,7 +87,14 @@ class ZonesPlanner:
     def add(self, apex: Name, given: ZoneFile) -> None:
         """Add a zone to ``plans`` or ``refused``. Raises ``ImportRefused`` if it lacks the expected serial."""
         try:
-            records = plan_file(self._state, apex, given.file.encode(), self._generated, shows_lines=False)
+            records = plan_file(
+                self._state,
+                apex,
+                given.file.encode(),
+                self._generated,
+                self._default_servers(apex),
+                shows_lines=False,
+            )
             plan = _add_services(
                 self._services, _follow_serial(self._state, records), given, self._service_names
             )

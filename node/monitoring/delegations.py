@@ -12,12 +12,14 @@ from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.zones import DelegationState, DelegationStatus, DsState
 from node.state.name_servers import (
-    SERVERS_MAX,
     addresses_in,
-    default_name_servers,
+    find_tenant_name,
+    first_zone,
     name_servers_at,
+    named_source_zone,
     node_addresses,
     own_addresses,
+    reachable_name_servers,
     shared_name_servers,
     source_zone,
 )
@@ -75,7 +77,7 @@ def _compare_servers(state: State, zone: Zone, view: ParentView) -> tuple[Delega
         return "missing", "the parent zone has no name servers for it"
     own, named = set(name_servers_at(zone, zone.name)), f"the parent zone names {_listed(view.glue)}"
     # Equal names prove nothing: an imported zone still has those of its former provider.
-    defaults = default_name_servers(state, zone.name)
+    defaults = reachable_name_servers(state, zone.name)
     # With the private addresses, a client could find those of the nodes by trying.
     nodes = {address for address in view.nodes if ip_address(address).is_global}
     leads_here = any(
@@ -126,15 +128,21 @@ def find_name_server_problems(
 
 def _find_exposed_defaults(checks: DelegationChecks, state: State) -> Iterator[StatusProblem]:
     """Report a tenant that can choose the default name servers, or their addresses."""
-    shared = shared_name_servers(state)
-    if not shared or len(state.zones) == 1:
+    if len(state.zones) == 1:
         return
-    if name := next(filter(checks.has_tenant, (source_zone(state), *shared[:SERVERS_MAX])), None):
-        text = (
-            f"a limited token, user or TSIG key may write {plain(name)}, and so redirect all zones with the default "
-            "name servers; limit it to other names or types, or keep the name servers in a zone of their own"
-        )
-        yield problem_row("name_servers_writable", "note", text, "qdns token list")
+    zones_by_server, _ = checks.name_servers(state)
+    named = named_source_zone(state)
+    # Zones keep the name servers of the first zone when the operator names another one.
+    for source in filter(None, dict.fromkeys((named, first_zone(state).zone))):
+        name = find_tenant_name(state, source, checks.has_tenant) if source == named else None
+        # The zone's own NS records do not count: its tenant can remove them, and still set the addresses.
+        used = (ns for ns, zones in zones_by_server.items() if is_within(ns, source) and zones != [source])
+        if name := name or next(filter(checks.has_tenant, used), None):
+            text = (
+                f"a limited token, user or TSIG key may write {plain(name)}, and so redirect all zones with the name servers "
+                f"of {plain(source)}; limit it to other names or types, or give those zones others with qdns zone set --ns"
+            )
+            yield problem_row("name_servers_writable", "note", text, "qdns token list")
 
 
 def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[_ServerFault]:

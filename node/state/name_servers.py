@@ -6,10 +6,11 @@ operator has entered, as behind NAT or with anycast, never follows, even if the 
 
 import ipaddress
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from node.state.kinds import SINGLE_KEY
+from node.state.model.settings_types import FirstZone
 from node.state.model.zone_settings import nameservers_of, zone_settings
 from node.state.state import State, has_publisher, is_loaded, is_served, parent_zone, zone_above
 from node.util.addresses import host_of
@@ -54,32 +55,85 @@ def is_reserved(name: Name) -> bool:
     return is_internal(name) or not _EXAMPLES.isdisjoint(iter_ancestors(name))
 
 
-def source_zone(state: State) -> Name:
+def named_source_zone(state: State) -> Name:
     """Return the setting ``nameservers_from``, or an empty name. That zone may have been deleted."""
     row = state.whole.settings.get(SINGLE_KEY)
     return NO_NAME if row is None else row.spec.nameservers_from
 
 
-def shared_name_servers(state: State) -> tuple[Name, ...]:
-    """Return the name servers of the zone ``nameservers_from``; none if it is missing."""
-    source = state.whole.zones.get(source_zone(state))
-    if source is None or not is_loaded(state.whole, source.name):
+def first_zone(state: State) -> FirstZone:
+    """Return the first zone; its name is empty if there is none. That zone may have been deleted."""
+    row = state.whole.first_zone.get(SINGLE_KEY)
+    return FirstZone(NO_NAME) if row is None else row.spec
+
+
+def source_zone(state: State) -> Name:
+    """Return the zone that the operator has named, else the first zone, else an empty name."""
+    return named_source_zone(state) or first_zone(state).zone
+
+
+def zone_name_servers(state: State, apex: Name) -> tuple[Name, ...]:
+    """Return the name servers of a zone; none if it is missing."""
+    zone = state.whole.zones.get(apex)
+    if zone is None or not is_loaded(state.whole, apex):
         return ()
-    return zone_settings(source).nameservers
+    return zone_settings(zone).nameservers
 
 
-def default_name_servers(state: State, apex: Name) -> tuple[Name, ...]:
-    """Return the name servers for a new zone; none if the cluster has none that the zone's clients could find.
+def shared_name_servers(state: State) -> tuple[Name, ...]:
+    """Return the name servers of the ``source_zone``; none if it is missing."""
+    return zone_name_servers(state, source_zone(state))
 
-    They are public in DNS, so clients that are limited to other zones get them, too.
-    """
+
+def reachable_name_servers(state: State, apex: Name) -> tuple[Name, ...]:
+    """Return the shared name servers; none if the clients of this zone could not find them."""
     names = shared_name_servers(state)
     return names if is_internal(apex) or not any(map(is_internal, names)) else ()
+
+
+def needs_first_zone(state: State, apex: Name) -> bool:
+    """Return whether a new zone becomes the first zone, as the former one is missing or has internal name servers."""
+    # If the first zone is a customer's, later ones probably are, too. So none of them takes its place.
+    if named_source_zone(state) or first_zone(state).has_had_tenant:
+        return False
+    return not reachable_name_servers(state, apex)
+
+
+def find_tenant_name(state: State, apex: Name, has_tenant: Callable[[Name], bool]) -> Name | None:
+    """Return a name at which a limited client can change a zone's name servers or their addresses, or None."""
+    servers = zone_name_servers(state, apex)[:SERVERS_MAX]
+    # The right to the NS records of the apex decides all names below it. The apex itself would not tell that right
+    # from one to its own address, as a DynDNS client has.
+    any_name = Name(b"\x01*" + apex)  # wildcard_of would refuse the longest zones
+    return next(filter(has_tenant, (*servers, any_name)), None) if servers else None
+
+
+def is_foreign(state: State, apex: Name, has_tenant: Callable[[Name], bool]) -> bool:
+    """Return whether a limited client or another primary server can change the name servers of a zone."""
+    return apex in state.whole.secondary_zones or find_tenant_name(state, apex, has_tenant) is not None
+
+
+def default_name_servers(state: State, apex: Name, has_tenant: Callable[[Name], bool]) -> tuple[Name, ...]:
+    """Return the name servers for a new zone; none if the cluster has no suitable ones.
+
+    The first zone may be a customer's, who must not control the name servers of later zones. So its name servers are
+    not the default once a limited client or a primary could change them, unless the operator has named that zone.
+    The result is public in DNS, so clients that are limited to other zones get it, too.
+    """
+    first = first_zone(state)
+    if not named_source_zone(state) and (first.has_had_tenant or is_foreign(state, first.zone, has_tenant)):
+        return ()
+    return reachable_name_servers(state, apex)
 
 
 def node_comment(node: str, address: str) -> str:
     """Return the comment of a record that follows a node."""
     return f"follows the node {node} at {address}"
+
+
+def follows_node(rrset: RRset) -> bool:
+    """Return whether the comment of an RRset names a node."""
+    return _COMMENT.fullmatch(rrset.comment) is not None
 
 
 def node_rrset(name: Name, node: str, address: str) -> RRset:

@@ -1,7 +1,6 @@
 """The settings that a zone has until someone changes them."""
 
 from node.state.model.command import ZoneSettings
-from node.state.name_servers import default_name_servers
 from node.state.state import State
 from node.zone.name import BadName, Name, from_labels, iter_labels
 from node.zone.rrset import DEFAULT_TTL, SOA
@@ -14,9 +13,12 @@ def default_ttl(state: State, zone: Name) -> int:
     return DEFAULT_TTL if soa is None else soa.ttl
 
 
-def initial_settings(state: State, apex: Name) -> ZoneSettings:
-    """Return the default settings of a zone. Raises ``BadName`` if its name is too long for them."""
-    servers = default_name_servers(state, apex) or (_subdomain(b"ns1", apex),)
+def initial_settings(apex: Name, servers: tuple[Name, ...]) -> ZoneSettings:
+    """Return the default settings of a zone; without ``servers``, it gets ``ns1``.
+
+    Raises ``BadName`` if its name is too long for them.
+    """
+    servers = servers or (_subdomain(b"ns1", apex),)
     return ZoneSettings(nameservers=servers, contact=_subdomain(b"hostmaster", apex))
 
 

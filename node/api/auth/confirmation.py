@@ -17,7 +17,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import structlog
-from msgspec.structs import replace
 
 from node.api.auth.authentication import find_user_by_password, read_cookie, request_secret, too_many_logins
 from node.api.auth.authorization import needed_scopes
@@ -28,12 +27,10 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Request
 from node.api.http.problem_details import ConfirmationMethod, Unconfirmed
 from node.state.all_kinds import KINDS
-from node.state.apply.settings import SETTINGS
 from node.state.apply.tokens import TOKEN
 from node.state.apply.users import USER
 from node.state.model.command import BatchCommand, Command, CommitImport
 from node.state.model.command_types import Delete, Put
-from node.state.model.settings_types import ClusterSettings
 from node.state.state import State, UserState
 
 HEADER = "qdns-confirmation"
@@ -58,11 +55,6 @@ def gives_access(context: ApiContext, identity: Identity, command: Command) -> b
 
 
 def _step_gives_access(command: Command, state: State) -> bool:
-    if isinstance(command, Put) and command.kind == SETTINGS.name:
-        # The first zone sets nameservers_from. That gives no more access than a change of its NS records.
-        before, after = SETTINGS.get(state) or ClusterSettings(), SETTINGS.decode_spec(command.spec)
-        if before != after and before == replace(after, nameservers_from=before.nameservers_from):
-            return False
     if isinstance(command, Put | Delete):
         return command.verb in KINDS[command.kind].needs_confirmation
     if isinstance(command, CommitImport) and command.signing:

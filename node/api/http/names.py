@@ -134,10 +134,10 @@ def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
     return zone
 
 
-def default_settings(state: State, apex: Name) -> ZoneSettings:
-    """Return the default settings for a zone. Raises ``Problem``."""
+def default_settings(apex: Name, servers: tuple[Name, ...]) -> ZoneSettings:
+    """Return the default settings for a zone with these name servers. Raises ``Problem``."""
     try:
-        return initial_settings(state, apex)
+        return initial_settings(apex, servers)
     except BadName as error:
         raise Problem("invalid", str(error), "choose a shorter name") from None
 

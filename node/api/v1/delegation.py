@@ -1,15 +1,9 @@
 """The name servers of a new zone: their default, and what its parent zone needs."""
 
-from msgspec.structs import replace
-
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem, invalid_body
 from node.responses.builders.dnssec import ds_texts
 from node.responses.zones import Delegation, NameServer
-from node.state.apply.settings import SETTINGS
-from node.state.kinds import SINGLE_KEY
-from node.state.model.command_types import Put
-from node.state.model.settings_types import ClusterSettings
 from node.state.model.zone_settings import zone_settings
 from node.state.name_servers import node_rrset
 from node.state.state import State
@@ -43,13 +37,6 @@ def node_name_servers(context: ApiContext, apex: Name) -> tuple[tuple[Name, ...]
             raise _enter_name_servers(f"the node {member.name} has the host name {host}, and no IP address")
         names.append(name)
     return tuple(names), tuple(glue)
-
-
-def make_default(state: State, apex: Name) -> Put:
-    """Return the command after which new zones get the name servers of this zone."""
-    settings = replace(SETTINGS.get(state) or ClusterSettings(), nameservers_from=apex)
-    # Without stored settings there is no condition, so that the first zones can be created in parallel.
-    return SETTINGS.put(settings, SETTINGS.index_of(state, SINGLE_KEY) or None)
 
 
 def _enter_name_servers(reason: str) -> Problem:

@@ -198,7 +198,9 @@ async def put_file(context: ApiContext, request: Request) -> Response:
     async with import_slot(context, request):
         for attempt in range(ATTEMPTS_MAX):
             state = context.state()
-            plan = await asyncio.to_thread(plan_import, state, request.identity, apex, request.body)
+            generated, servers = start_counting(state, request.identity), context.default_name_servers(apex)
+            with translate_import_refusal():
+                plan = await asyncio.to_thread(plan_file, state, apex, request.body, generated, servers)
             if if_serial is not None and plan.base_serial != int(if_serial):
                 now = "does not exist" if plan.base_serial is None else f"has serial {plan.base_serial}"
                 raise Problem(
@@ -226,12 +228,6 @@ async def import_slot(context: ApiContext, request: Request) -> AsyncIterator[No
     wait_s = IMPORT_WAIT_S if len(request.body) <= SMALL_FILE_BYTES else 0.0
     async with hold_when_free(context.imports, request.holder, wait_s):
         yield
-
-
-def plan_import(state: State, identity: Identity, apex: Name, file: bytes) -> ImportPlan:
-    """Compare a client's zone file with the zone. Raises ``Problem`` with every bad line."""
-    with translate_import_refusal():
-        return plan_file(state, apex, file, start_counting(state, identity))
 
 
 def start_counting(state: State, identity: Identity) -> GeneratedRecords:

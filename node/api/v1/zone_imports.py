@@ -65,7 +65,7 @@ async def put_files(context: ApiContext, request: Request) -> Response:
     """
     async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))
-        plans, refused = await asyncio.to_thread(_plan_all, context.state(), request)
+        plans, refused = await asyncio.to_thread(_plan_all, context, context.state(), request)
         try:
             return await _apply_all(context, request, plans, refused, is_dry_run=is_dry_run)
         finally:
@@ -164,11 +164,12 @@ def _try_all(
     return passed
 
 
-def _plan_all(state: State, request: Request) -> tuple[list[ZoneImportPlan], dict[str, str]]:
+def _plan_all(
+    context: ApiContext, state: State, request: Request
+) -> tuple[list[ZoneImportPlan], dict[str, str]]:
     """Compare all zones with their files; return the reasons for those that cannot be imported. Raises ``Problem``."""
-    planner = ZonesPlanner(
-        state, zone_files.start_counting(state, request.identity), _read_service_names(request.body)
-    )
+    generated = zone_files.start_counting(state, request.identity)
+    planner = ZonesPlanner(state, generated, _read_service_names(request.body), context.default_name_servers)
     for number, line in enumerate(_iter_lines(request.body), 1):
         time.sleep(0)  # lets other threads run
         try:

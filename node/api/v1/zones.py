@@ -22,7 +22,7 @@ from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, name_parameter
-from node.api.v1.delegation import delegation_of, make_default, node_name_servers
+from node.api.v1.delegation import delegation_of, node_name_servers
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write, write_response
@@ -31,9 +31,11 @@ from node.monitoring.delegations import delegation_status
 from node.responses.builders.zones import zone_row
 from node.responses.zones import ListedZone, ZoneDetails, ZoneRow, ZoneWritten
 from node.state.apply.quotas import zone_usage
+from node.state.apply.settings import FIRST_ZONE
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, Step, ZoneSettings
+from node.state.model.settings_types import FirstZone
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.name_servers import default_name_servers, source_zone
+from node.state.name_servers import needs_first_zone
 from node.state.quota_limits import zone_limits
 from node.state.state import Accepted, State, has_publisher
 from node.zone.dnssec.signer import SIGNING_TYPES
@@ -109,20 +111,21 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     given = {key: getattr(body, key) for key in _TIMES if getattr(body, key) is not None}
     if body.contact:
         given["contact"] = read_contact(body.contact, apex)
+    default_servers = context.default_name_servers(apex)
     if body.template:
-        settings, rrsets = _copy_template(state, body.template, apex)
+        settings, rrsets = _copy_template(state, body.template, apex, default_servers)
     else:
-        settings, rrsets = default_settings(state, apex), ()
+        settings, rrsets = default_settings(apex, default_servers), ()
     more_steps: list[Step] = [sign(context, apex, SignBody())] if body.sign else []
     if body.nameservers:
         given["nameservers"] = tuple(read_host(server, apex) for server in body.nameservers)
     elif not body.template:
         if not is_new:
             raise invalid_body([("/nameservers", "enter at least one name server")])
-        if not default_name_servers(state, apex):
+        if not default_servers:
             given["nameservers"], rrsets = node_name_servers(context, apex)
-            if request.identity.has_scope("cluster:admin") and source_zone(state) != apex:
-                more_steps.append(make_default(state, apex))
+            if request.identity.has_scope("cluster:admin") and needs_first_zone(state, apex):
+                more_steps.append(FIRST_ZONE.put(FirstZone(apex)))
     command = PutZone(apex, replace(settings, **given), rrsets, serial_policy=body.serial_policy)
     proposal = propose_write(context, request, command, partial(_show, apex))
     if body.template or body.sign or not body.nameservers:
@@ -140,7 +143,9 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     return dataclasses.replace(proposal, answer=answer)
 
 
-def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, tuple[RRset, ...]]:
+def _copy_template(
+    state: State, text: str, apex: Name, default_servers: tuple[Name, ...]
+) -> tuple[ZoneSettings, tuple[RRset, ...]]:
     """Return the settings and records of a template for a new zone. Raises ``Problem``.
 
     Names in the template move to the new zone, and ``{zone}`` in records becomes its name.
@@ -169,8 +174,7 @@ def _copy_template(state: State, text: str, apex: Name) -> tuple[ZoneSettings, t
 
     try:
         rrsets = tuple(map(copy, _iter_copied(state, template)))
-        defaults = default_name_servers(state, apex)
-        servers = tuple(name if name in defaults else move(name) for name in settings.nameservers)
+        servers = tuple(name if name in default_servers else move(name) for name in settings.nameservers)
         return replace(settings, nameservers=servers, contact=move(settings.contact)), rrsets
     except (BadName, BadRdata) as error:
         raise Problem("invalid", f"{plain(template.name)} does not fit {plain(apex)}: {error}") from None

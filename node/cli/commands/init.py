@@ -225,12 +225,14 @@ def _zones(new: NewCluster) -> list[str]:
         )
     except BadName as error:
         raise usage(f"--zone: {error}") from None
-    settings = f"[settings]\nnameservers_from = {toml_value(first)}   # other zones get its name servers\n"
-    return [settings, _first_zone(new, first), *(f"[[zones]]\nname = {toml_value(zone)}\n" for zone in others)]
+    servers = [node.host if is_host_name(node.host) else f"{node.name.lower()}.{first}" for node in new.nodes]
+    tables = [
+        f"[[zones]]\nname        = {toml_value(zone)}\nnameservers = {toml_value(servers)}\n" for zone in others
+    ]
+    return [_first_zone(new, first, servers), *tables]
 
 
-def _first_zone(new: NewCluster, zone: str) -> str:
-    names = [node.host if is_host_name(node.host) else f"{node.name.lower()}.{zone}" for node in new.nodes]
+def _first_zone(new: NewCluster, zone: str, servers: list[str]) -> str:
     width = max(len(node.name) for node in new.nodes)
     records = ""
     for node in new.nodes:
@@ -238,7 +240,7 @@ def _first_zone(new: NewCluster, zone: str) -> str:
             type_ = "AAAA" if ":" in node.host else "A"
             records += f"{node.name.lower():<{width}}  {GLUE_TTL}  {type_:<4}  {node.host}  ; {node_comment(node.name, node.host)}\n"
     return (
-        f"[[zones]]\nname        = {toml_value(zone)}\nnameservers = {toml_value(names)}\n"
+        f"[[zones]]\nname        = {toml_value(zone)}\nnameservers = {toml_value(servers)}\n"
         f"contact     = {toml_value(f'hostmaster@{zone}')}\n"
         f'# Zone file lines. Behind NAT, use the public addresses of the nodes.\nrecords = """\n{records}"""\n'
     )

@@ -403,7 +403,8 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
     """Create a zone with SOA and NS records.
 
     Without --ns, the name servers of the first zone are the voters: the node ns1 becomes ns1.ZONE, with an address record.
-    Later zones get the same names; see qdns settings show. The command prints what to enter at the registrar.
+    Later zones get the same names, unless a limited client such as a customer may change them; see qdns settings set --help.
+    The command prints what to enter at the registrar.
 
     With --template, the new zone gets the records and settings of another zone. Names in that zone become names in the new one,
     and {zone} in a record becomes the name of the new zone.

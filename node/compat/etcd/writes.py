@@ -391,7 +391,7 @@ def _zone_for_write(context: ApiContext, name: Name) -> tuple[Name, ZoneSettings
     if not context.dev or closest_zone(state, name) is not None:
         return named_zone(state, "-", name).name, None
     apex = _default_apex(name)
-    return apex, default_settings(state, apex)
+    return apex, default_settings(apex, context.default_name_servers(apex))
 
 
 def _default_apex(name: Name) -> Name:

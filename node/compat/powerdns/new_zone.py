@@ -31,13 +31,13 @@ def creation_steps(context: ApiContext, apex: Name, body: ZoneCreation) -> list[
         return settings_steps(context, apex, changed)
     if apex in state.zones:
         raise Problem("exists", "Conflict")
-    create = _put_zone(state, apex, body)
+    create = _put_zone(state, apex, body, context.default_name_servers(apex))
     if any(rrset.type == RRSIG for rrset in create.rrsets):
         changed.pop("presigned", None)
     return [create, *settings_steps(context, apex, changed)]
 
 
-def _put_zone(state: State, apex: Name, body: ZoneCreation) -> PutZone:
+def _put_zone(state: State, apex: Name, body: ZoneCreation, default_names: tuple[Name, ...]) -> PutZone:
     if body.zone and body.rrsets:
         raise Problem("invalid", "You cannot give rrsets AND zone data as text")
     rrsets = _read_zone_text(apex, body.zone) if body.zone else read_rrsets(state, apex, body.rrsets or [])
@@ -47,7 +47,7 @@ def _put_zone(state: State, apex: Name, body: ZoneCreation) -> PutZone:
         if servers:
             raise Problem("invalid", "Nameservers list MUST NOT be mixed with zone-level NS in rrsets")
         servers = nameservers_of(at_apex[NS])
-    defaults = default_settings(state, apex)
+    defaults = default_settings(apex, default_names)
     settings = ZoneSettings(nameservers=servers or defaults.nameservers, contact=defaults.contact)
     default_soa, default_servers = apex_rrsets(apex, settings)
     if SOA not in at_apex:

@@ -7,7 +7,7 @@ from node.state.apply.tokens import has_administrator
 from node.state.draft import Draft
 from node.state.kinds import SINGLE_KEY, Edit, SingleKind, store_setting
 from node.state.model.command_types import SealedTable
-from node.state.model.settings_types import ClusterSettings, Oidc
+from node.state.model.settings_types import ClusterSettings, FirstZone, Oidc
 from node.state.state import Refused, State
 from node.util.fields import find_problem
 from node.zone.name import plain
@@ -40,6 +40,22 @@ SETTINGS = SingleKind(
     read_scope="read",
     write_scope="cluster:admin",
     in_file=True,
+)
+
+# It is kept apart from ``nameservers_from``, which says that the operator trusts all clients that may write that zone.
+FIRST_ZONE = SingleKind(
+    name="first-zone",
+    noun="first zone",
+    spec=FirstZone,
+    table="first_zone",
+    list_command="qdns zone list",
+    describe=lambda first: plain(first.zone),
+    problem=find_problem,
+    apply=store_setting,
+    event_values=lambda first: {"tenant_zone" if first.has_had_tenant else "first_zone": plain(first.zone)},
+    read_scope="read",
+    write_scope="cluster:admin",
+    needs_confirmation=(),
 )
 
 

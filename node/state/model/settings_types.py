@@ -63,7 +63,10 @@ class ClusterSettings(Spec, frozen=True):
         Name,
         Text(lambda text: from_text(text) if text else NO_NAME, lambda name: plain(name) if name else ""),
         Typed("ZONE"),
-        Key("existing zone from which new zones copy their name servers", public=True),
+        Key(
+            "existing zone from which new zones copy their name servers, instead of your first zone",
+            public=True,
+        ),
     ] = NO_NAME
 
     @property
@@ -86,6 +89,14 @@ class ClusterSettings(Spec, frozen=True):
         for address in sorted(set(addresses)):
             if addresses.count(address) > 1:
                 yield "also_notify", f"lists {address} twice"
+
+
+class FirstZone(Spec, frozen=True):
+    """The first zone that an administrator created with the nodes as its name servers."""
+
+    zone: Name
+    has_had_tenant: bool = False
+    """Whether a limited client or a primary could change its name servers at some time. What it wrote outlasts its rights."""
 
 
 class OidcRole(Spec, frozen=True):

@@ -10,6 +10,8 @@ from node.probe.permissions import CheckPermissions
 from node.state.apply import tokens
 from node.state.apply.write_rates import WriteRates
 from node.state.model.command_types import ApiToken, PutUser
+from node.state.name_servers import source_zone
+from node.zone.name import plain
 from raft.proposal import Unknown
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.cluster_tables import Node
@@ -212,5 +214,5 @@ def test_session_that_the_log_does_not_take_is_valid_on_one_node(api: Api) -> No
 def test_first_zone_needs_no_confirmation_but_secondaries_do(api: Api) -> None:
     headers = bearer(session_of(api))
     assert 200 == api.put("/v1/zones/first.example", json={}, headers=headers).status_code
-    assert "first.example" == api.get("/v1/settings", headers=headers).json()["nameservers_from"]
+    assert "first.example" == plain(source_zone(api.cluster.state))
     assert 403 == api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}, headers=headers).status_code

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import re
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -17,11 +18,11 @@ from node import dns_client
 from node.cli.machine.join_token import parse_join_token
 from node.cluster import delegation_checks, parent_ds
 from node.cluster.address_rights import AddressRights
-from node.cluster.node_records import may_follow, plan_changes
+from node.cluster.node_records import may_follow, plan_changes, watch_first_zone
 from node.dashboard import node_pages
 from node.responses.nodes import JoinInfo
-from node.state.model.command import Member
-from node.state.name_servers import node_addresses
+from node.state.model.command import Command, Member
+from node.state.name_servers import default_name_servers, node_addresses
 from node.util.addresses import join
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
@@ -124,12 +125,13 @@ def test_later_zones_use_the_names_of_the_first(api: Api) -> None:
 
 def test_public_zone_gets_no_internal_names(api: Api) -> None:
     assert 422 == api.put("/v1/settings", json={"nameservers_from": "typo.com"}).status_code
-    api.put("/v1/settings", json={"nameservers_from": ""}).raise_for_status()
+    api.call("DELETE", "/v1/zones/first.com").raise_for_status()
     assert create(api, "a.internal") == create(api, "b.internal")
     assert ["ns1.a.com.", "ns2.a.com."] == create(api, "a.com") == create(api, "b.com")
 
 
 def test_form_of_secondaries_keeps_the_default(api: Api) -> None:
+    api.put("/v1/settings", json={"nameservers_from": "first.com"}).raise_for_status()
     index = str(api.get("/v1/settings").json()["index"])
     send(api, "/settings/cluster", action="settings", also_notify="192.0.2.9", index=index)
     settings = api.get("/v1/settings").json()
@@ -308,9 +310,81 @@ def severities(api: Api, code: str = "name_server_dead") -> list[str]:
     [("records:write zone=first.com", ["note"]), ("records:write zone=second.com", []), ("write", [])],
 )
 def test_tenant_of_the_default_name_servers_is_reported(api: Api, scope: str, expected: list[str]) -> None:
-    add_client(api, scope)
     create(api, "second.com")
+    add_client(api, scope)
     assert expected == severities(api, "name_servers_writable")
+
+
+def test_first_zone_of_a_customer_is_not_the_default(api: Api) -> None:
+    add_client(api, "write zone=first.com")
+    api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}).raise_for_status()
+    for zone in ("second.com", "third.com"):
+        assert [f"ns1.{zone}.", f"ns2.{zone}."] == create(api, zone)
+    assert ["ns1.copy.com.", "ns2.copy.com."] == create(api, "copy.com", template="first.com")
+    api.call("POST", "/api/v1/servers/localhost/zones", json={"name": "pdns.com.", "kind": "Native"})
+    assert ["ns1.pdns.com."] == servers_of(api, "pdns.com")
+    upload = send(api, "/new-zone", name="file.com", file="www 60 A 192.0.2.1", step="commit")
+    assert "has no NS records" in upload.text
+    assert "has no NS records" in api.put("/v1/zones/file.com/file", content="www 60 A 192.0.2.1").text
+    assert [] == severities(api, "name_servers_writable")
+
+
+def test_operator_can_name_a_zone_that_a_limited_client_may_write(api: Api) -> None:
+    add_client(api, "write zone=first.com")
+    api.put("/v1/settings", json={"nameservers_from": "first.com"}).raise_for_status()
+    assert SERVERS == create(api, "second.com")
+    assert ["note"] == severities(api, "name_servers_writable")
+
+
+def test_default_does_not_return_when_the_customer_leaves(api: Api) -> None:
+    async def propose(command: Command, actor: str) -> None:
+        api.cluster.do(command)
+        raise asyncio.CancelledError  # the task has no other end
+
+    add_client(api, "write zone=first.com")
+    status = SimpleNamespace(node="ns1", has_quorum=True)
+    leader = SimpleNamespace(state=api.cluster.state, status=lambda: status, propose=propose)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(asyncio.wait_for(watch_first_zone(leader, api.context.delegations.has_tenant), 30))
+    add_client(api, "read")
+    assert ["ns1.second.com.", "ns2.second.com."] == create(api, "second.com")
+    assert "others may change the name servers of first.com" in api.get("/v1/audit").text
+    api.call("DELETE", "/v1/zones/first.com").raise_for_status()
+    for zone in ("third.com", "fourth.com"):
+        assert [f"ns1.{zone}.", f"ns2.{zone}."] == create(api, zone)
+
+
+def test_first_zone_that_became_a_secondary_is_not_the_default(api: Api) -> None:
+    state = replace(
+        api.cluster.state, secondary_zones=api.cluster.state.secondary_zones.set(from_text("first.com"), None)
+    )
+    assert () == default_name_servers(state, from_text("second.com"), lambda _name: False)
+
+
+def test_naming_another_zone_does_not_hide_the_customer(api: Api) -> None:
+    create(api, "second.com")
+    create(api, "own.com", nameservers=["ns.own.com"])
+    add_client(api, "write zone=first.com")
+    api.put("/v1/settings", json={"nameservers_from": "own.com"}).raise_for_status()
+    create(api, "first.com", nameservers=["other.first.com"])
+    assert ["note"] == severities(api, "name_servers_writable")
+    create(api, "second.com", nameservers=["ns.own.com"])
+    assert [] == severities(api, "name_servers_writable")
+
+
+@pytest.mark.parametrize(
+    ("scope", "is_default"),
+    [
+        ("records:write zone=first.com name=**.dyn.first.com", True),
+        ("records:write zone=first.com name=first.com type=A", True),
+        ("records:write type=A", True),
+        ("records:write zone=first.com name=first.com type=NS", False),
+        ("records:write name=*.first.* type=A", False),
+    ],
+)
+def test_only_rights_to_the_name_servers_end_the_default(api: Api, scope: str, is_default: bool) -> None:
+    add_client(api, scope)
+    assert is_default == (SERVERS == create(api, "second.com"))
 
 
 def test_tenant_cannot_degrade_the_cluster(api: Api, internet: Internet) -> None:

@@ -140,7 +140,7 @@ def test_page_escapes_names(make_api: MakeApi, store: Store) -> None:
 
 
 def create_zone(cluster: FakeCluster, zone: str) -> None:
-    cluster.do(PutZone(from_text(zone), default_settings(cluster.state, from_text(zone))))
+    cluster.do(PutZone(from_text(zone), default_settings(from_text(zone), ())))
     assert from_text(zone) in cluster.state.zones
 
 

@@ -13,7 +13,10 @@ from node.certificates.issuing import create_ca, hosts_in, issue
 from node.cli.machine.atomic_files import NewFile, write_new
 from node.cli.machine.ca import CaDirectory
 from node.config.reader import load
-from node.state.name_servers import node_rrset
+from node.state.machine import apply_entry
+from node.state.model.command import Entry
+from node.state.name_servers import default_name_servers, node_rrset
+from node.state.state import State
 from node.zone.name import from_text, to_text
 from raft.identity import NodeIdentity
 from raft.network.tls import check_files, read_revoked
@@ -334,3 +337,7 @@ def test_zones_share_the_name_servers_of_the_first_public_one(qdns: Qdns) -> Non
     assert [(first.settings.nameservers, ())] * 2 == [
         (zone.settings.nameservers, zone.rrsets) for zone in others
     ]
+    state = apply_entry(State(), 1, Entry(load("cluster.toml", {}, "ns1").seed(), at_ms=0)).state
+    second = from_text("second.com")
+    assert first.settings.nameservers == default_name_servers(state, second, has_tenant=lambda _name: False)
+    assert () == default_name_servers(state, second, has_tenant=lambda _name: True)

@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from node.daemon.address_writers import AddressWriters
 from node.monitoring.context import FileSettings, Token
+from node.state.kinds import SINGLE_KEY
+from node.state.model.settings_types import OidcRole
 from node.state.state import State, UserState
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
@@ -48,6 +50,11 @@ def test_scopes_count_as_soon_as_they_change(scopes, count):
     file.tokens = ()
     assert [] == writable(writers)
     cluster.state = replace(cluster.state, users=Map(alice=UserState("alice", scopes)))
+    assert [*NAMES[:count]] == writable(writers)
+    sign_on = SimpleNamespace(spec=SimpleNamespace(roles=[OidcRole("customers", scopes)]))
+    cluster.state = replace(cluster.state, users=Map())
+    assert [] == writable(writers)
+    cluster.state = replace(cluster.state, oidc=Map({SINGLE_KEY: sign_on}))
     assert [*NAMES[:count]] == writable(writers)
 
 

@@ -374,7 +374,7 @@ def test_all_fields_of_state_are_handled() -> None:
         "tsig_keys",
         "push_tokens",
     }
-    restored |= {"settings", "oidc", "oidc_secret"}
+    restored |= {"settings", "first_zone", "oidc", "oidc_secret"}
     assert not_restored | of_cluster | restored == set(State.__struct_fields__)
 
 

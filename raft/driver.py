@@ -104,7 +104,6 @@ class Driver:
         self._file_check: FileCheck | None = None
         self._has_stopped = False
         """Whether ``run`` has ended without an error, so that memory is known to be sound."""
-        self._lacks_memory = False
         self.is_saving = False
         """Whether the stopping node checks its files, and writes lost ones again; other threads may read it."""
 
@@ -227,11 +226,7 @@ class Driver:
     async def run(self) -> None:
         """Tick until stopped. Raises ``RaftError`` if the log cannot continue."""
         self._turn()
-        try:
-            await self._ended
-        except MemoryError:
-            self._lacks_memory = True
-            raise
+        await self._ended
         self._has_stopped = True
 
     def _turn(self) -> None:
@@ -338,10 +333,6 @@ class Driver:
                 self._file_check.repair_at_stop()
             except DiskFault as fault:
                 logger.error("disk.failed", detail=str(fault))
-        elif self._lacks_memory and self._file_check is not None:
-            # No snapshot: an entry may be half applied, so the state need not be that of the applied index.
-            with suppress(DiskFault, MemoryError):
-                self._file_check.repair_journal()
         if self._commit_file is not None:
             self._commit_file.close()
         if self._journal is not None:

@@ -53,7 +53,6 @@ class RaftNode:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._driver: Driver | None = None
         self._started: Future[None] = Future()
-        self._has_closed = threading.Event()
 
     def start(self) -> None:
         """Read the data directory, listen, and join the cluster. Raises ``RaftError``."""
@@ -70,12 +69,6 @@ class RaftNode:
         thread.join(timeout_s)
         if self._driver is not None and self._driver.is_saving:
             thread.join(SAVING_S_MAX)
-
-    def save_files(self, timeout_s: float) -> None:
-        """Before the process ends abruptly: stop at once, and wait until lost files are written again."""
-        if self._driver is not None:
-            self._call(lambda driver: driver.stop(time.monotonic()))
-            self._has_closed.wait(timeout_s)
 
     def propose(self, command: bytes, timeout_s: float = 5.0) -> RaftFuture:
         """Append a command to the log. The future gets its outcome within the timeout."""
@@ -178,8 +171,6 @@ class RaftNode:
                 await driver.close()
             except DiskFault as fault:  # no failure of the node: what it has confirmed was synced before
                 logger.error("disk.failed", detail=str(fault))
-            finally:
-                self._has_closed.set()
 
     def _failed(self, error: Exception) -> None:
         if not self._started.done():
@@ -188,7 +179,10 @@ class RaftNode:
         try:
             logger.error("raft.stopped", detail=str(error) or type(error).__name__)
         finally:  # logging needs memory
-            self._on_fatal(error.exit_code if isinstance(error, RaftError) else EXIT_TRY_AGAIN)
+            if isinstance(error, RaftError) and not isinstance(error, DiskFault):
+                self._on_fatal(error.exit_code)
+            else:  # a full disk, a lack of memory or an internal error can pass
+                self._on_fatal(EXIT_TRY_AGAIN)
 
 
 def _before_start(settings: RaftSettings) -> RaftStatus:

@@ -221,7 +221,6 @@ NO_ADVICE = {
     "docs/guides/upgrade-kubernetes.md:What can go wrong": "delete pod ns-2`, which keeps its volume",
     "docs/reference/service-answers.md:Settings without effect": "when you remove a node",
     "docs/reference/nodes.md:Two clusters with one name": "or `qdns restore`. The two clusters",
-    "docs/reference/failures.md:When a node waits, restarts or ends": "or `qdns restore`, it exits",
     "docs/reference/secondaries.md:Migration": "To move away",
     "docs/index.md:Where to start": "[replace a node]",
     "docs/tutorial.md:Tutorial: set up three name servers": "and replace a machine",

@@ -1,16 +1,15 @@
-"""The ways in which a running node ends: a signal, a failure of its log, or a restart."""
+"""The ways in which a running node ends: a signal, or a failure of its log."""
 
 import asyncio
 
-from node.daemon.self_restart import SelfRestart
-from raft.errors import EXIT_WRONG_SETUP
+from node.util.tasks import exit_at_once
+from raft.errors import EXIT_TRY_AGAIN
 
 
 class Lifetime:
     """Takes the requests to end a node; the first one sets the exit code. Create it in the event loop."""
 
-    def __init__(self, restarts: SelfRestart) -> None:
-        self.restarts = restarts
+    def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._exit_code: asyncio.Future[int] = self._loop.create_future()
 
@@ -25,14 +24,14 @@ class Lifetime:
             self._exit_code.set_result(exit_code)
 
     def on_raft_ended(self, exit_code: int) -> None:
-        """Restart or end the node; the Raft thread calls it."""
-        # Only a start can tell whether the files are damaged: a bad snapshot may have come from the leader.
-        if exit_code != EXIT_WRONG_SETUP:
-            self.restarts.restart()
+        """End the node; the Raft thread calls it.
+
+        After a permanent error the UDP workers end, too, because no new process would update their answers.
+        """
+        if exit_code == EXIT_TRY_AGAIN:
+            exit_at_once()
         self._loop.call_soon_threadsafe(self.end, exit_code)
 
     async def wait(self) -> int:
-        """Return the exit code once the node is to stop. From then on, a failure no longer restarts it."""
-        exit_code = await self._exit_code
-        self.restarts.is_stopping = True
-        return exit_code
+        """Return the exit code once the node is to stop."""
+        return await self._exit_code

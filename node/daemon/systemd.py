@@ -49,11 +49,6 @@ class SystemdNotifier:
         self.inherited: Sockets = _inherited(environ)
         """Sockets stored by a previous process, or of a socket unit."""
 
-    @property
-    def is_present(self) -> bool:
-        """Whether systemd has started this process."""
-        return bool(self._address or self.inherited)
-
     def started(self, status: str) -> None:
         """Report that the node serves, with the text for ``systemctl status``."""
         self._send(f"READY=1\nSTATUS={status}")

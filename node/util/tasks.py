@@ -6,37 +6,47 @@ node, so its exception would stay hidden.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Iterator
-from typing import Any
+import os
+from collections.abc import Coroutine, Iterator
+from typing import Any, NoReturn
 
 import structlog
 
 from node.util.faults import Fault, faults
+from node.util.log_output import log_queue
+from raft.errors import EXIT_TRY_AGAIN
 
 logger = structlog.get_logger()
 
-out_of_memory_handlers: list[Callable[[], object]] = []
-"""Called in any thread when a task or callback has ended for lack of memory. The node restarts then."""
+
+def exit_at_once() -> NoReturn:
+    """End the process with ``EXIT_TRY_AGAIN``, from any thread.
+
+    An orderly shutdown needs memory, and could hang. To the UDP workers this looks like a crash, so they keep answering.
+    """
+    try:
+        log_queue.flush()
+    finally:
+        os._exit(EXIT_TRY_AGAIN)
 
 
 @contextlib.contextmanager
-def restarting_without_memory(event: str) -> Iterator[None]:
-    """If the block lacks memory, log ``event`` and restart the node. Any other exception passes."""
+def exiting_without_memory(event: str) -> Iterator[None]:
+    """If the block lacks memory, log ``event`` and end the process. Any other exception passes."""
     try:
         yield
     except Exception as error:
-        _restart_if_out_of_memory(event, error)
+        _exit_if_out_of_memory(event, error)
         raise
 
 
-def _restart_if_out_of_memory(event: str, error: BaseException | None) -> None:
+def _exit_if_out_of_memory(event: str, error: BaseException | None) -> None:
     # A thread needs memory for its stack.
     lacks_thread = isinstance(error, RuntimeError) and "start new thread" in str(error)
     if isinstance(error, MemoryError) or lacks_thread:
-        for handler in out_of_memory_handlers:
-            with contextlib.suppress(Exception):  # logging needs memory
-                logger.error(event, detail="out of memory", exc_info=error)
-            handler()
+        with contextlib.suppress(Exception):  # logging needs memory
+            logger.error(event, detail="out of memory", exc_info=error)
+        exit_at_once()
 
 
 @contextlib.contextmanager
@@ -48,7 +58,7 @@ def reporting_failure(purpose: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        _restart_if_out_of_memory("task.failed", error)
+        _exit_if_out_of_memory("task.failed", error)
         logger.exception("task.failed", purpose=purpose)
         text = f"the task that {purpose} has stopped after an internal error; see the log and restart the node"
         faults.begin(Fault("task_failed", "critical", text), purpose)
@@ -69,7 +79,7 @@ def start_task(work: Coroutine[Any, Any, None], purpose: str) -> "asyncio.Task[N
 def log_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     """Exception handler of the event loop: log the errors of callbacks and short tasks as internal errors."""
     error = context.get("exception")
-    _restart_if_out_of_memory("callback.failed", error)
+    _exit_if_out_of_memory("callback.failed", error)
     if error is None or isinstance(error, OSError):  # clients cause these, for example by a reset
         loop.default_exception_handler(context)
     else:

@@ -4,25 +4,52 @@ The TLS transports of asyncio and uvloop are not used. They close a failed hands
 refused node could not say why. They also take 256 KiB for every stranger who connects.
 """
 
+import mmap
 import ssl
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from raft.network.tls import Credentials
 
 _RECORD_BYTES: Final = 16 * 1024
 """Maximum bytes of plaintext in one record (RFC 8446 section 5.1)."""
+_SPARE_BYTES: Final = 2 * 1024 * 1024
+"""More than any allocation of OpenSSL for a session, and than the 1 MiB by which glibc then tries to grow the heap."""
+
+
+@contextmanager
+def _detecting_lack_of_memory() -> Iterator[None]:
+    """Raise ``MemoryError`` in place of an ``ssl.SSLError`` if the process gets no more memory.
+
+    OpenSSL reports a refused allocation like a fault of the peer. Its text depends on the version, and must not decide
+    anyway: a stranger who can provoke that text could end the node. So this asks the kernel.
+    """
+    try:
+        yield
+    except ssl.SSLWantReadError:  # no failure, and frequent
+        raise
+    except ssl.SSLError as error:
+        try:
+            mmap.mmap(-1, _SPARE_BYTES, flags=mmap.MAP_PRIVATE).close()
+        except OSError:
+            raise MemoryError("out of memory in TLS") from error
+        raise
 
 
 class TlsSession:
-    """Encrypts and decrypts. After ``feed`` and after an error, send ``take_output()`` to the peer."""
+    """Encrypts and decrypts. After ``feed`` and after an error, send ``take_output()`` to the peer.
+
+    A lack of memory always raises ``MemoryError``.
+    """
 
     def __init__(self, credentials: Credentials, *, is_dialling: bool) -> None:
-        self._incoming = ssl.MemoryBIO()
-        self._outgoing = ssl.MemoryBIO()
         context = credentials.dialling if is_dialling else credentials.accepting
-        # No server name: it would be sent in the clear.
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_dialling)
+        with _detecting_lack_of_memory():
+            self._incoming = ssl.MemoryBIO()
+            self._outgoing = ssl.MemoryBIO()
+            # No server name: it would be sent in the clear.
+            self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_dialling)
         self.peer_certificate: bytes | None = None
         """The peer's verified certificate in DER; None until the handshake is complete."""
         self.is_ended = False
@@ -30,19 +57,21 @@ class TlsSession:
 
     def feed(self, data: bytes) -> None:
         """Take bytes from the peer, and continue the handshake. Raises ``ssl.SSLError``."""
-        self._incoming.write(data)
-        if self.peer_certificate is None:
-            try:
-                self._tls.do_handshake()
-            except ssl.SSLWantReadError:
-                return
-            self.peer_certificate = self._tls.getpeercert(binary_form=True)
+        with _detecting_lack_of_memory():
+            self._incoming.write(data)
+            if self.peer_certificate is None:
+                try:
+                    self._tls.do_handshake()
+                except ssl.SSLWantReadError:
+                    return
+                self.peer_certificate = self._tls.getpeercert(binary_form=True)
 
     def read(self) -> Iterator[bytes]:
         """Yield the plaintext of all complete records. Raises ``ssl.SSLError``."""
         while self._incoming.pending:
             try:
-                plaintext = self._tls.read(_RECORD_BYTES)
+                with _detecting_lack_of_memory():
+                    plaintext = self._tls.read(_RECORD_BYTES)
             except ssl.SSLWantReadError:
                 return
             except ssl.SSLZeroReturnError:
@@ -56,9 +85,10 @@ class TlsSession:
         """Return the records to send. Raises ``ssl.SSLError``."""
         records = []
         rest = memoryview(plaintext)
-        while rest:  # record by record, because a MemoryBIO never shrinks
-            rest = rest[self._tls.write(rest[:_RECORD_BYTES]) :]
-            records.append(self._outgoing.read())
+        with _detecting_lack_of_memory():
+            while rest:  # record by record, because a MemoryBIO never shrinks
+                rest = rest[self._tls.write(rest[:_RECORD_BYTES]) :]
+                records.append(self._outgoing.read())
         return b"".join(records)
 
     def take_output(self) -> bytes:

@@ -96,12 +96,6 @@ class FileCheck:
                 self._reading = asyncio.get_running_loop().run_in_executor(None, file.prepare_reading())
                 return
 
-    def repair_journal(self) -> None:
-        """Write the journal again if it is lost. The worker of the compaction must have ended. Raises ``DiskFault``."""
-        if self._journal.written.check():
-            self._journal.claim_directory()
-            self._journal.recover()
-
     def repair_at_stop(self) -> None:
         """Read both files, and write the damaged ones again while memory still has the data. Raises ``DiskFault``.
 

@@ -14,7 +14,8 @@ from structlog.testing import capture_logs
 
 import raft.storage.disk
 from raft.consensus.outbox import Outbox
-from raft.errors import RaftError
+from raft.errors import EXIT_TRY_AGAIN, RaftError
+from raft.network.tls_session import TlsSession
 from raft.node import RaftNode
 from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
@@ -23,6 +24,7 @@ from raft.storage.journal import WalJournal
 from tests.raft.nodes import (
     NAMES,
     SECRET,
+    RaftCluster,
     RecordingStateMachine,
     ThreeNodes,
     running_node,
@@ -385,35 +387,15 @@ def test_disk_error_in_the_last_sync_does_not_turn_a_stop_into_a_failure(tmp_pat
     assert "disk.failed" in [line["event"] for line in lines]
 
 
-def test_lost_files_are_written_before_a_restart(tmp_path: Path) -> None:
-    with running_node(single_node_settings(tmp_path), RecordingStateMachine()) as node:
-        outcome = node.propose(b"confirmed").result(60)
-        assert isinstance(outcome, Committed)
-        node.compact_through(outcome.index)
-        wait_until(lambda: node.status().snapshot_index, "a snapshot is written")
-        for name in ("journal", "snapshot"):
-            (tmp_path / name).unlink()
-        node.save_files(60)
-        assert (tmp_path / "journal").exists()
-        assert (tmp_path / "snapshot").exists()
-    machine = RecordingStateMachine()
-    with running_node(single_node_settings(tmp_path), machine):
-        assert [b"confirmed"] == machine.commands
-
-
-def test_raft_thread_without_memory_writes_its_lost_journal(tmp_path: Path) -> None:
-    def fail(_index: int, _command: bytes) -> None:
-        (tmp_path / "journal").unlink()
-        raise MemoryError
-
-    machine, exit_codes = RecordingStateMachine(), list[int]()
-    node = RaftNode(single_node_settings(tmp_path), machine, on_fatal=exit_codes.append)
-    node.start()
-    assert isinstance(node.propose(b"confirmed").result(60), Committed)
-    with patch.object(machine, "apply", fail):
-        node.propose(b"large")
-        wait_until(lambda: exit_codes, "on_fatal is called")
-    machine = RecordingStateMachine()
-    with running_node(single_node_settings(tmp_path), machine) as node:
-        wait_until(lambda: node.status().ready, "ready")
-        assert [b"confirmed", b"large"] == machine.commands
+@pytest.mark.parametrize("method", ["__init__", "feed", "encrypt"])
+def test_node_ends_if_tls_lacks_memory(tmp_path: Path, method: str) -> None:
+    cluster = RaftCluster(tmp_path)
+    try:
+        with patch.object(TlsSession, method, side_effect=MemoryError):
+            for name in ("n1", "n2"):
+                cluster.start(name, "n1", "n2")
+            wait_until(lambda: cluster.exit_codes, "a node ends")
+        assert {EXIT_TRY_AGAIN} == set(cluster.exit_codes.values())
+    finally:
+        for node in cluster.nodes.values():
+            node.stop()

@@ -177,6 +177,9 @@ class Nodes:
     def pid(self, number: int) -> int:
         return self._processes[number].pid
 
+    def has_ended(self, number: int) -> bool:
+        return self._processes[number].poll() is not None
+
     def wait_ended(self, number: int, timeout_s: float = START_S) -> int:
         """Wait until a node stops by itself; return its exit code."""
         code = self._processes[number].wait(timeout_s)

@@ -11,7 +11,6 @@ from node.api.context import ApiContext
 from node.daemon import run
 from node.daemon.api_component import ApiComponent
 from node.daemon.lifetime import Lifetime
-from node.daemon.self_restart import SelfRestart
 from node.daemon.settings import DevSettings, dev_settings
 from node.daemon.systemd import SystemdNotifier
 
@@ -29,8 +28,7 @@ async def running_node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ApiComp
     monkeypatch.setattr(run, "tune_interpreter", lambda: None)  # it would outlast the test
     settings = dev_settings(DevSettings(None, dns_port=0, api_port=0, with_demo=False))
     async with contextlib.AsyncExitStack() as stack:
-        lifetime = Lifetime(SelfRestart(None, runs_again=False))
-        await run._start_all(stack, settings, None, SystemdNotifier(), lifetime)
+        await run._start_all(stack, settings, None, SystemdNotifier(), Lifetime())
         async with asyncio.timeout(60):
             while not apis[0]._context.cluster.status().ready:  # noqa: ASYNC110 - no event tells
                 await asyncio.sleep(0.01)

@@ -16,7 +16,7 @@ import httpx
 import pytest
 from immutables import Map
 
-from node.daemon import interpreter, self_restart, start_guards
+from node.daemon import interpreter, start_guards
 from node.daemon.settings import StartError
 from node.state.state import Changed, State
 from node.zone.name import from_text
@@ -172,15 +172,3 @@ def test_first_node_without_its_volume_is_started_again(
     with pytest.raises(StartError, match="not mounted") as caught:
         start_guards.refuse_second_cluster(config)
     assert EXIT_TRY_AGAIN == caught.value.exit_code
-
-
-def test_restart_tries_to_save_the_files_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    steps = Mock()
-    steps.save_files.side_effect = MemoryError
-    steps._exit.side_effect = SystemExit
-    monkeypatch.setattr(self_restart, "os", steps)
-    restarts = self_restart.SelfRestart(None, runs_again=False)
-    restarts.save_files, restarts.is_stopping = steps.save_files, True
-    with pytest.raises(SystemExit):
-        restarts.restart()
-    assert ["save_files", "_exit"] == [name for name, _, _ in steps.mock_calls]

@@ -5,15 +5,16 @@ import datetime as dt
 import re
 import resource
 import shutil
+import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import requests
 
 from node.certificates.issuing import create_ca, issue
+from raft.errors import EXIT_TRY_AGAIN
 from raft.identity import NodeIdentity
 from raft.network.certificates import KeyPair
 from tests.docs.commands import ROOT
@@ -21,7 +22,6 @@ from tests.live.disks import SmallDisks
 from tests.live.failures.incident import ADDRESS, PATIENCE_S, Incident, wait_for
 from tests.live.failures.scenario import Steps, common_tables, scenario
 from tests.live.loaded_cluster import DISK_BYTES, Clocks, LoadedCluster
-from tests.live.processes import worker_pid
 from tests.support.netns import Lab, run_ip
 from tests.support.nodes import DNS_PORT, ENDPOINT, Nodes, ask
 
@@ -131,7 +131,7 @@ def address_missing(incident: Incident) -> None:
     wait_for(lambda: f"does not have the address {Lab.address(3)}" in nodes.log(3), "ns3 logs the address")
     run_ip("-n", namespace, "addr", "add", own, "dev", "v3")
     run_ip("-n", namespace, "route", "replace", "default", "via", Lab.address(3).removesuffix("2") + "1")
-    incident.write("with-address")
+    incident.write("with-address", 1, 3)
     incident.confirm("ns3", by=3)
     wait_for(lambda: nodes.api("GET", 3, "/healthz", timeout_s=60).ok, "nothing restarts ns3")
     assert ANYCAST in nodes.api("GET", 3, "/readyz?noleader", timeout_s=60).text
@@ -140,51 +140,30 @@ def address_missing(incident: Incident) -> None:
     wait_for(lambda: nodes.api("GET", 3, "/readyz", timeout_s=60).ok, "ns3 is ready")
 
 
-def _exhaust_memory(incident: Incident) -> bool:
-    """Refuse ns2 more memory until it restarts itself. Return False if it has only lost its connections.
-
-    That happens if the first refused allocation is one of OpenSSL, which raises no ``MemoryError``.
-    """
-    nodes = incident.nodes
-    pid, log_start, started_s = nodes.pid(2), len(nodes.log(2)), time.monotonic()
-    used = re.search(r"VmData:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
-    assert used is not None
-    former = resource.prlimit(pid, resource.RLIMIT_DATA)
-    resource.prlimit(pid, resource.RLIMIT_DATA, (int(used[1]) * 1024, former[1]))
-    written = 0
-
-    def has_restarted() -> bool:
-        return (incident.cluster.data(2) / "restarted").exists() or "node.restarting" in nodes.log(2)
-
-    def write_until_restart() -> bool:
-        nonlocal written
-        rdatas = [f'"{number:0250}"' for number in range(200)]
-        incident.put(
-            1, f"/v1/zones/example.org/rrsets/large-{pid}-{written}.example.org/TXT", {"rdatas": rdatas}
-        )
-        written += 1
-        is_cut_off = "SSLError" in nodes.log(2)[log_start:] and time.monotonic() - started_s > 30
-        return has_restarted() or is_cut_off
-
-    wait_for(write_until_restart, "ns2 runs out of memory")
-    resource.prlimit(pid, resource.RLIMIT_DATA, former)
-    return has_restarted()
-
-
 @scenario("a node is refused more memory, as with `ulimit`")
 def out_of_memory(incident: Incident) -> None:
     nodes = incident.nodes
-    worker = worker_pid(nodes.pid(2), "udp_worker")
-    if not _exhaust_memory(incident):
-        # The page tells the operator to restart such a node.
-        incident.terminate(2)
-        nodes.start(2)
-        nodes.wait_ready(2)
-        worker = worker_pid(nodes.pid(2), "udp_worker")
-        assert _exhaust_memory(incident)
-    incident.write("with-memory")
-    incident.confirm("ns2", by=2)
-    assert worker == worker_pid(nodes.pid(2), "udp_worker")
+    pid = nodes.pid(2)
+    used = re.search(r"VmData:\s+(\d+) kB", Path(f"/proc/{pid}/status").read_text())
+    assert used is not None
+    resource.prlimit(pid, resource.RLIMIT_DATA, (int(used[1]) * 1024, resource.RLIM_INFINITY))
+    written = 0
+
+    def write_until_exit() -> bool:
+        nonlocal written
+        rdatas = [f'"{number:0250}"' for number in range(200)]
+        incident.put(1, f"/v1/zones/example.org/rrsets/large-{written}.example.org/TXT", {"rdatas": rdatas})
+        written += 1
+        return nodes.has_ended(2)
+
+    wait_for(write_until_exit, "ns2 runs out of memory")
+    # A library written in C may crash instead. systemd starts the node again after both.
+    assert nodes.wait_ended(2) in (EXIT_TRY_AGAIN, -signal.SIGABRT, -signal.SIGSEGV)
+    incident.write("without-memory", 1, 3)
+    incident.confirm("ns2", by=1)
+    incident.expect_answer("first", ADDRESS, 2)
+    nodes.start(2)
+    incident.expect_answer("without-memory", ADDRESS, 2)
 
     def has_same_data() -> bool:
         with contextlib.suppress(requests.RequestException):
@@ -200,13 +179,13 @@ def out_of_memory(incident: Incident) -> None:
 def killed_by_kernel(incident: Incident) -> None:
     """The test sends the kernel's signal itself, because most containers cannot create a cgroup."""
     incident.write("before-kill")
-    incident.nodes.kill(2)
-    incident.write("after-kill", 1, 3)
-    incident.confirm("ns2", by=1)
-    incident.expect_answer("before-kill", ADDRESS, 2)
-    incident.expect_answer("after-kill", "NXDOMAIN", 2)
-    incident.nodes.start(2)
-    incident.expect_answer("after-kill", ADDRESS, 2)
+    incident.nodes.kill(3)
+    incident.write("after-kill", 1, 2)
+    incident.confirm("ns3", by=1)
+    incident.expect_answer("before-kill", ADDRESS, 3)
+    incident.expect_answer("after-kill", "NXDOMAIN", 3)
+    incident.nodes.start(3)
+    incident.expect_answer("after-kill", ADDRESS, 3)
 
 
 @scenario("a node starts before NTP has set its clock")

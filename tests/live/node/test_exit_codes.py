@@ -1,9 +1,8 @@
-"""A node that lacks memory restarts itself. Its UDP workers answer meanwhile, and end when it is stopped."""
+"""A node exits with the code of its failure. Its UDP workers outlive it only if another start can help."""
 
 import contextlib
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,10 +22,9 @@ pytestmark = [
 ]
 
 DNS = '[dns]\nlisten = ["127.0.0.1:{port}"]\nudp_workers = 1\n'
-# Files in the node's folder switch the failures on, so they also apply after a restart.
+# Files in the node's folder switch the failures on.
 PROGRAM = """
-import os, runpy, time
-from node.daemon import self_restart
+import os, runpy
 from node.dns.table.writer import TableWriter
 from node.dns.worker.udp_workers import UdpWorkers
 from node.state import machine
@@ -45,7 +43,6 @@ def refresh(self, apex, name, original=TableWriter._refresh):
 
 def run_parts(self, original=Driver._run_parts):
     if os.path.exists("log-broken"):
-        os.unlink("log-broken")
         raise BrokenLog("ns1", "a test")
     original(self)
 
@@ -53,22 +50,20 @@ def show(self, changes, original=UdpWorkers._show):
     original(self, changes)
     open("shown", "w").close()
 
-while os.path.exists("hold"):
-    open("held", "w").close()
-    time.sleep(0.05)
 machine.apply, TableWriter._refresh, Driver._run_parts = apply, refresh, run_parts
 UdpWorkers._show = show
-self_restart.PAUSE_S = {pause_s}
 runpy.run_module("node", run_name="__main__")
 """
 
 
 @contextlib.contextmanager
-def running(folder: Path, pause_s: float) -> Iterator[Process]:
+def running(folder: Path) -> Iterator[Process]:
     node = Process(folder, DNS)
-    node.program = ("-c", PROGRAM.format(pause_s=pause_s))
+    node.program = ("-c", PROGRAM)
     try:
         with node:
+            wait_until((folder / "shown").exists, "the worker has a table")
+            expect_answer(node)
             yield node
     finally:
         kill_workers(folder / "data/udp_workers")
@@ -84,69 +79,43 @@ def expect_answer(node: Process) -> None:
     assert {"192.0.2.53"} == next(rdatas for rdatas in responses if rdatas is not None)
 
 
-def fail(node: Process, where: str) -> None:
-    """Write a record for which the node has no memory."""
-    wait_until((node.folder / "shown").exists, "the worker has a table")
-    expect_answer(node)
-    url = f"http://127.0.0.1:{node.api}/v1/zones/example.org/rrsets/large.example.org/A"
-    (node.folder / where).touch()
-    with contextlib.suppress(requests.RequestException):
-        requests.put(url, json={"rdatas": ["192.0.2.2"]}, timeout=1)
-    node.wait_for("node.restarting")
-
-
-def stop(node: Process) -> None:
+def wait_for_exit(node: Process) -> int:
     assert node.process is not None
-    before = workers(node)
-    assert before
-    node.process.terminate()
-    (node.folder / "hold").unlink(missing_ok=True)
-    node.process.wait(60)
-    wait_until(lambda: not still_running(before), "the workers end")
-
-
-def test_workers_answer_while_an_entry_fails_again_and_again(tmp_path: Path) -> None:
-    with running(tmp_path, pause_s=1) as node:
-        before = workers(node)
-        fail(node, "entry")
-        until_s = time.monotonic() + 120
-        while len(node.events("node.restarting")) < 3:
-            expect_answer(node)
-            assert before == workers(node)
-            assert time.monotonic() < until_s
-            time.sleep(0.1)
-        (tmp_path / "entry").unlink()
-        wait_until(
-            lambda: ask("127.0.0.1", node.port, "large.example.org") == {"192.0.2.2"}, "the entry is applied"
-        )
-        assert before == workers(node)
-
-
-def test_table_stays_and_a_stop_during_the_restart_ends_the_workers(tmp_path: Path) -> None:
-    with running(tmp_path, pause_s=0) as node:
-        (tmp_path / "hold").touch()
-        fail(node, "table")
-        wait_until((tmp_path / "held").exists, "the new process begins")
-        expect_answer(node)
-        assert node.events("table.failed")
-        stop(node)
+    return node.process.wait(60)
 
 
 @pytest.mark.parametrize("where", ["entry", "table"])
-def test_stop_during_the_pause_ends_the_workers(tmp_path: Path, where: str) -> None:
-    with running(tmp_path, pause_s=600) as node:
-        fail(node, where)
-        stop(node)
+def test_workers_answer_after_a_lack_of_memory(tmp_path: Path, where: str) -> None:
+    with running(tmp_path) as node:
+        before = workers(node)
+        url = f"http://127.0.0.1:{node.api}/v1/zones/example.org/rrsets/large.example.org/A"
+        (tmp_path / where).touch()
+        with contextlib.suppress(requests.RequestException):
+            requests.put(url, json={"rdatas": ["192.0.2.2"]}, timeout=60)
+        assert EXIT_TRY_AGAIN == wait_for_exit(node)
+        assert node.events("table.failed" if where == "table" else "raft.stopped")
+        expect_answer(node)
+
+        (tmp_path / where).unlink()
+        with node:
+            wait_until(
+                lambda: ask("127.0.0.1", node.port, "large.example.org") == {"192.0.2.2"},
+                "the entry is applied",
+            )
+            assert before == workers(node)
 
 
-def test_only_damaged_files_end_a_node_for_good(tmp_path: Path) -> None:
+def test_permanent_errors_end_a_node_for_good(tmp_path: Path) -> None:
     def start() -> int:
         words = [sys.executable, "-m", "node", "run", "-c", str(tmp_path / "cluster.toml")]
         return subprocess.run(words, check=False, capture_output=True, timeout=60).returncode
 
-    with running(tmp_path, pause_s=0) as node:
+    with running(tmp_path) as node:
+        before = workers(node)
+        assert before
         (tmp_path / "log-broken").touch()
-        wait_until(lambda: len(node.events("node.started")) == 2, "the node restarts")
+        assert EXIT_DISK_FAULT == wait_for_exit(node)
+        wait_until(lambda: not still_running(before), "the workers end")
     lock = tmp_path / "data/journal.lock"
     lock.unlink()
     lock.mkdir()

@@ -209,14 +209,14 @@ class Driver:
             with suppress(DiskFault):
                 self._journal.onOneSecondTimer()  # the next start must find the commit index
             is_replica = self._settings.role == "replica"
-            new_key = (
-                f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`. That needs the key "
-                "of the CA; a machine without it must join again instead, with a token from `qdns node join-token`."
-            )
+            advice = f"To let it join again, {rejoin_advice(self._settings.node, is_replica=is_replica)}."
+            if self._settings.tls:
+                advice += (
+                    f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`. In a cluster from "
+                    "`qdns init`, or without the key of the CA, use a token from `qdns node join-token` instead of all this."
+                )
             raise RaftError(
-                f"{self._settings.node} was removed from the cluster at index {removed_at}. To let it join again, "
-                f"{rejoin_advice(self._settings.node, is_replica=is_replica)}."
-                f"{new_key if self._settings.tls else ''}",
+                f"{self._settings.node} was removed from the cluster at index {removed_at}. {advice}",
                 exit_code=EXIT_WRONG_SETUP,
             )
 

@@ -71,8 +71,8 @@ def recovery_advice(node: str = "NODE") -> str:
     """Return what to do with a node whose data directory cannot be used."""
     # The replacement comes first. It needs a majority, which proves that other nodes have the data.
     return (
-        f"Stop this node, and run `qdns node replace {node}` on another one. When that has succeeded, run "
-        "`qdns node set-aside` here, and start this node. If the other voters are not a majority, start them first; "
+        f"Stop this node, and run `qdns node replace {node}` on another one. When that has succeeded, follow "
+        "the steps that it prints. If the other voters are not a majority, start them first; "
         "only if they are lost for good, use `qdns node force-new-cluster` on one that is left. "
         "If there is no other voter, save what can be read with `qdns backup create FILE --data DIR`; then run "
         "`qdns node set-aside` and `qdns restore FILE`, with that or a newer backup. Do not put back an older copy of "

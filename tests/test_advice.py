@@ -41,6 +41,7 @@ ADVICE = {
             "failures/clusters/services.py:data_lost",
             "failures/clusters/services.py:data_damaged",
             "cluster/test_join.py:test_machines_join_and_one_is_replaced",
+            "deploy/test_tutorial.py:test_tutorial",
         ],
         [
             *_DAMAGE,
@@ -54,18 +55,11 @@ ADVICE = {
             "node/monitoring/replication_problems.py:find_replication_problems",
             "node/monitoring/trust_problems.py:find_trust_problems",
             "raft/errors.py:_REASONS",
-        ],
-    ),
-    "replace a machine": Advice(
-        [
-            "cluster/test_join.py:test_machines_join_and_one_is_replaced",
-            "deploy/test_tutorial.py:test_tutorial",
-        ],
-        [
+            "docs/guides/replace-node.md:In a cluster without join tokens",
+            "docs/guides/replace-node.md:What can go wrong",
             "docs/guides/replace-node.md:2. Create a token for the successor",
             "docs/security.md:Removed keys",
             "docs/tutorial.md:6. Replace a machine",
-            f"{_NODE}:join_token",
             f"{_NODE}:show_node",
             "node/daemon/start_guards.py:refuse_second_cluster",
             "node/state/apply/join_tokens.py:_refuse_name",
@@ -237,7 +231,6 @@ _COMMANDS = (
     "node delete",
     "node set-aside",
     "force-new-cluster",
-    "--replace",
     "restore",
 )
 

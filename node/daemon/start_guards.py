@@ -31,8 +31,8 @@ def refuse_second_cluster(config: Config) -> None:
     if mark is not None and mark.exists() and not (config.data_dir / "journal").exists():
         raise StartError(
             f"{config.node.name} has lost its data in {config.data_dir}, unless its volume is not mounted yet. "
-            "If the data is lost, join it again with a token from "
-            f"`qdns node join-token --replace {config.node.name}`, or use `qdns restore` if no other node is left",
+            f"If the data is lost, run `qdns node replace {config.node.name}` on another node, and follow the steps "
+            "that it prints. If no other node is left, use `qdns restore`",
             EXIT_TRY_AGAIN,
         )
 

@@ -49,6 +49,12 @@ class NodeAdded(NodesChanged):
     is_new: Annotated[bool, doc("false if it was already a member")]
 
 
+NO_JOIN_TOKENS = (
+    "this cluster lists its nodes in cluster.toml or has no online CA, so machines cannot join it with a token"
+)
+"""The detail of the refusal by which ``qdns node replace`` recognizes such a cluster."""
+
+
 class JoinInfo(Struct):
     """What a machine needs before it joins."""
 

@@ -18,6 +18,8 @@ INTERNAL_ERROR_S = 300.0
 """Seconds for which an unexpected exception is a problem after it last happened."""
 WORKER_REPLACED_S = 60.0
 """Seconds for which a replaced worker is a problem. The replacement itself is too quick for monitoring to see."""
+ANSWERS_SLOW = "answers_slow"
+"""The code for every cause that makes the main process answer in place of the workers. The text names the cause."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")
@@ -54,10 +56,12 @@ class Faults:
         with self._lock:
             self._faults.pop((code, key), None)
 
-    def end_all(self, code: str) -> None:
-        """End the faults with this code, whatever their keys."""
+    def end_all(self, code: str, key_prefix: str = "") -> None:
+        """End the faults with this code whose keys begin with ``key_prefix``."""
         with self._lock:
-            self._faults = {key: value for key, value in self._faults.items() if key[0] != code}
+            for fault_code, key in list(self._faults):
+                if fault_code == code and key.startswith(key_prefix):
+                    del self._faults[code, key]
 
     def note_internal_error(self, event: str) -> None:
         """Report an unexpected exception that was logged under this event name."""
@@ -75,12 +79,13 @@ class Faults:
         with self._lock:
             self._faults = {key: value for key, value in self._faults.items() if value[1] > now_s}
             present = [fault for fault, _ in self._faults.values()]
-        # The codes take turns, or one fault of many zones would hide the faults of the node itself.
-        counts: Counter[str] = Counter()
+        # The kinds take turns, or one fault of many zones would hide the faults of the node itself.
+        counts: Counter[tuple[str, bool]] = Counter()
         turns: list[tuple[int, int, Fault]] = []
         for fault in sorted(present, key=lambda fault: _SEVERITIES.index(fault.severity)):
-            counts[fault.code] += 1
-            turns.append((counts[fault.code], len(turns), fault))
+            kind = fault.code, bool(fault.subject)
+            counts[kind] += 1
+            turns.append((counts[kind], len(turns), fault))
         kept = sorted(turns)[:FAULTS_MAX]
         return [fault for _, _, fault in sorted(kept, key=lambda turn: turn[1])]
 

@@ -45,7 +45,7 @@ def test_every_label_value_is_exposed() -> None:
 
 CASES = (
     ("QuorumdnsCriticalProblem", 'qdns_problems{instance="ns1",code="ds_mismatch",severity="critical"}', 1, 0),
-    ("QuorumdnsProblem", 'qdns_problems{instance="ns1",code="table_failed",severity="warning"}', 1, 0),
+    ("QuorumdnsProblem", 'qdns_problems{instance="ns1",code="answers_slow",severity="warning"}', 1, 0),
     ("QuorumdnsNoQuorum", 'qdns_raft_has_quorum{instance="ns1"}', 0, 1),
     ("QuorumdnsNoLeader", 'qdns_raft_has_leader{instance="ns1"}', 0, 1),
     ("QuorumdnsNodeBehind", 'qdns_raft_lag_entries{instance="ns1"}', 101, 100),

@@ -10,6 +10,7 @@ import pytest
 from node.notify.webhook import signature
 from node.state.notification import NAMES, event_severity
 from node.state.state import Event
+from node.util.faults import ANSWERS_SLOW
 from tests.docs.commands import ROOT, blocks
 from tests.docs.metrics import table
 from tests.node.config.helpers import MINIMAL, accepted
@@ -35,7 +36,8 @@ def test_every_alert_is_listed() -> None:
 def test_every_fault_is_listed() -> None:
     modules = "".join(path.read_text() for path in (ROOT / "node").rglob("*.py"))
     codes = set(re.findall(r'\bFault\(\s*"(\w+)"', modules)) - {"receiver_failing"}
-    assert "table_failed" in codes
+    assert "worker_replaced" in codes
+    codes.add(ANSWERS_SLOW)
     assert set() == codes - set(re.findall(r"^\| `(\w+)` \|", section("Problems"), re.MULTILINE))
 
 

@@ -14,7 +14,7 @@ _DATA = (
     r"|replicas?|machines?|pods?|PVCs?|away|aside|/var/lib\S*|\{[\w.]*(?:dir|directory|root|folder|path)\}"
 )
 _COMMANDS = (
-    r"node (?:replace|delete|remove|set-aside)\b|force-new-cluster|join-token --replace|qdns restore|\brm -\w*r|\bmv [-/]"
+    r"node (?:replace|delete|remove|set-aside)\b|force-new-cluster|qdns restore|\brm -\w*r|\bmv [-/]"
     r"|create a new cluster from|node repair --from|(?<![\w.-])(?:delete|remove) (?:the|this|that|its) (?:\w+ )?files?\b"
     r"|down (?:-v|--volumes)|volume (?:rm|prune)|kubectl delete|\{(?:recovery|rejoin|start_over)_advice\b"
     r"|#(?:lost-data-directory|damaged-data-directory|use-a-machine-again)\)|\[(?:create a new cluster|restore)\]"

@@ -35,7 +35,7 @@ from node.config.model import Config
 from node.config.nodes import DNS_PORT
 from node.config.secret import SecretError
 from node.responses.field_types import doc
-from node.responses.nodes import Admission, JoinInfo, NodesChanged
+from node.responses.nodes import NO_JOIN_TOKENS, Admission, JoinInfo, NodesChanged
 from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
 from node.state.model.command import Member
 from node.state.model.command_types import JoinToken, UseJoinToken
@@ -182,11 +182,7 @@ def _joinable_config(context: ApiContext) -> Config:
     """Return the configuration of this node. Raises ``Problem`` if it cannot admit machines."""
     config = context.file.config
     if config is None or config.cluster.node is None or not (config.cluster.tls and config.cluster.tls.ca_key):
-        raise Problem(
-            "conflict",
-            "this cluster lists its nodes in cluster.toml or has no online CA, so machines cannot join it with a token",
-            "add a node with qdns cert issue and qdns node create",
-        )
+        raise Problem("conflict", NO_JOIN_TOKENS, "add a node with qdns cert issue and qdns node create")
     if config.node.role == "replica":
         raise Problem("conflict", f"{context.node} is a replica, and only voters admit machines", "use a voter")
     return config
@@ -260,11 +256,11 @@ def _require_granted_host(context: ApiContext, request: Request, token: JoinToke
     # On loopback, a connection to 127.0.0.1 comes from 127.0.0.1, whichever address its node has.
     is_own_host = host == request.client or (is_loopback(host) and is_loopback(request.client))
     if token.role == "replica" and not is_former_host and not is_own_host:
-        kind = f"--replace {token.replaces}" if token.replaces else "--replica"
+        command = f"replace {token.replaces} --raft" if token.replaces else "join-token --replica --address"
         raise Problem(
             "forbidden",
             f"this machine connects from {request.client}, and its join token does not permit the address {host}",
-            f"if that is its address, get a token for it: qdns node join-token {kind} --address {host}",
+            f"if that is its address, get a token for it: qdns node {command} {host}",
         )
 
 

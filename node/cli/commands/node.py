@@ -31,7 +31,7 @@ from node.cli.times import age_s, clock
 from node.cli.writes import dry_run_option, member_write_options, yes_option
 from node.responses.access import JoinTokenStatus
 from node.responses.node_status import NodeStatus, ProberStatus
-from node.responses.nodes import LogLevel
+from node.responses.nodes import NO_JOIN_TOKENS, JoinInfo, LogLevel
 from node.responses.status import ClusterStatus
 from node.util.text import format_duration, pluralize
 
@@ -92,11 +92,7 @@ def show_node(session: Session, name: str) -> None:
             session.out.line(f"next: start {name}; if it runs, read its log and check the firewall for Raft")
             out = session.out
             out.line("if it is gone for good:")
-            out.line(
-                out.commands(
-                    f"  to replace it (if nodes join with tokens): qdns node join-token --replace {name}"
-                )
-            )
+            out.line(out.commands(f"  to replace it: qdns node replace {name}"))
             out.line(out.commands(f"  to go on without it: qdns node delete {name}"))
     else:
         session.out.document(row)
@@ -163,15 +159,35 @@ def delete_node(session: Session, name: str) -> None:
 
 @node.command("replace", example="qdns node replace ns3")
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
-@click.option("--raft", metavar="HOST:PORT", help="Raft address of the node.")
-@click.option("--url", metavar="URL", help="API address, until the node announces its own.")
+@click.option("--raft", metavar="HOST:PORT", help="Raft address of the successor.")
+@click.option("--url", metavar="URL", help="API address, in a cluster without join tokens.")
 @member_write_options
 def replace_node(session: Session, name: str, raft: str | None, url: str | None) -> None:
-    """Replace a node that lost its data."""
+    """Replace a node that is dead or lost its data.
+
+    Stop the node, run this on another one, and follow the steps that it prints. In a cluster from qdns init, it
+    prints a qdns join command, which works on a new machine and on the old one.
+    """
     body = {key: value for key, value in (("raft", raft), ("api", _api_url(url))) if value is not None}
+    if _admits_with_tokens(session):
+        if url is not None:
+            raise usage("--url does not apply: the successor announces its API address", "remove the option")
+        _print_join_command(session, {"replaces": name, "address": raft})
+        return
     reply = session.client.write_once("POST", f"{_path(name)}/replace", body)
-    note = "if it still has data, stop it and run qdns node set-aside there; then start it"
+    note = "stop it, run qdns node set-aside there, check that its cluster.toml lists the current nodes, and start it"
     report(session.out, "replaced", f"node {name}", reply, note=note)
+
+
+def _admits_with_tokens(session: Session) -> bool:
+    """Return whether machines enter the cluster with ``qdns join``. Raises ``Failure``."""
+    try:
+        session.client.read(JoinInfo, "/v1/join")
+    except Failure as failure:
+        if NO_JOIN_TOKENS in failure.message:
+            return False
+        raise
+    return True
 
 
 JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
@@ -184,9 +200,8 @@ JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
 )
 
 
-@node.command("join-token", example="qdns node join-token\nqdns node join-token --replace ns3 --for 1h")
+@node.command("join-token", example="qdns node join-token\nqdns node join-token --replica --for 1h")
 @click.option("--replica", is_flag=True, help="For a node that never votes.")
-@click.option("--replace", "replaces", metavar="NODE", help="For the machine that replaces a lost node.")
 @click.option(
     "--address", metavar="HOST[:PORT]", help="Address of the machine (for a replica, the one it joins from)."
 )
@@ -196,7 +211,6 @@ JOIN_TOKEN_COLUMNS: Sequence[Column[JoinTokenStatus]] = (
 @member_write_options
 def join_token(
     session: Session,
-    replaces: str | None,
     for_s: float | None,
     revoke: str | None,
     *,
@@ -208,10 +222,7 @@ def join_token(
 
     Prints the command for the new machine. The token works once, and gives that machine the secrets of the cluster.
     """
-    from node.cli.machine.join_token import create_join_token
-    from node.util.join_token import join_command
-
-    actions = {"--replica": replica, "--replace": replaces, "--list": is_list, "--revoke": revoke}
+    actions = {"--replica": replica, "--list": is_list, "--revoke": revoke}
     given = [option for option, value in actions.items() if value]
     if is_list or revoke:
         given += [option for option, value in (("--for", for_s), ("--address", address)) if value is not None]
@@ -224,9 +235,18 @@ def join_token(
         reply = session.client.write("DELETE", f"/v1/join-tokens/{segment(revoke)}")
         report(session.out, "revoked", f"join token {revoke}", reply)
         return
-    options: Json = {"role": "replica" if replica else "voter", "replaces": replaces, "address": address}
+    options: Json = {"role": "replica" if replica else "voter", "address": address}
     if for_s is not None:
         options["expires_in_s"] = max(1, round(for_s))
+    _print_join_command(session, options)
+
+
+def _print_join_command(session: Session, options: Json) -> None:
+    """Create a join token with these options of the API, and print the command that uses it."""
+    from node.cli.machine.join_token import create_join_token
+    from node.util.join_token import join_command
+
+    replaces, address = options.get("replaces"), options["address"]
     own_status = session.client.read(NodeStatus, "/v1/status", scope="local")
     token, reply = create_join_token(session.client, options)
     command = join_command(own_status.api, token) + (f" --name {replaces}" if replaces else "")
@@ -239,6 +259,7 @@ def join_token(
     session.undo_command = f"qdns node join-token --revoke {token.name}"
     write_stderr("Run this as root on the new machine. Keep it secret; it works once.")
     if replaces:
+        write_stderr("It also works on the old machine, where it first says how to put the old files away.")
         write_stderr(
             f"If {replaces} is a name server and gets a new address, also change its glue record at your registrar."
         )

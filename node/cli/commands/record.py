@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -20,7 +20,6 @@ from node.cli.main import Command, Group
 from node.cli.options import (
     Seconds,
     client_options,
-    combine_options,
     complete_classes,
     complete_zones,
 )
@@ -151,48 +150,21 @@ def show_record(
     write_rrsets(session.out, rrsets)
 
 
-_rrset_options = combine_options(
-    click.argument("name"),
-    click.argument("type_", metavar="TYPE"),
-    click.argument("values", nargs=-1, required=True),
-    click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (current TTL, or the zone's default)."),
-    click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS."),
-    click.option("--disabled", is_flag=True, help="Store the records without publishing them."),
-    click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records."),
-    click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never)."),
-    _ZONE,
-    _CLASS,
-)
-
-
-@record.command("create", example="qdns record create mail.example.org A 192.0.2.25")
-@_rrset_options
-@write_options
-def create_record(session: Session, **options: Any) -> None:
-    """Create the records of a name and type.
-
-    Unlike set and add, this fails if the name has records of this type already.
-    """
-    _put_rrset(session, is_new=True, **options)
-
-
 @record.command("set", example=_SET)
-@_rrset_options
+@click.argument("name")
+@click.argument("type_", metavar="TYPE")
+@click.argument("values", nargs=-1, required=True)
+@click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (current TTL, or the zone's default).")
+@click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS.")
+@click.option("--disabled", is_flag=True, help="Store the records without publishing them.")
+@click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records.")
+@click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never).")
+@_ZONE
+@_CLASS
 @write_options
-def set_record(session: Session, **options: Any) -> None:
-    """Replace all records of a name and type.
-
-    If the name and type have both enabled and disabled records, the disabled ones are kept; `qdns record
-    delete` deletes them. With --lease the records expire on all nodes after that time, unless they are set
-    again before then. The type ALIAS gives a name the addresses of a host name, even at the zone apex.
-    """
-    _put_rrset(session, is_new=False, **options)
-
-
-def _put_rrset(
+def set_record(
     session: Session,
     *,
-    is_new: bool,
     name: str,
     type_: str,
     values: tuple[str, ...],
@@ -204,6 +176,12 @@ def _put_rrset(
     zone: str | None,
     class_name: str | None,
 ) -> None:
+    """Replace all records of a name and type.
+
+    If the name and type have both enabled and disabled records, the disabled ones are kept; `qdns record
+    delete` deletes them. With --lease the records expire on all nodes after that time, unless they are set
+    again before then. The type ALIAS gives a name the addresses of a host name, even at the zone apex.
+    """
     name = _full_name(name, zone)
     if replace and class_name:
         raise usage("--replace does not work with --class", "remove the other records of the class first")
@@ -220,11 +198,7 @@ def _put_rrset(
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
             chosen_ttl = min(chosen_ttl, max(1, lease // 2))
     path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
-    if is_new:
-        hint = f"qdns record add {name} {type_} DATA   or qdns record set"
-        reply = session.client.create(f"{type_.upper()} record of {name}", path, body, hint=hint)
-    else:
-        reply = session.client.write("PUT", path, body)
+    reply = session.client.write("PUT", path, body)
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
@@ -233,7 +207,7 @@ def _put_rrset(
         notes.insert(0, f"was: {', '.join(before.rdatas)}{old_ttl}")
     report(
         session.out,
-        "created" if is_new else "set",
+        "set",
         _record_noun(type_, values),
         reply,
         detail=" ".join(shown.split()),

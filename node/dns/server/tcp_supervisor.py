@@ -29,7 +29,7 @@ from node.dns.worker import ipc, stats
 from node.dns.worker.policy import Policy, to_row
 from node.dns.worker.process import describe_exit, is_stopped, log_sandbox, read_stderr, start_module
 from node.util.addresses import read_plain
-from node.util.faults import Fault, faults
+from node.util.faults import ANSWERS_SLOW, Fault, faults
 from node.util.tasks import start_task
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
@@ -131,7 +131,7 @@ class TcpSupervisor:
             text = (
                 "the TCP worker has failed, so the main process answers over TCP and TLS, slowly; see its log"
             )
-            faults.begin(Fault("tcp_worker_failed", "warning", text))
+            faults.begin(Fault(ANSWERS_SLOW, "warning", text), "TCP worker")
             await self._server.accept_connections()
         finally:
             following.cancel()

@@ -11,7 +11,7 @@ whose blocks depend on nothing. CNAMEs from other zones do not count: their resp
 
 from dataclasses import dataclass, field
 
-from node.util.faults import Fault, faults
+from node.util.faults import ANSWERS_SLOW, Fault, faults
 from node.zone.name import Name, plain
 
 CHANGE_STEPS_MAX = 500_000
@@ -27,7 +27,8 @@ _READMISSION_STEPS = 300
 
 They count even if the CNAME no longer has variants, so that every turn ends.
 """
-_LACKS_VARIANTS = "table_lacks_variants"
+_FAULT_PREFIX = "variants "
+"""The keys of this module's faults begin with it."""
 
 
 class VariantsRefused(Exception):
@@ -52,7 +53,7 @@ class _Target:
     @property
     def fault_key(self) -> str:
         """A key that differs from that of a zone, as the target may be an apex."""
-        return f"CNAME {plain(self.zone)} {plain(self.name)}"
+        return f"{_FAULT_PREFIX}CNAME {plain(self.zone)} {plain(self.name)}"
 
 
 class VariantLimits:
@@ -122,7 +123,7 @@ class VariantLimits:
         if zone in self._crowded_out:
             _discard(self._crowded_out, zone, name)
             if zone not in self._crowded_out:
-                faults.end(_LACKS_VARIANTS, plain(zone))
+                faults.end(ANSWERS_SLOW, _FAULT_PREFIX + plain(zone))
             elif self._zone_bytes[zone] < ZONE_BYTES_MAX:
                 self.deferred.setdefault(zone, {})[next(iter(self._crowded_out[zone]))] = None
 
@@ -139,13 +140,13 @@ class VariantLimits:
         for by_zone in (self.deferred, self._sizes, self._zone_bytes, self._cname_targets):
             by_zone.pop(zone, None)
         for target in self._targets.pop(zone, {}).values():
-            faults.end(_LACKS_VARIANTS, target.fault_key)
+            faults.end(ANSWERS_SLOW, target.fault_key)
         if self._crowded_out.pop(zone, None):
-            faults.end(_LACKS_VARIANTS, plain(zone))
+            faults.end(ANSWERS_SLOW, _FAULT_PREFIX + plain(zone))
 
     def report_full_zones(self) -> None:
         """Replace the problems that an earlier table has reported with those of this one."""
-        faults.end_all(_LACKS_VARIANTS)
+        faults.end_all(ANSWERS_SLOW, _FAULT_PREFIX)
         for zone in self._crowded_out:
             _report_full(zone)
         for targets in self._targets.values():
@@ -181,7 +182,7 @@ class VariantLimits:
             self.deferred.setdefault(target.zone, {})[name] = None
             self.steps_left -= _READMISSION_STEPS
         if not target.refused:
-            faults.end(_LACKS_VARIANTS, target.fault_key)
+            faults.end(ANSWERS_SLOW, target.fault_key)
             if not target.admitted:
                 self._targets[target.zone].pop(target.name, None)
 
@@ -198,7 +199,7 @@ def _report_full(zone: Name) -> None:
         f"some names of {plain(zone)} are answered slowly: "
         f"its answers by class or weight need more than {ZONE_BYTES_MAX // 2**20} MiB"
     )
-    faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(zone)), plain(zone))
+    faults.begin(Fault(ANSWERS_SLOW, "warning", text, plain(zone)), _FAULT_PREFIX + plain(zone))
 
 
 def _report_full_target(target: _Target) -> None:
@@ -206,4 +207,4 @@ def _report_full_target(target: _Target) -> None:
         f"some CNAMEs to {plain(target.name)} are answered slowly: "
         "its answers vary by class or weight, and too many names of its zone lead to it"
     )
-    faults.begin(Fault(_LACKS_VARIANTS, "warning", text, plain(target.name)), target.fault_key)
+    faults.begin(Fault(ANSWERS_SLOW, "warning", text, plain(target.name)), target.fault_key)

@@ -36,7 +36,7 @@ from node.dns.worker import ipc, process
 from node.dns.worker.native import BATCH
 from node.dns.worker.policy import Policy
 from node.dns.worker.process import Answer, Replies, WorkerRegistration, WorkerResources, WorkerSlot
-from node.util.faults import Fault, faults
+from node.util.faults import ANSWERS_SLOW, Fault, faults
 from node.util.tasks import start_task
 from node.util.timers import next_period
 
@@ -484,7 +484,7 @@ class Supervisor:
         faults.note_replaced_worker(f"UDP worker {slot.number}")
         self._unlink(slot)
         self.on_gone(slot.number)
-        faults.end("reader_rejected", str(slot.number))
+        faults.end(ANSWERS_SLOW, f"reader {slot.number}")
         process.start(slot, self._arguments(slot))
         process.write_state_later(self._directory, self.slots)
 
@@ -585,10 +585,10 @@ def _log(slot: WorkerSlot, kind: bytes, text: str) -> None:
             faults.note_internal_error("udp_worker.failed")
         case ipc.READER, "":
             logger.info("udp_worker.reader_loaded", number=number)
-            faults.end("reader_rejected", str(number))
+            faults.end(ANSWERS_SLOW, f"reader {number}")
         case ipc.READER, _:
             logger.warning(
                 "udp_worker.reader_rejected", number=number, reason=text, instead="the main process answers"
             )
             problem = f"UDP worker {number} passes all queries to the main process, which is slow: {text}"
-            faults.begin(Fault("reader_rejected", "warning", problem), str(number))
+            faults.begin(Fault(ANSWERS_SLOW, "warning", problem), f"reader {number}")

@@ -151,7 +151,7 @@ def _refuse_name(draft: Draft, row: JoinTokenState, name: str) -> Refused | None
         return draft.refused("conflict", f"the join token is for the node {own_name}", f"use --name {own_name}")
     has_other_role = (name in _replica_names(draft.state)) != (row.spec.role == "replica")
     if name in members and (name != own_name or has_other_role):
-        hint = f"choose another with --name; to replace that node, get a token with: qdns node join-token --replace {name}"
+        hint = f"choose another with --name; to replace that node, get a token with: qdns node replace {name}"
         return draft.refused("conflict", f"the cluster already has a node named {name}", hint)
     return None
 
@@ -161,7 +161,7 @@ def _refuse_taken(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> R
     members = _member_addresses(draft.state)
     for name, raft in members.items():
         if raft == command.raft and name != command.node:
-            hint = f"choose another with --address; to replace that node, get a token with: qdns node join-token --replace {name}"
+            hint = f"choose another with --address; to replace that node, get a token with: qdns node replace {name}"
             return draft.refused("conflict", f"{raft} is the address of the node {name}", hint)
     for other in _joining_tokens(draft, row):
         if other.node == command.node or other.raft == command.raft:

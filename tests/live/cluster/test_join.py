@@ -1,5 +1,6 @@
 """``qdns init`` and ``qdns join`` on machines that are network namespaces."""
 
+import json
 import re
 import shlex
 import shutil
@@ -54,19 +55,23 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
         assert "warning" not in machines.run(number, "qdns doctor")
     assert "already used by ns2" in machines.run(4, f"{second} --name ns4", 5)
 
-    replacing = machines.join_command(2, "--replace ns1")
-    assert "ns1 is still running" in machines.run(4, replacing, 7)
+    def replace(name: str) -> str:
+        return json.loads(machines.run(2, f"qdns node replace {name} -o json"))["command"]
+
+    assert "--url does not apply" in machines.run(2, "qdns node replace ns1 --url https://192.0.2.1:7380", 2)
+    assert "ns1 is still running" in machines.run(4, replace("ns1"), 7)
     assert [] == machines.files(4)
+
+    # The advice for a damaged journal works on the first node, whose configuration lists no other.
     machines.stop(1)
-    # The advice for a damaged node leads the first node, which knows no others, to a join token.
-    machines.run(2, "qdns node replace ns1")
-    machines.run(1, "qdns node set-aside")
-    assert "ns1 has lost its data" in machines.run(1, "qdns run", 75)
-    machines.run(4, replacing)
-    machines.stop(3)
-    machines.run(2, "qdns node replace ns3")
-    machines.run(3, "qdns node set-aside")
-    machines.run(3, "qdns cluster up --detach")
+    (machines.home(1) / "data/ns1/journal").write_bytes(b"damaged" * 100)
+    assert "`qdns node replace ns1` on another one" in machines.run(1, "qdns run", 70)
+    replacing = replace("ns1")
+    prepare_again(machines, 1, replacing)
+    assert "ns1 has joined the cluster prod as a voter" in machines.run(1, replacing)
+
+    machines.stop(1)
+    machines.run(4, replace("ns1"))
 
     # The new machine has got the key of the CA, so it can admit another one.
     machines.run(2, "qdns tsig create dhcp --grant **.example.org")
@@ -230,4 +235,6 @@ def test_first_node_that_was_started_by_hand_creates_no_second_cluster(machines:
     machines.run(1, "qdns cluster up --detach")
     machines.stop(1)
     shutil.rmtree(machines.home(1) / "data/ns1")
-    assert "ns1 has lost its data" in machines.run(1, "qdns cluster up --detach", 4)
+    output = machines.run(1, "qdns cluster up --detach", 4)
+    assert "ns1 has lost its data" in output
+    assert "`qdns node replace ns1`" in output

@@ -233,9 +233,13 @@ def test_replica_cannot_choose_the_host_of_its_certificate(
             api.cluster.state, learners=(Learner(Member("ns9", "192.0.2.77:7300"), "replica"),)
         )
     voter = public_voter(api, config, **token)
+    command = "node replace ns9 --raft" if "replaces" in token else "node join-token --replica --address"
     for host in ("www.bank.example", "198.51.100.7"):
         refused = join_replica(voter, host)
-        assert (403, True) == (refused.status_code, "--address" in refused.json().get("hint", ""))
+        assert 403 == refused.status_code
+        assert refused.json()["hint"].endswith(
+            f"--address {granted}" if "address" in token else f"qdns {command} {host}"
+        )
     certificate = join_replica(voter, granted).json()["api_certificate"]
     assert (granted,) == hosts_in(x509.load_pem_x509_certificate(certificate.encode()))
 

@@ -96,7 +96,7 @@ def test_completion_scripts(shell: str, qdns: Qdns) -> None:
     [
         ("qdns st", {"stats", "status"}),
         ("qdns end", {"endpoint"}),
-        ("qdns record ", {"list", "show", "create", "set", "add", "delete", "replace", "ttl"}),
+        ("qdns record ", {"list", "show", "set", "add", "delete", "replace", "ttl"}),
         ("qdns service show ", {"api.example.com", "www.example.com", "db.example.net"}),
         ("qdns record list example.n", {"example.net"}),
         ("qdns push show ", {"knot-eu", "desec"}),

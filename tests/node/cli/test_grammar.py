@@ -33,7 +33,7 @@ SAME_MEANING = {
     "--node": "a node; for init with its address",
     "--out": "where to write",
     "--records": "which or how many records",
-    "--replace": "take the place of what exists: records, or a lost node",
+    "--replace": "take the place of what exists",
     "--server": "the server to send to",
     "--service": "a service, or in a filter a pattern of services",
     "--zone": "a zone",
@@ -73,16 +73,16 @@ def test_help_has_five_groups() -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_kind_has_all_verbs_and_aliases(kind: str) -> None:
-    assert [] == [verb for verb in VERBS if f"{kind} {verb}" not in TREE]
+    missing = [verb for verb in VERBS if f"{kind} {verb}" not in TREE]
+    assert (["create"] if kind == "record" else []) == missing  # records are added to those that exist
     context = click.Context(cli)
     group = cli.get_command(context, kind)
     assert isinstance(group, click.Group)
     for alias, verb in (("add", "create"), ("remove", "delete"), ("rm", "delete")):
-        if f"{kind} {alias}" != "record add":  # it keeps the other records
-            assert TREE[f"{kind} {verb}"] is group.get_command(context, alias)
+        assert group.get_command(context, verb) is group.get_command(context, alias)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if f"{kind} create" in TREE])
 def test_set_takes_the_options_of_create(kind: str) -> None:
     create, change = options_of(TREE[f"{kind} create"]), options_of(TREE[f"{kind} set"])
     assert ONLY_AT_CREATION.get(kind, set()) == create.keys() - change.keys()

@@ -43,7 +43,6 @@ def test_token_keeps_its_secret(run_commands: RunCommands, monkeypatch: pytest.M
 
 def test_create_refuses_what_exists(run_commands: RunCommands) -> None:
     for line in (
-        "record create a.example.org A 192.0.2.1",
         f"endpoint create {WWW}/192.0.2.9",
         "class create eu",
     ):

@@ -26,7 +26,7 @@ from tests.support.api.replicas import with_replicas
 from tests.support.api.status import as_json, decided, peers, read_node, read_status
 
 SETTINGS = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://hooks.example.net/"))})
-TABLE = Fault("table_failed", "warning", "the answer table has failed")
+TABLE = Fault("answers_slow", "warning", "the answer table has failed")
 
 
 @pytest.fixture(autouse=True)
@@ -87,11 +87,11 @@ def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> N
     watched.run()
     status = read_status(cluster.context(), peers(cluster))
     assert ("degraded", "ns1: the answer table has failed") == (status["health"], status["problems"][0]["text"])
-    assert {("table_failed", "warning"): 1} == watched.findings.counts
+    assert {("answers_slow", "warning"): 1} == watched.findings.counts
     faults.end(TABLE.code)
     watched.run()
     assert {} == watched.findings.counts
-    assert [("problem.started", "table_failed ns1"), ("problem.ended", "table_failed ns1")] == watched.received
+    assert [("problem.started", "answers_slow ns1"), ("problem.ended", "answers_slow ns1")] == watched.received
 
 
 def test_node_that_is_down_is_in_the_event_list(cluster: FakeCluster) -> None:
@@ -112,7 +112,7 @@ def test_failed_check_is_a_problem_and_ends_no_other(
     monkeypatch.setattr(problem_monitor, "find_own_problems", lambda *_: 1 / 0)
     watched.run()
     assert [
-        ("problem.started", "table_failed ns1"),
+        ("problem.started", "answers_slow ns1"),
         ("problem.started", "check_failed ns1"),
     ] == watched.received
 
@@ -124,18 +124,18 @@ def test_problem_of_a_replica_is_sent_and_shown_by_the_leader(cluster: FakeClust
     assert ([], []) == (replica.asked, replica.received)
     faults.begin(TABLE)
     replica.run()
-    assert [("problem.started", "table_failed r0")] == replica.received
+    assert [("problem.started", "answers_slow r0")] == replica.received
     row = as_json(monitor_row(cluster.context(node="r0", findings=replica.findings)))
     faults.end(TABLE.code)
 
     leader = Watched(cluster)
     leader.answers["r0"] = leader.answers["r1"] = PeerAnswer(row)
     leader.run()
-    assert 1 == leader.received.count(("problem.started", "table_failed r0"))
+    assert 1 == leader.received.count(("problem.started", "answers_slow r0"))
     assert [] == leader.monitor._of_replicas["r1"], "a replica speaks only of itself"
     cluster.replica = replace(cluster.replica, role="follower")
     leader.run()
-    assert ("problem.ended", "table_failed r0") not in leader.received
+    assert ("problem.ended", "answers_slow r0") not in leader.received
     cluster.replica = replace(cluster.replica, role="leader")
     leader_row = read_node(cluster.context(findings=leader.findings))
     status = read_status(cluster.context(node="ns2"), peers(cluster) | {"ns1": PeerAnswer(leader_row)})

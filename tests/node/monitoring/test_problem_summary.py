@@ -58,6 +58,14 @@ def test_many_broken_zones_do_not_hide_a_fault_of_the_node(cluster: FakeCluster)
     assert f"Cluster {status.cluster} is degraded" in headline(status)
 
 
+def test_many_slow_zones_do_not_hide_a_slow_node() -> None:
+    for zone in (f"z{number}.test" for number in range(FAULTS_MAX)):
+        faults.begin(Fault("answers_slow", "warning", f"the zone {zone} is answered slowly", zone), zone)
+    of_node = Fault("answers_slow", "warning", "the answer table has failed")
+    faults.begin(of_node, "table")
+    assert of_node in faults.present()
+
+
 def test_a_tenant_breaks_only_its_zone(api: Api) -> None:
     cluster = decided(api.cluster)
     cluster.do(PutZone(from_text("sub.example.org"), SETTINGS))

@@ -17,7 +17,7 @@ from node.state.notification import Notification, NotificationError
 from node.util.faults import faults
 
 HOOK = Webhook("https://hooks.example.net/")
-SLOW = SeenProblem("table_failed", "ns2", "warning", "ns2 is slow")
+SLOW = SeenProblem("answers_slow", "ns2", "warning", "ns2 is slow")
 NO_QUORUM = SeenProblem("no_quorum", "", "critical", "no quorum")
 LONG = 30
 """Rounds in which every node has had its turn."""
@@ -90,12 +90,12 @@ class Nodes:
 def test_one_node_notifies_of_beginning_and_end() -> None:
     nodes = Nodes()
     with capture_logs() as lines:
-        assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
-        assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+        assert [("ns1", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW)
+        assert [("ns1", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
     assert [("problem", "warning", "ns2 is slow"), ("resolved", "warning", "resolved: ns2 is slow")] == [
         (body["phase"], body["severity"], body["text"]) for body in nodes.received
     ]
-    logged = [line["event"] for line in lines if line.get("code") == "table_failed"]
+    logged = [line["event"] for line in lines if line.get("code") == "answers_slow"]
     assert ["problem.started"] * 3 + ["problem.ended"] * 3 == logged
 
 
@@ -155,7 +155,7 @@ def test_the_next_leader_sends_only_the_end() -> None:
     nodes.run(LONG, SLOW)
     del nodes.running["ns1"]
     assert [] == nodes.run(LONG, SLOW)
-    assert [("ns2", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+    assert [("ns2", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
 
 
 def test_a_restarted_node_learns_what_it_has_sent() -> None:
@@ -163,7 +163,7 @@ def test_a_restarted_node_learns_what_it_has_sent() -> None:
     nodes.run(LONG, SLOW)
     nodes.start("ns1")
     assert [] == nodes.run(LONG, SLOW)
-    assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+    assert [("ns1", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
 
 
 def test_the_end_is_sent_if_the_sender_stops_right_after_the_beginning() -> None:
@@ -171,7 +171,7 @@ def test_the_end_is_sent_if_the_sender_stops_right_after_the_beginning() -> None
     while not nodes.received:
         nodes.run(1, SLOW)
     del nodes.running["ns1"]
-    assert [("ns2", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+    assert [("ns2", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
 
 
 @pytest.mark.parametrize("names", [("ns1",), ("ns1", "ns2", "ns3")])
@@ -180,7 +180,7 @@ def test_a_problem_that_a_restart_of_all_nodes_solves_gets_one_end(names: tuple[
     nodes.running = {name: nodes.running[name] for name in names}
     while not nodes.received:
         nodes.run(1, SLOW)
-    for expected in ([("ns1", "problem.ended", "table_failed ns2")], []):
+    for expected in ([("ns1", "problem.ended", "answers_slow ns2")], []):
         for name in names:
             nodes.start(name)
         assert expected == nodes.run(LONG)
@@ -194,7 +194,7 @@ def test_an_end_that_could_not_be_sent_survives_a_restart(tmp_path: Path) -> Non
     assert [] == nodes.run(LONG)
     nodes.cannot_send = set()
     nodes.start("ns1")
-    assert [("ns1", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+    assert [("ns1", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
 
 
 def test_the_pager_gets_the_end_of_a_problem_that_is_a_warning_after_a_restart(tmp_path: Path) -> None:
@@ -211,7 +211,7 @@ def test_a_damaged_file_and_a_full_disk_hold_back_no_alarm(tmp_path: Path) -> No
     (tmp_path / "ns1.new").symlink_to("/dev/full")
     with capture_logs() as lines:
         nodes = Nodes(tmp_path)
-        assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
+        assert [("ns1", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW)
     assert 1 == [line["event"] for line in lines].count("alarms.not_saved")
 
 
@@ -220,7 +220,7 @@ def test_a_restart_of_all_nodes_does_not_end_a_problem_that_one_follower_sees(tm
     nodes.run(LONG, SLOW, seen_by="ns3")
     for name in ("ns1", "ns2", "ns3"):
         nodes.start(name)
-    assert [("ns3", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW, seen_by="ns3")
+    assert [("ns3", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW, seen_by="ns3")
 
 
 def test_a_node_that_restarts_without_a_quorum_ends_no_alarm_of_another_node(tmp_path: Path) -> None:
@@ -231,7 +231,7 @@ def test_a_node_that_restarts_without_a_quorum_ends_no_alarm_of_another_node(tmp
     nodes.has_quorum = False
     assert [("ns3", "quorum.lost", "cluster")] == nodes.run(LONG, NO_QUORUM)
     nodes.has_quorum = True
-    assert ("ns3", "problem.ended", "table_failed ns2") in nodes.run(LONG)
+    assert ("ns3", "problem.ended", "answers_slow ns2") in nodes.run(LONG)
 
 
 @pytest.mark.parametrize("content", [b"", b'["\xff', b"[" * 100_000], ids=["empty", "cut", "nested"])
@@ -245,8 +245,8 @@ def test_a_damaged_file_is_logged_and_replaced(content: bytes, tmp_path: Path) -
 
 def test_a_problem_that_one_follower_sees_does_not_flap() -> None:
     nodes = Nodes()
-    assert [("ns3", "problem.started", "table_failed ns2")] == nodes.run(3 * LONG, SLOW, seen_by="ns3")
-    assert [("ns3", "problem.ended", "table_failed ns2")] == nodes.run(LONG)
+    assert [("ns3", "problem.started", "answers_slow ns2")] == nodes.run(3 * LONG, SLOW, seen_by="ns3")
+    assert [("ns3", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
 
 
 def test_a_node_that_dies_has_not_solved_its_problem() -> None:
@@ -259,7 +259,7 @@ def test_a_node_that_dies_has_not_solved_its_problem() -> None:
 def test_another_node_sends_if_the_leader_cannot() -> None:
     nodes = Nodes()
     nodes.cannot_send = {"ns1"}
-    assert [("ns2", "problem.started", "table_failed ns2")] == nodes.run(LONG, SLOW)
+    assert [("ns2", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW)
 
 
 def test_failed_notifications_are_a_problem_and_are_repeated() -> None:
@@ -269,7 +269,7 @@ def test_failed_notifications_are_a_problem_and_are_repeated() -> None:
     assert [] == nodes.run(LONG, SLOW)
     assert ("receiver_failing", "ops") in [(fault.code, fault.subject) for fault in faults.present()]
     nodes.cannot_send = set()
-    assert [("ns1", "problem.started", "table_failed ns2")] == nodes.run(3 * LONG, SLOW)
+    assert [("ns1", "problem.started", "answers_slow ns2")] == nodes.run(3 * LONG, SLOW)
     assert "receiver_failing" not in [fault.code for fault in faults.present()]
 
 
@@ -332,4 +332,4 @@ def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
         await run(NO_QUORUM)
 
     asyncio.run(main())
-    assert [("quorum.lost", "no_quorum"), ("problem.ended", "table_failed")] == sent
+    assert [("quorum.lost", "no_quorum"), ("problem.ended", "answers_slow")] == sent

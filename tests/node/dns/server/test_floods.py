@@ -162,7 +162,7 @@ def test_worker_without_the_compiled_reader_truncates(tmp_path: Path, monkeypatc
         node = Node(has_workers=True)
         async with running(node, tmp_path) as client:
             await fill_places(node, client)
-            assert "reader_rejected" in [fault.code for fault in faults.present()]
+            assert any("passes all queries" in fault.text for fault in faults.present())
             assert shed_response(FLOOD) == await asyncio.get_running_loop().sock_recv(client, 4096)
 
     asyncio.run(run())

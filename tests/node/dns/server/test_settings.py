@@ -116,7 +116,7 @@ def test_no_workers_start_without_the_compiled_reader(
     settings = settings_of(line)
     with structlog.testing.capture_logs() as lines:
         assert 0 == component.count_udp_workers(settings.table)
-    assert ["no_compiled_reader"] * is_problem == [fault.code for fault in faults.present()]
+    assert ["answers_slow"] * is_problem == [fault.code for fault in faults.present()]
     assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))
     assert ["warning"] * is_problem == [result.verdict for result in results]

@@ -9,7 +9,7 @@ import structlog.testing
 from node.dns.table import dependencies, layout, writer
 from node.dns.table.render import Renderer
 from node.state.state import Changed
-from node.util.faults import faults
+from node.util.faults import Fault, faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, NSEC3PARAM, TXT, A, RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes
@@ -31,7 +31,11 @@ def _own_faults(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def failed_zones() -> list[str]:
-    return [fault.subject for fault in faults.present() if fault.code == "table_lacks_zone"]
+    return [
+        fault.subject
+        for fault in faults.present()
+        if fault.code == "answers_slow" and fault.text.startswith("the zone")
+    ]
 
 
 def put(table: AnswerTable, *rrsets: RRset) -> None:
@@ -117,8 +121,12 @@ def test_zone_that_does_not_fit(monkeypatch: pytest.MonkeyPatch, changed: Change
     table = AnswerTable(large.zones)
     assert_fails_alone(table)
     assert "does not fit" in faults.present()[0].text
-    faults.end_all("table_lacks_zone")
+    faults.end_all("answers_slow")
+    other_cause = Fault("answers_slow", "warning", "the TCP worker has failed")
+    faults.begin(other_cause, "TCP worker")
     table.writer.report_failed_zones()
+    assert other_cause in faults.present()
+    faults.end("answers_slow", "TCP worker")
     assert ["bad.good"] == failed_zones()
     del large.zones[BAD]
     table.change(large.zones, changed)

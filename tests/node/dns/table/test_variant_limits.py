@@ -38,7 +38,11 @@ def prepared(server: Server) -> list[str]:
 
 
 def full_zones() -> list[str]:
-    return [fault.subject for fault in faults.present() if fault.code == "table_lacks_variants"]
+    return [
+        fault.subject
+        for fault in faults.present()
+        if fault.code == "answers_slow" and "by class or weight" in fault.text
+    ]
 
 
 def test_failed_endpoint_is_gone_before_all_names_are_rendered(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import SHORT_BYTES_MAX
 from node.api.http.worker_threads import JobQueue
-from node.state.apply.write_rates import BURST_S, processor_share
+from node.cluster.write_rates import BURST_S, processor_share
 from node.state.shares import client_of, owner_of
 from node.state.state import State
 from node.util.cancellation import NeedsThread, run_briefly

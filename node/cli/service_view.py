@@ -28,6 +28,12 @@ from node.responses.status import ClusterStatus
 from node.util.text import format_duration, format_wait, pluralize
 
 T = TypeVar("T")
+_KEYS_IN_WORDS = (
+    *("zone", "ttl", "ttl_min", "mode", "fail_open"),
+    *("interval", "timeout", "rise", "fall"),
+    *("flap_limit", "prefer", "selection", "when_down", "fallback", "separate_families", "family", "failback"),
+)
+"""The keys of a service that ``show`` describes in its own words. It prints all others as they are written."""
 
 
 def show_overrides(out: Printer, word: str, reply: OverridesChanged) -> None:
@@ -143,6 +149,9 @@ def host_lines(service: ServiceRow) -> list[str]:
 
 def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
     """Return the settings that differ from the defaults."""
+    from node.health.service import Service  # slow to import, and most commands do not need it
+    from node.util.fields import options
+
     lines = []
     limit, failback = definition.flap_limit, definition.failback
     if not isinstance(limit, bool):
@@ -162,6 +171,10 @@ def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
         lines.append(f"failback  manual: qdns endpoint failback '{service.fqdn}/*'")
     elif failback != "auto":
         lines.append(f"failback  after being up for {failback}")
+    for field in options(Service):
+        value = service.definition.get(field.name, field.default)
+        if field.name not in _KEYS_IN_WORDS and value != field.default:
+            lines.append(f"{field.name}  {field.write_typed(value)}")
     return lines
 
 

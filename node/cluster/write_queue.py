@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
-from node.state.apply.write_rates import processor_share, quick_entries_max
+from node.cluster.write_rates import processor_share, quick_entries_max
 from node.state.model.command import BatchCommand, CommitImport, Entry, StageImport, encode
 from node.state.shares import owner_of
 from node.state.state import Refused, State

@@ -5,25 +5,13 @@ from typing import Any, NamedTuple
 
 from node.api.http.body_data import read_data
 from node.api.http.problem_details import Problem, invalid_body
-from node.health.check import OPTIONS, PORTLESS_KINDS, SCHEMES, Check, TlsRequirements
+from node.health.check import CHECK_TYPES, OPTIONS, PORTLESS_KINDS, SCHEMES, Check, TlsRequirements
 from node.util.fields import Field, keys_of, options, to_data
 
-KINDS = {
-    "http": "HTTP",
-    "https": "HTTPS",
-    "tcp": "TCP connection",
-    "tls": "TLS handshake",
-    "icmp": "Ping",
-    "dns": "DNS query",
-    "udp": "UDP",
-    "grpc": "gRPC",
-    "grpcs": "gRPC over TLS",
-    "exec": "Program on the nodes",
-    "push": "Heartbeats from the endpoint",
-    "none": "No check",
-}
+KINDS = {scheme: row.label for scheme, row in CHECK_TYPES.items() if scheme != "composite"}
 """The schemes of checks, with their labels. The form can keep a composite check, but not edit it."""
-_HTTP = ("http", "https")
+PORT_SCHEMES = [scheme for scheme, row in CHECK_TYPES.items() if row.default_port is not None]
+UNPROBED_SCHEMES = [scheme for scheme, row in CHECK_TYPES.items() if not row.is_probed]
 _KEYS_IN_URL = ("query_name", "query_type", "service")
 
 
@@ -34,10 +22,15 @@ class CheckField(NamedTuple):
     schemes: tuple[str, ...]
 
 
+def schemes_with(option: str) -> list[str]:
+    """Return the schemes whose checks read this field of ``Check``."""
+    return [scheme for scheme, kind in SCHEMES.items() if option in OPTIONS[kind]]
+
+
 def _check_fields() -> list[CheckField]:
     fields = []
     for key in (*(keys_of(Check)[name] for name in _KEYS_IN_URL), *options(Check)):
-        schemes = [scheme for scheme, kind in SCHEMES.items() if key.attribute in OPTIONS[kind]]
+        schemes = schemes_with(key.attribute)
         if key.name in ("verify", "credentials"):  # without TLS, gRPC has no use for them
             schemes.remove("grpc")
         fields.append(CheckField(key, tuple(schemes)))
@@ -56,9 +49,7 @@ def shown_values(check: Check) -> dict[str, str]:
     """Return the text of each field for a check; empty for a default."""
     values = {
         "kind": scheme_of(check),
-        "port": ""
-        if (check.kind, check.port) in (("http", 80), ("https", 443), ("dns", 53))
-        else str(check.port or ""),
+        "port": "" if check.port == CHECK_TYPES[scheme_of(check)].default_port else str(check.port or ""),
         "path": check.path,
         "command": check.command,
         "lease": f"{check.lease_s}s",
@@ -108,11 +99,11 @@ def _read_url(sent: Mapping[str, str], scheme: str) -> tuple[str, str]:
     if SCHEMES[scheme] in PORTLESS_KINDS:
         return "kind", f"{scheme}://{{}}"
     port = sent.get("port", "")
-    is_optional = scheme in (*_HTTP, "dns")
+    is_optional = bool(CHECK_TYPES[scheme].default_port)
     if (port or not is_optional) and not (port.isdecimal() and 1 <= int(port[:6]) <= 65_535):
         raise invalid_body([("/port", "enter a port from 1 to 65535")])
     url = f"{scheme}://{{}}:{port}" if port else f"{scheme}://{{}}"
-    if scheme not in _HTTP:
+    if scheme not in schemes_with("path"):
         return "port", url
     if "://" in sent.get("path", "").partition("?")[0]:
         raise invalid_body([("/path", "enter only the path, such as /health")])
@@ -124,9 +115,9 @@ def _options_without_field(present: Check | None, scheme: str) -> dict[str, Any]
         return {}
     written = to_data(present)
     kept: dict[str, Any] = {
-        name: written[name] for name in ("headers", "body") if name in written and scheme in _HTTP
+        name: written[name] for name in ("headers", "body") if name in written and scheme in schemes_with(name)
     }
-    if "tls" in written and scheme in ("https", "tls"):
+    if "tls" in written and scheme in schemes_with("warn_expiry_days"):
         kept["tls"] = written["tls"] | {"verify": TlsRequirements().verify}  # the field ``verify`` decides
     return kept
 

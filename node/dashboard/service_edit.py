@@ -19,9 +19,8 @@ from node.dashboard import check_form
 from node.dashboard.layout import form, page, redirect_after, render_page
 from node.dashboard.preview import call_api, read_fields
 from node.dashboard.service_pages import propose_override, render_service_page, run_test, service_path
-from node.health.check import Check
-from node.health.combinations import PROBE_KEYS
-from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint
+from node.health.check import CHECK_TYPES, Check
+from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint, probe_fields
 from node.responses.builders.services import full_row
 from node.responses.probes import ServiceTestRow
 from node.state.preference import describe_missing_sites
@@ -43,11 +42,15 @@ _ROWS_MIN = 2
 
 def _form_values(context: ApiContext, check: Check) -> dict[str, Any]:
     return {
+        "check_types": CHECK_TYPES,
         "kinds": check_form.KINDS,
+        "schemes_with": check_form.schemes_with,
+        "port_schemes": check_form.PORT_SCHEMES,
+        "unprobed_schemes": check_form.UNPROBED_SCHEMES,
         "check_fields": check_form.FIELDS,
         "check": check_form.shown_values(check),
         "keys": keys_of(Service),
-        "probe_keys": PROBE_KEYS,
+        "probe_fields": probe_fields(),
         "defaults": to_data(context.state().whole.service_defaults),
     }
 
@@ -56,8 +59,9 @@ def _read_settings(sent: Mapping[str, str], present: Service | None) -> dict[str
     """Return the definition of a service with the form's settings; all others stay. Raises ``Problem``."""
     written = read_fields(sent, Service, {} if present is None else to_data(present))
     written["healthcheck"] = check_form.read_check_fields(sent, None if present is None else present.check)
-    if sent["kind"] in ("none", "push"):  # the form hides these fields
-        written = {key: value for key, value in written.items() if key not in PROBE_KEYS}
+    if not CHECK_TYPES[sent["kind"]].is_probed:  # the form hides these fields
+        for field in probe_fields():
+            written.pop(field.name, None)
     return written
 
 

@@ -20,7 +20,6 @@ from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, from_text, plain, to_text
 from node.zone.rrset import BadRdata, type_from_text, type_to_text
 
-PORTLESS_KINDS = ("icmp", "exec", "composite", "push", "none")
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A method or a header's name (RFC 9110 section 5.6.2)."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
@@ -36,6 +35,54 @@ CheckKind = Literal[
     "http", "https", "tcp", "tls", "dns", "udp", "icmp", "grpc", "exec", "composite", "push", "none"
 ]
 CHECK_KINDS: tuple[CheckKind, ...] = get_args(CheckKind)
+
+
+class CheckType(NamedTuple):
+    """What the parser and the dashboard's form need to know about a type of check."""
+
+    kind: CheckKind
+    label: str
+    default_port: int | None
+    """0 if a port must be given, and None if the check has no port."""
+    options: tuple[str, ...]
+    """The fields of ``Check`` that it reads, beside ``port``."""
+    is_probed: bool = True
+
+
+_HTTP = (
+    "path",
+    "method",
+    "host",
+    "expect_status",
+    "expect_body",
+    "headers",
+    "body",
+    "follow_redirects",
+    "credentials",
+    "verify",
+)
+_GRPC = ("host", "tls", "verify", "grpc_service", "credentials")
+CHECK_TYPES: Mapping[str, CheckType] = {
+    "http": CheckType("http", "HTTP", 80, _HTTP),
+    "https": CheckType("https", "HTTPS", 443, (*_HTTP, "warn_expiry_days")),
+    "tcp": CheckType("tcp", "TCP connection", 0, ("send", "expect")),
+    "tls": CheckType("tls", "TLS handshake", 0, ("host", "verify", "warn_expiry_days", "credentials")),
+    "icmp": CheckType("icmp", "Ping", None, ()),
+    "dns": CheckType("dns", "DNS query", 53, ("query_name", "query_type", "expect_rcodes", "expect")),
+    "udp": CheckType("udp", "UDP", 0, ("send", "expect")),
+    "grpc": CheckType("grpc", "gRPC", 0, _GRPC),
+    "grpcs": CheckType("grpc", "gRPC over TLS", 0, _GRPC),
+    "exec": CheckType("exec", "Program on the nodes", None, ("command",)),
+    "push": CheckType("push", "Heartbeats from the endpoint", None, ("lease_s",), is_probed=False),
+    "none": CheckType("none", "No check", None, (), is_probed=False),
+    "composite": CheckType("composite", "Several checks", None, ("parts", "min_passing")),
+}
+"""By the scheme of the URL, in the order of the form. The last two have no URL."""
+SCHEMES = {scheme: row.kind for scheme, row in CHECK_TYPES.items() if scheme not in ("none", "composite")}
+PORTLESS_KINDS = tuple(row.kind for row in CHECK_TYPES.values() if row.default_port is None)
+OPTIONS: Mapping[str, tuple[str, ...]] = {row.kind: row.options for row in CHECK_TYPES.values()}
+assert set(OPTIONS) == set(CHECK_KINDS)
+
 _DAY_MS = 86_400_000
 _URL_CHARACTERS = "".join(map(chr, range(33, 127)))
 _TEXT = re.compile(
@@ -47,20 +94,6 @@ _RANGE_END = re.compile(r"-(?:(\\[uUN])|\\?([^\x00-\xff]))")
 _WIDEST_RANGE = 0xFFFF
 _WIDE_RANGES_MAX = 8
 _COMMAND = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-_PORTS = {"http": 80, "https": 443, "dns": 53}
-SCHEMES: dict[str, CheckKind] = {
-    "http": "http",
-    "https": "https",
-    "tcp": "tcp",
-    "tls": "tls",
-    "dns": "dns",
-    "udp": "udp",
-    "icmp": "icmp",
-    "grpc": "grpc",
-    "grpcs": "grpc",
-    "exec": "exec",
-    "push": "push",
-}
 EXAMPLES = 'write it like "http://{}:80/health" or "tcp://{}:5432"'
 
 
@@ -557,8 +590,8 @@ def _port(text: str, scheme: str, digits: str | None) -> int:
             raise BadCheck(f'"{text}": a check of kind {scheme} has no port')
         return 0
     if digits is None:
-        if scheme in _PORTS:
-            return _PORTS[scheme]
+        if default_port := CHECK_TYPES[scheme].default_port:
+            return default_port
         raise BadCheck(f'"{text}" has no port', suggestion=EXAMPLES)
     if not digits.isascii() or not digits.isdigit() or not 1 <= int(digits[:6]) <= 65_535:
         raise BadCheck(f'"{text}": a port is a number from 1 to 65535')
@@ -600,35 +633,6 @@ _READERS: dict[str, Callable[[str, int, str, str], Check]] = {
     "grpcs": _grpc,
     "dns": _dns,
 }
-
-_HTTP = (
-    "path",
-    "method",
-    "host",
-    "expect_status",
-    "expect_body",
-    "headers",
-    "body",
-    "follow_redirects",
-    "credentials",
-    "verify",
-)
-OPTIONS: Mapping[str, tuple[str, ...]] = {
-    "http": _HTTP,
-    "https": (*_HTTP, "warn_expiry_days"),
-    "tcp": ("send", "expect"),
-    "tls": ("host", "verify", "warn_expiry_days", "credentials"),
-    "dns": ("query_name", "query_type", "expect_rcodes", "expect"),
-    "udp": ("send", "expect"),
-    "icmp": (),
-    "grpc": ("host", "tls", "verify", "grpc_service", "credentials"),
-    "exec": ("command",),
-    "composite": ("parts", "min_passing"),
-    "push": ("lease_s",),
-    "none": (),
-}
-"""The fields of ``Check`` that each kind reads, beside ``port``."""
-assert set(OPTIONS) == set(CHECK_KINDS)
 
 
 def has_option(kind: str, option: str) -> bool:

@@ -10,13 +10,11 @@ import msgspec
 
 from node.health.check import Check
 from node.health.selection import split_families
-from node.health.service import Endpoint, HealthSettings, Service, host_names
-from node.util.fields import keys_of
+from node.health.service import Endpoint, HealthSettings, Service, host_names, probe_fields
+from node.util.fields import to_data
 from node.util.text import format_seconds
 from node.zone.name import ROOT
 from node.zone.rrset import rdata_from_input
-
-PROBE_KEYS = ("interval", "timeout", "recheck", "rise", "fall")
 
 
 class Conflict(NamedTuple):
@@ -135,11 +133,11 @@ def _standby_conflicts(service: Service) -> Iterator[Conflict]:
 
 
 def _probe_conflicts(service: Service, defaults: HealthSettings) -> Iterator[Conflict]:
-    fields = (keys_of(HealthSettings)[key] for key in PROBE_KEYS)
+    written_defaults = to_data(defaults)
     given = [
         field.name
-        for field in fields
-        if getattr(service, field.attribute) != getattr(defaults, field.attribute)
+        for field in probe_fields()
+        if field.write(getattr(service, field.attribute)) != written_defaults.get(field.name, field.default)
     ]
     if service.check.kind == "push":
         for key in given:

@@ -1,12 +1,8 @@
 """Events in responses and pages."""
 
-from collections.abc import Callable
-from itertools import islice
-
 from node.responses.events import EventRow
 from node.responses.times import format_time
-from node.state.changes.older_events import iter_kept_events
-from node.state.state import Event, State
+from node.state.state import Event
 from node.state.texts.events import event_text
 
 
@@ -23,8 +19,3 @@ def event_row(event: Event) -> EventRow:
         reason=event.reason,
         data=event.data,
     )
-
-
-def newest_event_rows(state: State, count: int, is_wanted: Callable[[Event], bool]) -> list[EventRow]:
-    """Show the newest events that are wanted, newest first."""
-    return [event_row(event) for event in islice(filter(is_wanted, iter_kept_events(state)), count)]

@@ -9,7 +9,6 @@ that takes another one's ``modifiedIndex`` for its own would believe that it hol
 
 import time
 from bisect import bisect_left
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import cached_property
 from math import ceil
@@ -112,14 +111,6 @@ class KeyTree:
         if node is None or rrset is None or rrset.disabled:
             return None, 0
         return rrset, node.index
-
-    def names_below(self, name: Name) -> Iterator[Name]:
-        """Yield the name and all names below it, of every zone."""
-        for zone in self._state.zones.values():
-            if is_within(name, zone.name):
-                yield from self._context.order.below(zone, name)
-            elif is_within(zone.name, name):
-                yield from self._context.order.after(zone, None)
 
     def _directory(self, name: Name, *, recursive: bool) -> Node:
         index, nodes = self._own_nodes(name)

@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 import structlog
 from msgspec.structs import replace
 
+from node.cluster.write_rates import WriteRates, extra_writes
 from node.dns.server.transfer_client import (
     BadTransferResponse,
     IncomingTransfer,
@@ -28,7 +29,6 @@ from node.dns.server.transfer_client import (
 from node.dns.tsig import SharedKey
 from node.state.apply import secondary_zones
 from node.state.apply.health_evaluation import format_some
-from node.state.apply.write_rates import WriteRates, extra_writes
 from node.state.changes.staging import stage_changes
 from node.state.model.command import Command, StageImport
 from node.state.model.command_types import Change, DeleteRRset

@@ -1,7 +1,7 @@
 """Set quotas, and keep zones within theirs.
 
 ``refuse_excess`` looks at what an entry has led to, so it covers every way to write. It refuses only growth: a zone
-above its quota can always shrink. ``node.state.apply.write_rates`` has the quotas of clients.
+above its quota can always shrink. ``node.cluster.write_rates`` has the quotas of clients.
 """
 
 from collections import Counter

@@ -18,10 +18,9 @@ from node.api.http.http_types import Download
 from node.api.http.routes import find_route
 from node.api.loop_thread import LoopThread
 from node.cli.client import Client, _quota_wait_s
-from node.cluster import write_queue
+from node.cluster import write_queue, write_rates
 from node.cluster.main_loop import MainLoop
 from node.cluster.proposer import Proposer
-from node.state.apply import write_rates
 from node.state.apply.tokens import TOKEN
 from node.state.model.command import Command, Entry, decode
 from node.state.model.command_types import ApiToken

@@ -6,9 +6,9 @@ from unittest.mock import patch
 import pytest
 
 from node.api.context import ATTEMPTS_MAX
+from node.cluster.write_rates import WriteRates
 from node.probe.permissions import CheckPermissions
 from node.state.apply import tokens
-from node.state.apply.write_rates import WriteRates
 from node.state.model.command_types import ApiToken, PutUser
 from node.state.name_servers import source_zone
 from node.zone.name import plain

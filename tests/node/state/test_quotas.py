@@ -6,12 +6,12 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
+from node.cluster.write_rates import WriteRates
 from node.health.service import Endpoint
 from node.state import snapshot
 from node.state.apply.classes import CLASS
 from node.state.apply.quotas import NAME_BYTES, QUOTA, zone_usage
 from node.state.apply.secondary_zones import SECONDARY_ZONE
-from node.state.apply.write_rates import WriteRates
 from node.state.apply.zone_import import ZONE_IMPORTS_MAX
 from node.state.machine import apply_entry
 from node.state.model.class_types import ChangeClassRRset, ClientClass

@@ -3,13 +3,20 @@
 It writes to the file what entries with new things do before the upgrade is finished, for the old version to compare.
 """
 
+import asyncio
 import base64
+import contextlib
+import io
+import re
 import sys
 from pathlib import Path
 from typing import Any
 
+import httpx
 import msgspec
 
+from node.api.server import ApiServer
+from node.cli.main import main
 from node.state import backup, snapshot
 from node.state.all_kinds import KINDS
 from node.state.model.command import (
@@ -30,6 +37,7 @@ from raft.formats import FORMAT
 from tests.node.api.conftest import KEYRING, SEED, Api, FakeCluster
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, service
 from tests.support.api.cluster_tables import Node
+from tests.support.api.server import serve
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import apply_record, describe
 from tests.support.releases.histories import restore_commands
@@ -120,6 +128,21 @@ def check_api() -> None:
         assert response.is_success, response.text
     assert "red" == api.get("/v1/labels/shop").json()["colour"]
     assert '"warm_up":"10s"' in api.get("/v1/services/shop.example.org").text.replace(" ", "")
+    check_setting_is_shown(cluster)
+
+
+def check_setting_is_shown(cluster: FakeCluster) -> None:
+    """Check that the dashboard's form and ``qdns service show`` have the new setting of the service shop."""
+    form = Api(cluster).get("/services/shop.example.org/settings").text
+    assert re.search(r'<input [^>]*name="warm_up"[^>]*value="10s"', form), "the form lacks the setting"
+
+    async def show(server: ApiServer, _client: httpx.AsyncClient) -> None:
+        words = ["service", "show", "shop.example.org", "--api", f"http://{server.addresses[0]}"]
+        await asyncio.to_thread(main, words)
+
+    with contextlib.redirect_stdout(io.StringIO()) as output:
+        serve(cluster, show, limit_s=60)
+    assert "warm_up  10s" in output.getvalue().splitlines(), output.getvalue()
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 """Rules for the repository: imports, texts, help and documentation."""
 
+import ast
 import re
 import tomllib
 from collections.abc import Iterator
@@ -14,6 +15,8 @@ from tests.support.repository import list_files
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
+CODE_LINES_MAX = 91_681
+"""The cap on lines of code in node/ and raft/. A commit that raises it changes nothing else, and says why."""
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),
     "dnslib": ("node/dns/message.py", "node/dns_client.py"),
@@ -54,6 +57,47 @@ def test_public_class_names_are_unique() -> None:
         for name in re.findall(r"^class ([A-Z]\w*)", path.read_text(), re.MULTILINE):
             paths_by_name.setdefault(name, []).append(str(path.relative_to(ROOT)))
     assert {} == {name: paths for name, paths in paths_by_name.items() if len(paths) > 1}
+
+
+def count_code_lines(source: str) -> int:
+    """Count the lines of a module, except for blank lines, comments, docstrings and imports."""
+    lines = enumerate(source.split("\n"), start=1)
+    code_lines = {number for number, line in lines if line.strip() and not line.lstrip().startswith("#")}
+    for node in ast.walk(ast.parse(source)):
+        # Any string that stands alone is a docstring, also the one below a constant or a field.
+        is_docstring = (
+            isinstance(node, ast.Expr)
+            and isinstance(node.value, ast.Constant)
+            and isinstance(node.value.value, str)
+        )
+        if is_docstring or isinstance(node, ast.Import | ast.ImportFrom):
+            code_lines.difference_update(range(node.lineno, node.end_lineno + 1))
+    return len(code_lines)
+
+
+def test_explanations_and_imports_are_not_counted() -> None:
+    source = '''"""A module."""
+from os import (
+    getpid,
+)
+
+# A comment.
+TEXT = """one
+two"""  # both lines count
+"""What the constant means."""
+
+
+def run():
+    """A docstring
+    of two lines."""
+    return getpid()
+'''
+    assert 4 == count_code_lines(source)
+
+
+def test_program_stays_below_the_cap_on_lines() -> None:
+    """If this fails, look for something to delete. Never pack code to meet the cap."""
+    assert sum(count_code_lines(path.read_text()) for path in SOURCES) <= CODE_LINES_MAX
 
 
 def test_no_machine_paths_in_texts() -> None:

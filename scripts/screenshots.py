@@ -4,7 +4,7 @@
     python -m scripts.screenshots --out DIR --nodes 1 --width 1440 --width 390 --theme dark / /zones/example.com
     python -m scripts.screenshots --nodes 1 --serve    print the address, and run until Ctrl-C
 
-The cluster listens on free ports of the loopback network. It needs Chromium and the extra "test".
+The cluster listens on free ports of the loopback network. It needs chromium-headless-shell and the extra "test".
 """
 
 import base64
@@ -189,7 +189,9 @@ def demo_cluster(nodes: int, *, is_empty: bool) -> Iterator[str]:
 def photograph(url: str, pictures: list[tuple[Path, str, int, Any]], *, is_full_page: bool) -> None:
     """Take pictures, each given by its file, path, width in pixels and theme."""
     with sync_playwright() as driver:
-        browser = driver.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-sandbox"])
+        browser = driver.chromium.launch(
+            executable_path=shutil.which("chromium-headless-shell"), args=["--no-sandbox"]
+        )
         page = browser.new_page(base_url=url)
         for file, path, width, theme in pictures:
             page.set_viewport_size({"width": width, "height": 900})

@@ -49,13 +49,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
-def pytest_xdist_auto_num_workers(config: pytest.Config):
-    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones longer.
-
-    Live tests get only one more, because each of them can keep several nodes busy at once.
-    """
+def pytest_xdist_auto_num_workers():
+    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones longer."""
     cores = yield
-    return cores + 2 if "not live" in config.option.markexpr else cores + 1
+    return cores + 2
 
 
 @pytest.hookimpl(wrapper=True)

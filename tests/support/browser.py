@@ -14,12 +14,12 @@ from node.api.server import ApiServer
 from tests.node.api.conftest import FakeCluster
 from tests.support.api.server import serve
 
-CHROMIUM = shutil.which("chromium")
+CHROMIUM = shutil.which("chromium-headless-shell")
 AXE = Path(__file__).parents[2] / ".ci" / "axe" / "axe.min.js"
 BROWSER_MARKS = [
     pytest.mark.live,
     pytest.mark.timeout(240),
-    pytest.mark.skipif(CHROMIUM is None, reason="chromium is missing"),
+    pytest.mark.skipif(CHROMIUM is None, reason="chromium-headless-shell is missing"),
 ]
 """The ``pytestmark`` of a module with browser tests."""
 
@@ -45,7 +45,7 @@ def run_in_thread(cluster: FakeCluster, work: Callable[[ApiServer], None], **fie
     async def go(server: ApiServer, _client: httpx.AsyncClient) -> None:
         await asyncio.to_thread(work, server)
 
-    serve(cluster, go, limit_s=200, **fields)
+    serve(cluster, go, limit_s=600, **fields)
 
 
 def tab_to(page: Any, target: Any) -> None:

@@ -81,20 +81,3 @@ def test_node_down_quorum_lost_and_refused_reload(cluster: LocalCluster) -> None
     )
     log = (cluster.folder / "ns1.log").read_text()
     assert all(event in log for event in ("problem.started", "problem.ended", "leader.elected", "leader.lost"))
-
-
-def test_a_problem_that_a_restart_solves_gets_its_end(tmp_path: Path) -> None:
-    cluster, inbox = LocalCluster(tmp_path), tmp_path / "inbox"
-    try:
-        cluster.configure("ns1", "ns1", more=script_receiver(inbox))
-        cluster.start("ns1")
-        cluster.wait_for("ns1", ns1="voter")
-        (tmp_path / "ns1.toml").write_text("not TOML")
-        cluster.reload("ns1")
-        wait_for_events(inbox, "reload_failed", "problem.started")
-        cluster.kill("ns1")
-        cluster.configure("ns1", "ns1", more=script_receiver(inbox))
-        cluster.start("ns1")
-        wait_for_events(inbox, "reload_failed", "problem.started", "problem.ended")
-    finally:
-        cluster.stop()

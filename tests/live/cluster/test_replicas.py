@@ -155,6 +155,7 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     start_with_record(cluster, REPLICA)
     restart(cluster, VOTER, NEXT_VERSION)
     wait_state(cluster, VOTER, REPLICA, "connected")
+    wait_state(cluster, VOTER, VOTER, "ready")
     assert f"upgrade {REPLICA} next" in cluster.qdns("upgrade", "finish", "--yes", by=VOTER, code=7)
     cluster.terminate(REPLICA)
     wait_state(cluster, VOTER, REPLICA, "unreachable")

@@ -42,13 +42,19 @@ RESCAN_PERIODS = 60
 """Periods between two scans while the members are unchanged. The scans catch refused changes and restored zones."""
 
 
-async def follow_nodes(cluster: Cluster, is_writable: Callable[[Name], bool]) -> None:
-    """Run on every node. ``is_writable`` says whether a limited client can write the addresses of a name."""
+async def follow_nodes(
+    cluster: Cluster, is_writable: Callable[[Name], bool], has_tenant: Callable[[Name], bool]
+) -> None:
+    """Run on every node. The functions are those of ``AddressWriters``."""
+    checked_index = -1
     seen: dict[str, str] = {}
     periods = 0
     while True:
         await next_period(PERIOD_S)
         status, state = cluster.status(), cluster.state
+        if status.has_quorum and state.index != checked_index:
+            checked_index = state.index
+            await mark_first_zone(cluster, has_tenant)
         if status.role != "leader" or not status.has_quorum or not status.ready:
             seen = {}
             continue
@@ -69,20 +75,17 @@ async def follow_nodes(cluster: Cluster, is_writable: Callable[[Name], bool]) ->
                 )  # the status reports the old address
 
 
-async def watch_first_zone(cluster: Cluster, has_tenant: Callable[[Name], bool]) -> None:
-    """Record that a limited client can change the name servers of the first zone.
+async def mark_first_zone(cluster: Cluster, has_tenant: Callable[[Name], bool]) -> None:
+    """Record in the log if a limited client can change the name servers of the first zone.
 
     Otherwise a customer could point them at a server of its own, and they would be the default again when its token expires.
     Every node does this, as each knows only the keys and tokens of its own configuration file.
     """
-    while True:
-        await next_period(PERIOD_S)
-        status, state = cluster.status(), cluster.state
-        first = first_zone(state)
-        if status.has_quorum and not first.has_had_tenant and is_foreign(state, first.zone, has_tenant):
-            marked = replace(first, has_had_tenant=True)
-            command = FIRST_ZONE.put(marked, FIRST_ZONE.index_of(state, SINGLE_KEY))
-            await cluster.propose(command, actor=status.node)  # if it fails, the next period repeats it
+    state = cluster.state
+    first = first_zone(state)
+    if not first.has_had_tenant and is_foreign(state, first.zone, has_tenant):
+        command = FIRST_ZONE.put(replace(first, has_had_tenant=True), FIRST_ZONE.index_of(state, SINGLE_KEY))
+        await cluster.propose(command, actor=cluster.status().node)  # if it fails, the next change repeats it
 
 
 def may_follow(state: State, apex: Name, server: Name, is_writable: Callable[[Name], bool]) -> bool:

@@ -18,7 +18,7 @@ from node import dns_client
 from node.cli.machine.join_token import parse_join_token
 from node.cluster import delegation_checks, parent_ds
 from node.cluster.address_rights import AddressRights
-from node.cluster.node_records import may_follow, plan_changes, watch_first_zone
+from node.cluster.node_records import mark_first_zone, may_follow, plan_changes
 from node.dashboard import node_pages
 from node.responses.nodes import JoinInfo
 from node.state.model.command import Command, Member
@@ -339,13 +339,11 @@ def test_operator_can_name_a_zone_that_a_limited_client_may_write(api: Api) -> N
 def test_default_does_not_return_when_the_customer_leaves(api: Api) -> None:
     async def propose(command: Command, actor: str) -> None:
         api.cluster.do(command)
-        raise asyncio.CancelledError  # the task has no other end
 
     add_client(api, "write zone=first.com")
-    status = SimpleNamespace(node="ns1", has_quorum=True)
+    status = SimpleNamespace(node="ns1")
     leader = SimpleNamespace(state=api.cluster.state, status=lambda: status, propose=propose)
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(asyncio.wait_for(watch_first_zone(leader, api.context.delegations.has_tenant), 30))
+    asyncio.run(mark_first_zone(leader, api.context.delegations.has_tenant))
     add_client(api, "read")
     assert ["ns1.second.com.", "ns2.second.com."] == create(api, "second.com")
     assert "others may change the name servers of first.com" in api.get("/v1/audit").text

@@ -37,7 +37,7 @@ uint32_t admit(struct backlog *backlog, const uint8_t *packet, int bytes, const 
 int write_shed_response(uint8_t *packet, int bytes, const struct question *q)
 {
     bool adds_opt = has_opt(packet, bytes, q);
-    packet[2] = (uint8_t)(0x82 | (packet[2] & 1));
+    packet[2] = (uint8_t)(0x86 | (packet[2] & 1)); /* QR, AA, TC, and the query's RD */
     packet[3] &= 0x10;
     memset(packet + 6, 0, 5);
     packet[11] = adds_opt;

@@ -98,8 +98,8 @@ def shed_response(packet: bytes) -> bytes:
     opt = _read_opt(packet, question)
     if opt:  # a payload of 512 bytes, version 0, the DO bit of the query, and no options
         opt = _OPT_START + bytes((2, 0, 0, 0, opt[7] & 0x80, 0, 0, 0))
-    # 0x82 is QR and TC, 1 is RD, and 0x10 is CD.
-    header = bytes((0x82 | packet[2] & 1, packet[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, bool(opt)))
+    # 0x86 is QR, AA and TC, 1 is RD, and 0x10 is CD.
+    header = bytes((0x86 | packet[2] & 1, packet[3] & 0x10, 0, 1, 0, 0, 0, 0, 0, bool(opt)))
     return packet[:2] + header + question + opt
 
 

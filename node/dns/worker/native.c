@@ -575,7 +575,7 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
     if (verdict == VERDICT_CUT) {
         count(r, COUNT_CUT, 1);
         is_cut = true;
-        flags = 0x8200;
+        flags = 0x8600; /* QR, AA and TC, as in truncated_response */
         q.options.bytes = 0;
         q.options.nsid = NULL;
         opt = constants->opts;

@@ -215,4 +215,6 @@ def test_response_of_rate_limit_is_signed() -> None:
     packet, query = signed(key())
     view = View(ZONES, ready=True, node="ns1", settings=RespondSettings(keys={key().name: key()}))
     response = sign_substitute(packet, truncated_response(packet, view), view, int(time.time()))
-    assert dns.message.from_wire(response, dnspython_key(key()), query.mac).had_tsig
+    answer = dns.message.from_wire(response, dnspython_key(key()), query.mac)
+    assert answer.had_tsig
+    assert dns.flags.QR | dns.flags.AA | dns.flags.TC == answer.flags & ~dns.flags.RD

@@ -13,10 +13,10 @@ from structlog.testing import capture_logs
 
 from node.dns.rate_limit import LimiterSettings
 from node.dns.server.dns_server import DnsServer, DnsSettings
-from node.dns.server.shedding_report import REPORT_S, SheddingReport
+from node.dns.server.shedding_report import QUERIES_SHED, REPORT_S, SheddingReport
 from node.dns.sockets import read_address
 from node.dns.time_share import TURN_S
-from node.dns.worker import process, supervisor
+from node.dns.worker import process, stats, supervisor
 from node.dns.worker.backlog import PLACES, WAIT_S_MAX, shed_response
 from node.dns.worker.policy import Policy
 from node.dns.worker.supervisor import SupervisorSettings
@@ -53,7 +53,7 @@ class Node:
         return self.now_s
 
     def shed_count(self) -> int:
-        return self.share.shed + (self.workers.shed_count() if self.workers else 0)
+        return self.share.shed + (self.workers.count(stats.SHED) if self.workers else 0)
 
 
 async def until(condition: Callable[[], object], pause_s: float = 0.001) -> None:
@@ -287,7 +287,7 @@ def test_connection_waits_and_loses_nothing(tmp_path: Path) -> None:
 
 def test_shedding_is_a_problem_and_is_logged_once_a_minute(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(faults, "_faults", {})
-    report = SheddingReport(5)
+    report = SheddingReport(5, QUERIES_SHED, "dns.shedding")
     with capture_logs() as lines:
         report.update(5, 0)
         assert [] == faults.present()

@@ -2,6 +2,7 @@
 
 import base64
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -149,3 +150,12 @@ def test_target_of_an_mx_outside_the_zone(api: Api, rdatas: list[str], expected:
         (warning,) = warnings
         assert expected in warning
         assert warning in checked(api)
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_write_says_if_dns_lacks_it(api: Api, monkeypatch: pytest.MonkeyPatch, is_answered: bool) -> None:
+    monkeypatch.setattr("node.api.dispatch.WRITE_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(api.context.cluster, "wait_applied", AsyncMock(return_value=is_answered))
+    response = api.put("/v1/zones/example.org/rrsets/new.example.org/A", json={"rdatas": ["192.0.2.9"]})
+    assert 200 == response.status_code
+    assert is_answered != ("still gives the old answers" in response.headers.get("Qdns-Warning", ""))

@@ -1,7 +1,7 @@
 """Warnings about records and endpoints that are not served as a client may expect."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 
 from msgspec.structs import replace
 
@@ -43,7 +43,9 @@ from node.state.state import (
 )
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
+    can_lose_family,
     describe_fallthrough,
+    describe_long_denial,
     is_served_elsewhere,
     iter_fallthroughs,
 )
@@ -190,8 +192,10 @@ def _would_fail_open(stored: ServiceState, keys: set[str]) -> bool:
     return selection.fail_open and not failed.isdisjoint(selection.published)
 
 
-def iter_wildcard_warnings(state: State, command: Command, has_secondaries: HasSecondaries) -> Iterator[str]:
-    """Yield a warning for each service or ALIAS that a wildcard can replace on other servers after an applied command."""
+def iter_wildcard_warnings(
+    state: State, command: Command, index: int, has_secondaries: HasSecondaries
+) -> Iterator[str]:
+    """Yield a warning for each service or ALIAS of an applied command that other servers answer badly while it is empty."""
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
     written = {zone_and_name for step in steps for zone_and_name in _iter_publishers_and_wildcards(state, step)}
     if not written:
@@ -199,7 +203,10 @@ def iter_wildcard_warnings(state: State, command: Command, has_secondaries: HasS
     fqdns = {name for _, name in written}
     if zones := {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
         fqdns.update(fqdn for fqdn, publisher in iter_publishers(state) if publisher.zone in zones)
-    publishers = filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))
+    publishers = [*filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))]
+    # One is enough, as the remedy is for the whole zone. A drain does not change what can happen.
+    defined = (publisher for publisher in publishers if publisher.index >= index and can_lose_family(publisher))
+    yield from islice(filter(None, (describe_long_denial(state, each, has_secondaries) for each in defined)), 1)
     for publisher, wildcard in iter_fallthroughs(state, publishers):
         zone, fqdn = publisher.zone, publisher.definition.fqdn
         is_affected = (zone, fqdn) in written or (zone, wildcard) in written

@@ -8,14 +8,16 @@ Near the end of a lease its records are answered with a shorter TTL, halved in s
 end their TTL is 1 until the leader removes them; a node without contact to a leader stops answering them. Transfers and
 updates use the replicated zones, which are unchanged. Records that repeat leased addresses get the same limit.
 
-The name of a service exists also while nothing is published there: the answer is NODATA.
+The name of a service exists also while nothing is published there: the answer is NODATA. While a service or ALIAS lacks
+addresses, that answer has at most its TTL, or an outage of seconds would last as long as the zone's negative TTL.
 """
 
 import asyncio
 import math
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import msgspec
 import structlog
@@ -23,12 +25,12 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.lease_followers import FollowerLimits, find_follower_limits
 from node.state.model.command import ExpireLeases, LeasePeriod
-from node.state.state import Changed, State, find_publisher, has_publisher, record_values
+from node.state.state import Changed, State, find_publisher, has_publisher, lacks_addresses, record_values
 from node.util.timers import next_period
 from node.zone.dnssec.signer import Signer
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, NS, SOA, A, RRset, with_ttl_limit
+from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, NEGATIVE_TTL_LIMIT, NS, SOA, A, RRset, with_ttl_limit
 from node.zone.zone import Replacement, Zone, with_served_rrsets
 from raft.proposal import Outcome
 
@@ -61,6 +63,15 @@ class _Lease:
     """The highest TTL allowed; 0 if the records are not answered."""
 
 
+class _Lack(NamedTuple):
+    """A service or ALIAS that lacks addresses."""
+
+    zone: Name
+    ttl: int
+    is_empty: bool
+    """It publishes nothing at all."""
+
+
 class LeaseAwareZones:
     """The zones to answer from. On the leader it also ends expired leases."""
 
@@ -77,8 +88,7 @@ class LeaseAwareZones:
         self._followers: FollowerLimits = {}
         self._followed_index = -1
         """The index of the State in which ``_followers`` were found."""
-        self._empty: dict[Name, Name] = {}
-        """Services that publish nothing, with their zones."""
+        self._lacks: dict[Name, _Lack] = {}
         self._cache: dict[Name, tuple[Zone, Signer | None, Zone]] = {}
         """The replicated zones and their signers, with the adjusted zones that are served in their place."""
         self._shown: tuple[State, Zones] | None = None
@@ -99,7 +109,7 @@ class LeaseAwareZones:
             or shown[0].signing is not state.signing
             or shown[0].secondary_zones is not state.secondary_zones
         ):
-            affected = {*self._limited, *self._followers, *self._empty.values()}
+            affected = {*self._limited, *self._followers, *(lack.zone for lack in self._lacks.values())}
             changed = {name: self._served(state, state.zones[name]) for name in affected if name in state.zones}
             changed |= self._empty_zones(state, shown[0] if shown else None)
             shown = self._shown = (state, state.zones.update(changed) if changed else state.zones)
@@ -209,7 +219,7 @@ class LeaseAwareZones:
         self._update_ttls(state, self._leases)
         return [
             *self._limit(self._leases),
-            *self._read_publishers(state, (*self._empty, *state.services, *state.aliases)),
+            *self._read_publishers(state, (*self._lacks, *state.services, *state.aliases)),
         ]
 
     def _read_changes(self, state: State, changed: Changed) -> list[tuple[Name, Name]]:
@@ -256,16 +266,16 @@ class LeaseAwareZones:
         return [key for key in candidates if key in self._leases]
 
     def _read_publishers(self, state: State, fqdns: Iterable[Name]) -> list[tuple[Name, Name]]:
-        """Update which services and ALIAS records publish nothing; return (zone, name) where that changed."""
+        """Update which services and ALIAS records lack addresses; return (zone, name) where that changed."""
         places = []
         for fqdn in fqdns:
             publisher = find_publisher(state, fqdn)
-            before = self._empty.pop(fqdn, None)
-            after = None if publisher is None or record_values(publisher) else publisher.zone
-            if after is not None:
-                self._empty[fqdn] = after
+            before = self._lacks.pop(fqdn, None)
+            if publisher is not None and lacks_addresses(publisher):
+                self._lacks[fqdn] = _Lack(publisher.zone, publisher.ttl, not record_values(publisher))
+            after = self._lacks.get(fqdn)
             if before != after:
-                places += [(zone, fqdn) for zone in (before, after) if zone is not None]
+                places += [(lack.zone, fqdn) for lack in (before, after) if lack is not None]
         for zone, _ in places:
             self._forget_served(zone)
         return places
@@ -385,7 +395,8 @@ class LeaseAwareZones:
         cached = self._cache.get(base.name)
         signer = self._cluster.signer(base.name) if base.name in state.signing else None
         if cached is None or cached[0] is not base or cached[1] is not signer:
-            empty = [fqdn for fqdn, zone in self._empty.items() if zone == base.name]
+            lacks = {fqdn: lack for fqdn, lack in self._lacks.items() if lack.zone == base.name}
+            empty = [fqdn for fqdn, lack in lacks.items() if lack.is_empty]
             replacements = self._replacements(state, base)
             if signer is None:
                 served = with_served_rrsets(base, replacements, empty)
@@ -395,6 +406,7 @@ class LeaseAwareZones:
                 shortened = [change for change in replacements if _has_same_records(base, change)]
                 others = [change for change in replacements if not _has_same_records(base, change)]
                 served = signer.with_served_rrsets(with_served_rrsets(base, shortened), others, empty)
+            served = with_served_rrsets(served, _iter_negative_limits(served, signer, lacks))
             cached = self._cache[base.name] = (base, signer, served)
         return cached[2]
 
@@ -421,6 +433,18 @@ class LeaseAwareZones:
             )
         for listener in self._listeners:
             listener(self.zones, changed)
+
+
+def _iter_negative_limits(
+    zone: Zone, signer: Signer | None, lacks: Mapping[Name, _Lack]
+) -> Iterator[Replacement]:
+    """Yield the RRsets that limit the TTL of negative responses for these names."""
+    for fqdn, lack in lacks.items():
+        limit = RRset(fqdn, NEGATIVE_TTL_LIMIT, lack.ttl, (), disabled=True)
+        yield Replacement(fqdn, limit.type, limit)
+        # A validating resolver would deny the addresses from its copy of the NSEC or NSEC3 record (RFC 8198).
+        if denial := signer and signer.find_denial(zone, fqdn):
+            yield Replacement(denial.name, denial.type, with_ttl_limit(denial, lack.ttl))
 
 
 def _has_same_records(zone: Zone, change: Replacement) -> bool:

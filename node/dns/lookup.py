@@ -24,7 +24,7 @@ from node.dns.zone_chain import Proof, ZoneChain, has_chain
 from node.zone.budget import charge
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, iter_ancestors, parent
 from node.zone.name_tree import NameNode
-from node.zone.rrset import ANY, CNAME, DNAME, DS, NS, NSEC, RRSIG, SOA, RRset
+from node.zone.rrset import ANY, CNAME, DNAME, DS, NEGATIVE_TTL_LIMIT, NS, NSEC, RRSIG, SOA, RRset
 from node.zone.zone import Zone, negative_ttl
 
 STEPS_MAX = 16
@@ -269,7 +269,8 @@ class _Walk:
         """Add the SOA and the proof for NXDOMAIN or NODATA; the SOA has the negative TTL (RFC 2308 section 3)."""
         self.kind = kind
         self.source = zone.name
-        ttl = negative_ttl(soa)
+        limit = location.node.get(NEGATIVE_TTL_LIMIT)
+        ttl = negative_ttl(soa) if limit is None else min(negative_ttl(soa), limit.ttl)
         apex = zone.node(zone.name)
         assert apex is not None
         self.authorities += self._signed(apex, msgspec.structs.replace(soa, ttl=ttl), zone.name)

@@ -36,7 +36,12 @@ from node.monitoring.replication_problems import (
     find_replication_problems,
     find_restore_problems,
 )
-from node.monitoring.service_problems import find_service_problems, find_wildcard_problems, unsettled_services
+from node.monitoring.service_problems import (
+    find_denial_problems,
+    find_service_problems,
+    find_wildcard_problems,
+    unsettled_services,
+)
 from node.monitoring.signing_problems import find_signing_problems
 from node.monitoring.trust_problems import find_token_problems, find_trust_problems
 from node.monitoring.upgrade_status import find_upgrade_problems
@@ -145,6 +150,7 @@ def _find_zone_problems(
         yield from find_service_problems(state, row, stored, now_ms)
     yield from find_host_problems(state, now_ms)
     yield from find_wildcard_problems(state, context.dns.monitor.has_secondaries)
+    yield from find_denial_problems(state, context.dns.monitor.has_secondaries)
 
 
 def _doubt_time(problem: StatusProblem, node: str, now_ms: int) -> StatusProblem:

@@ -14,10 +14,11 @@ from node.responses.times import format_time
 from node.state.apply.health_evaluation import format_some, verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_endpoints
 from node.state.preference import describe_idle_preference
-from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers
+from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers, lacks_addresses
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
     describe_fallthrough,
+    describe_long_denial,
     is_served_elsewhere,
     iter_fallthroughs,
 )
@@ -158,6 +159,15 @@ def find_wildcard_problems(state: State, has_secondaries: HasSecondaries) -> Ite
             fqdn = plain(publisher.definition.fqdn)
             text = f"{fqdn}: {describe_fallthrough(publisher, wildcard)}"
             yield problem_row("wildcard_answers", "warning", text, "qdns explain", fqdn)
+
+
+def find_denial_problems(state: State, has_secondaries: HasSecondaries) -> Iterator[StatusProblem]:
+    """Report the services and ALIAS records whose lack of addresses is cached for too long from other servers."""
+    lacking = {fqdn: publisher for fqdn, publisher in iter_publishers(state) if lacks_addresses(publisher)}
+    for fqdn in until_cancelled(sorted(lacking)):
+        # Only a note: a name that has only IPv6 addresses lacks the others for ever.
+        if text := describe_long_denial(state, lacking[fqdn], has_secondaries):
+            yield problem_row("empty_answer_cached", "note", text, "qdns explain", plain(fqdn))
 
 
 def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[StatusProblem]:

@@ -1,18 +1,19 @@
-"""Finds services and ALIAS records for which other servers answer from a wildcard while they have no address.
+"""Finds services and ALIAS records for which other servers answer worse than the nodes while they have no address.
 
 The nodes answer NODATA for such a name. Zone transfers and pushes carry only records, so elsewhere a name without any
-does not exist. That gives NXDOMAIN, which sends nobody anywhere, unless a wildcard answers instead (RFC 4592).
+does not exist. That gives NXDOMAIN, which sends nobody anywhere, unless a wildcard answers instead (RFC 4592). And other
+servers give such an answer the negative TTL of the whole zone.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 
-from node.health.selection import managed_types, select
+from node.health.selection import managed_types, record_of, select
 from node.health.terms import HealthVerdict
-from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers
+from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers, possible_values
 from node.zone.name import Name, iter_ancestors, parent, plain, wildcard_of
 from node.zone.name_tree import NO_NODE
-from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, A
-from node.zone.zone import Zone
+from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, SOA, A
+from node.zone.zone import Zone, negative_ttl
 
 HasSecondaries = Callable[[Name], bool]
 
@@ -69,6 +70,30 @@ def describe_fallthrough(publisher: Publisher, wildcard: Name) -> str:
         "give the service a fallback" if publisher.definition.answer == "cname" else "add a TXT record to it"
     )
     return f"while it has no address, secondaries and push targets answer from {plain(wildcard)}; {remedy}"
+
+
+def describe_long_denial(state: State, publisher: Publisher, has_secondaries: HasSecondaries) -> str:
+    """Return a warning if other servers let resolvers cache an empty answer for longer than the publisher's TTL."""
+    zone = state.zones.get(publisher.zone)
+    soa = None if zone is None else zone.get(zone.name, SOA)
+    if soa is not None and negative_ttl(soa) > publisher.ttl and has_secondaries(publisher.zone):
+        where, remedy = "secondaries", f"qdns zone set {plain(publisher.zone)} --negative-ttl {publisher.ttl}"
+    elif any(row.spec.covers(publisher.zone) for row in state.whole.targets.values()):
+        where, remedy = "push targets", "the zone's SOA there"  # we neither read nor write it
+    else:
+        return ""
+    return (
+        f"{plain(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, {where} let resolvers cache that "
+        f"for the negative TTL of the zone, not for {publisher.ttl} s; you can lower it with {remedy}"
+    )
+
+
+def can_lose_family(publisher: Publisher) -> bool:
+    """Return whether a publisher can lose its last IPv4 or IPv6 address without a write."""
+    if isinstance(publisher, AliasState) or can_be_empty(publisher):
+        return True
+    types = {record_of(value)[0] for value in possible_values(publisher)}
+    return len(types) > 1 and not publisher.service.separate_families
 
 
 def iter_fallthroughs(state: State, publishers: Iterable[Publisher]) -> Iterator[tuple[Publisher, Name]]:

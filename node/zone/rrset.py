@@ -37,6 +37,11 @@ ALIAS = 65401
 
 A zone stores this record, but DNS never shows it; see ``node.state.apply.aliases``.
 """
+NEGATIVE_TTL_LIMIT = 0
+"""The TTL of a disabled RRset with this reserved type limits that of negative responses for its name.
+
+It is never stored; see ``node.cluster.lease_ttl``.
+"""
 SIGNING_STATE = 65534
 """At the apex, BIND records with this private type how far it has signed the zone (``sig-signing-type``)."""
 _APL = 42

@@ -28,6 +28,8 @@ class Record(NamedTuple):
 class Response(NamedTuple):
     rcode: str
     records: frozenset[Record]
+    negative_ttl: int = 0
+    """For how long a resolver keeps the lack of records."""
 
 
 def type_of(address: str) -> str:
@@ -48,7 +50,9 @@ def read_response(packet: bytes) -> Response:
         for rdata in rrset
         for record in iter_records(rrset.name.to_text(omit_final_dot=True), rrset.ttl, rdata)
     )
-    return Response(dns.rcode.to_text(message.rcode()), frozenset(records))
+    soas = (rrset for rrset in message.authority if rrset.rdtype == dns.rdatatype.SOA)
+    negative_ttl = max((min(soa.ttl, soa[0].minimum) for soa in soas), default=0)
+    return Response(dns.rcode.to_text(message.rcode()), frozenset(records), negative_ttl)
 
 
 def iter_records(name: str, ttl: int, rdata: dns.rdata.Rdata) -> Iterator[Record]:

@@ -76,6 +76,7 @@ class Observer:
         self.oracle.check()
         self.served = {name: self.oracle.served(name) for name in world.pools}
         self._check_waits()
+        self._check_negative_caching()
         for name, type_ in QUESTIONS:
             self._check_secondary(name, type_)
         for resolver, name, type_, _, _ in self._rng.sample(
@@ -108,6 +109,25 @@ class Observer:
                     raise BrokenPromise(
                         "wait ends early", f"{server} is cached for {early_s} s more in {record}"
                     )
+
+    def _check_negative_caching(self) -> None:
+        """If a service or ALIAS loses its addresses, caches may keep the empty answer no longer than its TTL."""
+        for change in self._changes:
+            limit = self._ttl_limit(change.name)
+            if limit is None or change.after:
+                continue
+            for response in self._responses[change.resolver][change.name, change.type]:
+                if response.negative_ttl > limit:
+                    raise BrokenPromise("empty answer is cached", f"for {response.negative_ttl} s: {change}")
+
+    def _ttl_limit(self, name: str) -> int | None:
+        """Return the TTL of a service, or of an ALIAS and the service behind it; None for another name."""
+        world = self._world
+        if name in world.aliases:
+            alias = world.aliases[name]
+            target = world.pools.get(world.follow(alias.target))
+            return alias.ttl if target is None else min(alias.ttl, target.service.ttl)
+        return world.pools[name].service.ttl if name in world.pools else None
 
     def _check_dry_run(self, changes: list[AnswerChange]) -> None:
         """``--dry-run`` must list each service and ALIAS whose answer a write changes."""

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.api import changed_answers
+from node.cluster import lease_ttl
 from node.dns import classes, explain, transfer
 from node.health import selection
 from node.health.hosts import HostState
@@ -148,6 +149,7 @@ MUTATIONS = {
         "without an address",
         2,
     ),
+    "short negative ttl": Mutation(lease_ttl, "_iter_negative_limits", lambda *_: (), "empty answer", 0),
     # All views agree.
     "explain on the answering node": Mutation(
         explain, "ClassViews", lambda original, _node: original(), "explain", 14

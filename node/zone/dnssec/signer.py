@@ -515,6 +515,11 @@ class Signer:
             denials[owner] = RRset(owner, type_, ttl, (next_ + bitmap,))
         return denials
 
+    def find_denial(self, zone: Zone, name: Name) -> RRset | None:
+        """Return the NSEC or NSEC3 record that lists the types of a name, or None."""
+        owner = self._owner(name)
+        return None if owner is None else zone.get(owner, self._denial_type)
+
     def _denial_ttl(self, nodes: Nodes) -> int:
         """Return the TTL of negative responses (RFC 9077)."""
         soa = nodes[self._zone].get(SOA)

@@ -83,3 +83,20 @@ def test_only_with_other_servers(cluster: FakeCluster) -> None:
     assert not put_service(api, "shop")
     cluster.do(TARGET.put(Target("whole", "rfc2136", "127.0.0.1:5301", records="all")))
     assert put_service(api, "shop", ttl=7)
+
+
+def test_secondaries_cache_empty_answers_for_too_long(api: Api) -> None:
+    def warning(name: str, **keys: Any) -> str:
+        return api.put(f"/v1/services/{name}.example.org", json=SERVICE | keys).headers.get("Qdns-Warning", "")
+
+    def notes() -> list[str]:
+        problems = api.get("/v1/status").json()["problems"]
+        return [problem["subject"] for problem in problems if problem["code"] == "empty_answer_cached"]
+
+    remedy = "qdns zone set example.org --negative-ttl 5"
+    assert remedy not in warning("open", when_down="auto")
+    assert remedy in warning("dual", when_down="auto", endpoints=["192.0.2.1", "2001:db8::1"])
+    assert "push targets let resolvers cache" in warning("slow", ttl=3600)  # their negative TTL is unknown
+    assert [] == notes()
+    api.cluster.vote("192.0.2.1", False, fqdn=from_text("dual.example.org"))
+    assert ["dual.example.org"] == notes()

@@ -1,14 +1,17 @@
 """Visitors: failed curl requests through two Unbound caches, while servers crash or operators change them.
 
-Three nodes check the servers with the default settings. The rows run side by side, each with its own names and servers.
+Three nodes check the servers with the default settings. The rows run side by side, each with its own names and servers;
+only the row that harms a node runs alone, after the others.
 curl cannot be given a resolver without root, so a visitor asks its cache and passes all addresses on, in their order.
 """
 
 import argparse
 import asyncio
 import contextlib
+import json
 import os
 import shutil
+import signal
 import socket
 import sys
 import tempfile
@@ -16,7 +19,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import dns.asyncquery
 import dns.exception
@@ -40,6 +43,9 @@ So the caches expire at different times. With TTL 5, the first asks again just a
 """
 _AFTERMATH_S = 5
 """Seconds of visits after both the event and the TTL have ended."""
+_OUTAGE_S = 12
+"""Seconds for which a service lacks IPv4: long enough for both caches to get the empty answer."""
+_BEHIND_S = 25
 _REFUSED = 7
 """The exit code of ``qdns`` for a conflict."""
 
@@ -59,7 +65,8 @@ class WebServer:
     def __init__(self, address: str, port: int) -> None:
         self.address = address
         self.status = 200
-        self._listener = socket.create_server((address, port))
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        self._listener = socket.create_server((address, port), family=family)
         self._server: asyncio.Server | None = None
 
     async def start(self) -> None:
@@ -76,13 +83,21 @@ class WebServer:
             writer.write(b"HTTP/1.1 %d \r\nContent-Length: 0\r\nConnection: close\r\n\r\n" % self.status)
 
 
+class Ports(NamedTuple):
+    """The ports of the web servers, and of nginx in front of them."""
+
+    app: int
+    http: int
+    https: int
+
+
 @dataclass
 class Row:
     """The service, the three web servers and the results of one row."""
 
     number: int
     cluster: systems.System
-    port: int
+    ports: Ports
     long_ttl_s: int
     can_wait_for_caches: bool
     """Whether this version of ``qdns`` has ``--wait expired``."""
@@ -93,8 +108,10 @@ class Row:
 
     def __post_init__(self) -> None:
         self.service = self.visited_name = f"row{self.number}.{ZONE}"
-        self.servers = [WebServer(f"127.45.{self.number}.{host}", self.port) for host in (1, 2, 3)]
-        self.addresses = [server.address for server in self.servers]
+        self.scenario = SCENARIOS[self.number]
+        self.addresses = self.scenario.addresses(self.number)
+        self.servers = [WebServer(address, self.ports.app) for address in self.addresses]
+        self.visited_port = self.ports.http if self.scenario.has_nginx else self.ports.app
 
     async def call(self, method: str, path: str, body: object = None) -> Any:
         """Send a request to the API, and return its JSON."""
@@ -110,7 +127,12 @@ class Row:
     async def put_service(self, endpoints: list[str], ttl_s: int = SHORT_TTL_S, **keys: str) -> None:
         """Create the service, and wait until each endpoint has a verdict."""
         path = f"/v1/services/{self.service}"
-        body = {"healthcheck": f"http://{{}}:{self.port}/", "endpoints": endpoints, "ttl": ttl_s, **keys}
+        body = {
+            "healthcheck": f"http://{{}}:{self.visited_port}/",
+            "endpoints": endpoints,
+            "ttl": ttl_s,
+            **keys,
+        }
         await self.call("PUT", path, to_data(HealthSettings()) | body)
         async with asyncio.timeout(60):
             while True:
@@ -207,6 +229,44 @@ async def _fail_one_address(row: Row) -> None:
     row.servers[0].status = 503
 
 
+async def _prepare_two(row: Row) -> None:
+    await row.put_service(row.addresses[:2])
+
+
+async def _prepare_three(row: Row) -> None:
+    await row.put_service(row.addresses)
+
+
+async def _prepare_both_families(row: Row) -> None:
+    await row.qdns("zone", "set", ZONE, "--negative-ttl", "3600")  # usual in imported zones
+    await row.put_service([row.addresses[0], row.addresses[2]])
+
+
+async def _crash_two(row: Row) -> None:
+    for server in row.servers[:2]:
+        server.stop()
+
+
+async def _interrupt_ipv4(row: Row) -> None:
+    row.servers[0].status = 503
+    await asyncio.sleep(_OUTAGE_S)
+    row.servers[0].status = 200
+    row.event_s, row.remark = time.monotonic(), "counted from the recovery"
+    await asyncio.sleep(SHORT_TTL_S + _AFTERMATH_S)
+
+
+async def _leave_node_behind(row: Row) -> None:
+    """Kill the main process of a node, so that its UDP workers miss the failover."""
+    workers = json.loads((row.cluster.folder / "data/ns3/udp_workers/workers.json").read_text())["udp_workers"]
+    row.cluster.processes[2].kill()
+    try:
+        row.servers[0].stop()
+        await asyncio.sleep(_BEHIND_S)
+    finally:
+        for worker in workers:
+            os.kill(worker["pid"], signal.SIGTERM)
+
+
 @dataclass(frozen=True)
 class Scenario:
     """What a row sets up, and what then happens to it."""
@@ -214,6 +274,13 @@ class Scenario:
     title: str
     prepare: Callable[[Row], Awaitable[None]]
     event: Callable[[Row], Awaitable[None]]
+    has_nginx: bool = False
+    """Each web server is an application behind nginx, which redirects HTTP to HTTPS."""
+    has_ipv6: bool = False
+
+    def addresses(self, number: int) -> list[str]:
+        """Return the addresses of the three web servers of the row with this number."""
+        return [f"127.45.{number}.1", f"127.45.{number}.2", "::1" if self.has_ipv6 else f"127.45.{number}.3"]
 
 
 SCENARIOS = (
@@ -224,6 +291,18 @@ SCENARIOS = (
     Scenario("the healthy one of two endpoints is drained", _prepare_one_down, _drain_last_healthy),
     Scenario("two servers that still answer 503 are added", _prepare_single, _add_unready_servers),
     Scenario("one of two addresses of a host name answers 503", _prepare_host_name, _fail_one_address),
+    Scenario("the application behind a redirect to HTTPS crashes", _prepare_two, _crash, has_nginx=True),
+    Scenario("two of three applications crash", _prepare_three, _crash_two, has_nginx=True),
+    Scenario(
+        "IPv4 fails for 12 s, and the negative TTL is an hour",
+        _prepare_both_families,
+        _interrupt_ipv4,
+        has_nginx=True,
+        has_ipv6=True,
+    ),
+    Scenario(
+        "an application crashes while one node is behind", _prepare_two, _leave_node_behind, has_nginx=True
+    ),
 )
 
 
@@ -241,10 +320,12 @@ async def _visit(row: Row, cache: tuple[str, int]) -> bool:
     addresses = await _resolve(row.visited_name, cache)
     if not addresses:
         return False
-    host = f"{row.visited_name}:{row.port}"
-    options = ("--disable", "--silent", "--fail", "--noproxy", "*", "--max-time", "5")
+    options = ("--disable", "--silent", "--fail", "--location", "--noproxy", "*", "--max-time", "5")
+    resolve = [
+        word for port in row.ports for word in ("--resolve", f"{row.visited_name}:{port}:{','.join(addresses)}")
+    ]
     curl = await asyncio.create_subprocess_exec(
-        "curl", *options, "--resolve", f"{host}:{','.join(addresses)}", f"http://{host}/"
+        "curl", *options, *resolve, f"http://{row.visited_name}:{row.visited_port}/"
     )
     return await curl.wait() == 0
 
@@ -264,22 +345,24 @@ async def _play(row: Row, caches: list[tuple[str, int]]) -> None:
             visitors.create_task(_keep_visiting(row, cache, ended))
             await asyncio.sleep(_WARM_UP_S)
         row.event_s = time.monotonic()
-        await asyncio.gather(SCENARIOS[row.number].event(row), asyncio.sleep(max(row.long_ttl_s, SHORT_TTL_S)))
+        await asyncio.gather(row.scenario.event(row), asyncio.sleep(max(row.long_ttl_s, SHORT_TTL_S)))
         await asyncio.sleep(_AFTERMATH_S)
         ended.set()
 
 
 async def _measure(
-    cluster: systems.System, caches: list[tuple[str, int]], arguments: argparse.Namespace
+    cluster: systems.System, caches: list[tuple[str, int]], ports: Ports, arguments: argparse.Namespace
 ) -> list[Row]:
     code, _ = await _run_qdns(cluster, "wait", "--help")
-    port = systems.free_port()
-    rows = [Row(number, cluster, port, arguments.ttl, code == 0) for number in sorted(set(arguments.rows))]
+    rows = [Row(number, cluster, ports, arguments.ttl, code == 0) for number in sorted(set(arguments.rows))]
     servers = [server for row in rows for server in row.servers]
     try:
         await asyncio.gather(*(server.start() for server in servers))
-        await asyncio.gather(*(SCENARIOS[row.number].prepare(row) for row in rows))
-        await asyncio.gather(*(_play(row, caches) for row in rows))
+        await asyncio.gather(*(row.scenario.prepare(row) for row in rows))
+        alone = [row for row in rows if row.scenario.event is _leave_node_behind]
+        await asyncio.gather(*(_play(row, caches) for row in rows if row not in alone))
+        for row in alone:
+            await _play(row, caches)
     finally:
         for server in servers:
             server.stop()
@@ -288,7 +371,7 @@ async def _measure(
 
 def run(arguments: argparse.Namespace) -> int:
     """Measure and print."""
-    for program in ("curl", "unbound"):
+    for program in ("curl", "unbound", "nginx"):
         if not shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin"):
             raise SystemExit(f"this benchmark needs {program}; install it")
     with tempfile.TemporaryDirectory(prefix="bench-visitors-") as home, contextlib.ExitStack() as stack:
@@ -298,11 +381,17 @@ def run(arguments: argparse.Namespace) -> int:
             export_commit(arguments.commit, cluster.tree)
             build_tree(cluster.tree)
         caches = [systems.unbound(Path(home) / f"unbound{number}", cluster.servers) for number in (1, 2)]
-        for system in (cluster, *caches):
+        ports = Ports(*(systems.free_port() for _ in Ports._fields))
+        numbers = [number for number, scenario in enumerate(SCENARIOS) if scenario.has_nginx]
+        addresses = [address for number in numbers for address in SCENARIOS[number].addresses(number)]
+        nginx = systems.nginx(Path(home) / "nginx", addresses, *ports)
+        # Nodes and curl trust it as they would a public authority.
+        os.environ["SSL_CERT_FILE"] = os.environ["CURL_CA_BUNDLE"] = str(nginx.folder / "ca.pem")
+        for system in (nginx, cluster, *caches):
             stack.callback(system.stop)
             system.start()
         systems.wait_until(lambda: systems.is_serving(cluster), "the cluster")
-        rows = asyncio.run(_measure(cluster, [cache.servers[0] for cache in caches], arguments))
+        rows = asyncio.run(_measure(cluster, [cache.servers[0] for cache in caches], ports, arguments))
     show(rows)
     print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     return 0
@@ -316,7 +405,7 @@ def show(rows: list[Row]) -> None:
         failures_s = [started_s - row.event_s for started_s, succeeded in row.visits if not succeeded]
         cells = (
             str(row.number),
-            SCENARIOS[row.number].title,
+            row.scenario.title,
             f"{len(failures_s)} of {len(row.visits)}",
             f"{max(failures_s):.1f} s" if failures_s else "-",
             f"{max(row.visits)[0] - row.event_s:.0f} s",

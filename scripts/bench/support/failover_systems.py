@@ -17,6 +17,9 @@ from pathlib import Path
 
 import requests
 
+from node.certificates.issuing import create_ca, issue_server_certificate
+from node.util.addresses import join
+
 ROOT = Path(__file__).resolve().parents[3]
 NAME = "www.failover.test"
 SECRET = secrets.token_hex(32)
@@ -35,6 +38,25 @@ async def main():
     server = await asyncio.start_server(answer, sys.argv[1], int(sys.argv[2]), backlog=1024)
     await server.serve_forever()
 asyncio.run(main())
+"""
+
+NGINX = """
+daemon off;
+master_process off;
+pid {folder}/pid;
+events {{}}
+http {{
+    access_log off;
+    client_body_temp_path {folder}; proxy_temp_path {folder}; fastcgi_temp_path {folder};
+    uwsgi_temp_path {folder}; scgi_temp_path {folder};
+    ssl_certificate {folder}/server.pem;
+    ssl_certificate_key {folder}/server.pem;
+{servers}
+}}
+"""
+NGINX_SERVER = """
+    server {{ listen {http}; return 301 https://$host:{tls_port}$request_uri; }}
+    server {{ listen {tls} ssl; location / {{ proxy_pass http://{app}; }} }}
 """
 
 OURS = """
@@ -242,6 +264,26 @@ def unbound(folder: Path, servers: list[tuple[str, int]]) -> System:
     (folder / "unbound.conf").write_text(UNBOUND.format(folder=folder, dns=dns) + stubs)
     words = [[_path("unbound"), "-d", "-c", str(folder / "unbound.conf")]]
     return System("Unbound", [("127.0.0.1", dns)], words, folder)
+
+
+def nginx(folder: Path, addresses: list[str], app_port: int, http_port: int, tls_port: int) -> System:
+    """Return an nginx that redirects to HTTPS, and there passes requests to ``app_port`` of the same address.
+
+    Its certificate is for all names in the zone, and comes from the authority in ``folder/ca.pem``.
+    """
+    folder.mkdir(parents=True)
+    authority = create_ca("visitors")
+    server = issue_server_certificate(authority, "nginx", ["*.failover.test"])
+    (folder / "ca.pem").write_bytes(authority.certificate)
+    (folder / "server.pem").write_bytes(server.certificate + server.key)
+    servers = "".join(
+        NGINX_SERVER.format(
+            http=join(host, http_port), tls=join(host, tls_port), tls_port=tls_port, app=join(host, app_port)
+        )
+        for host in addresses
+    )
+    (folder / "nginx.conf").write_text(NGINX.format(folder=folder, servers=servers))
+    return System("nginx", [], [[_path("nginx"), "-e", "stderr", "-c", str(folder / "nginx.conf")]], folder)
 
 
 SYSTEMS: dict[str, tuple[str, Callable[[Path, list[str], int], System]]] = {

@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 
+import httpx
 import pytest
 
 from node.api import first_addresses
@@ -26,6 +27,13 @@ APP_PATH, WWW_PATH = "/v1/services/app.example.org", "/v1/services/www.example.o
 def _resolver(api: Api) -> StubResolver:
     resolver = api.context.prober.lookups.resolver = StubResolver()
     return resolver
+
+
+def own_warnings(response: httpx.Response) -> list[str]:
+    """Return the warnings of a write, except that about the push target of the fixture."""
+    return [
+        text for text in json.loads(response.headers.get("Qdns-Warning", "[]")) if "push targets" not in text
+    ]
 
 
 def body(*endpoints: str) -> dict[str, object]:
@@ -94,7 +102,7 @@ def test_write_and_explain_say_if_the_families_differ(
     resolver.put("six.cloud.test", "2001:db8::3")
     response = api.put(APP_PATH, json=body() | settings)
     assert response.is_success, response.text
-    warning = response.headers.get("Qdns-Warning", "")
+    warning = " ".join(own_warnings(response))
     assert (bool(expected), True) == (bool(warning), expected in warning), warning
     assert expected in api.get("/v1/explain?name=app.example.org&type=AAAA").text
 
@@ -126,7 +134,7 @@ def test_name_without_address_gives_a_warning(api: Api, cluster: FakeCluster, re
     assert [
         f"app.example.org: {LB} has no address",
         "app.example.org: cdn.test could not be looked up (192.0.2.53:53: SERVFAIL)",
-    ] == json.loads(response.headers["Qdns-Warning"])
+    ] == own_warnings(response)
 
 
 @pytest.mark.parametrize(

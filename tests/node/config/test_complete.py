@@ -208,7 +208,8 @@ def test_dns_defaults_are_restrictive():
         dns.rate_limit.ipv4_prefix,
         dns.rate_limit.ipv6_prefix,
     )
-    assert ["127.0.0.0/8", "::1/128"] == [str(each) for each in dns.rate_limit.exempt]
+    private = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"]
+    assert ["127.0.0.0/8", "::1/128", *private] == [str(each) for each in dns.rate_limit.exempt]
     assert ["127.0.0.0/8", "::1/128"] == [str(each.network) for each in dns.allow_transfer]
     assert ([], "", "node1", True) == (dns.forward, dns.version, dns.nsid, dns.cookies)
     assert (None, None) == (dns.allow_update, dns.serve_stale_for)

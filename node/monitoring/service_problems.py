@@ -24,7 +24,7 @@ from node.state.wildcard_fallthrough import (
 )
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
-from node.zone.name import plain
+from node.zone.name import Name, plain
 from node.zone.zone import sort_names
 
 UNDECIDED_INTERVALS = 5
@@ -164,10 +164,14 @@ def find_wildcard_problems(state: State, has_secondaries: HasSecondaries) -> Ite
 def find_denial_problems(state: State, has_secondaries: HasSecondaries) -> Iterator[StatusProblem]:
     """Report the services and ALIAS records whose lack of addresses is cached for too long from other servers."""
     lacking = {fqdn: publisher for fqdn, publisher in iter_publishers(state) if lacks_addresses(publisher)}
+    texts: dict[Name, str] = {}  # one for each zone, as the remedy is for the whole zone
     for fqdn in until_cancelled(sorted(lacking)):
-        # Only a note: a name that has only IPv6 addresses lacks the others for ever.
         if text := describe_long_denial(state, lacking[fqdn], has_secondaries):
-            yield problem_row("empty_answer_cached", "note", text, "qdns explain", plain(fqdn))
+            texts.setdefault(lacking[fqdn].zone, text)
+    for zone, text in texts.items():
+        # Only a note: a name that has only IPv6 addresses lacks the others for ever.
+        command = ("qdns zone show", plain(zone)) if zone in state.zones else ("qdns push list",)
+        yield problem_row("empty_answer_cached", "note", text, *command)
 
 
 def _frozen_problems(state: State, stored: ServiceState, fqdn: str) -> Iterator[StatusProblem]:

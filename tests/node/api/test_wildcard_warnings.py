@@ -99,4 +99,4 @@ def test_secondaries_cache_empty_answers_for_too_long(api: Api) -> None:
     assert "push targets let resolvers cache" in warning("slow", ttl=3600)  # their negative TTL is unknown
     assert [] == notes()
     api.cluster.vote("192.0.2.1", False, fqdn=from_text("dual.example.org"))
-    assert ["dual.example.org"] == notes()
+    assert ["example.org"] == notes()

@@ -131,7 +131,7 @@ def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluste
         "service create a.example.org 192.0.2.14 --check tcp://{}:80",
         "service create b.example.org 192.0.2.14 --check none",
     )
-    assert "" == added.err == unchecked.err
+    assert ("", False) == (unchecked.err, "check" in added.err)
     assert "www.example.org: endpoints are published unchecked" in replaced.err
     assert "a.example.org: endpoints are published unchecked" in created.err
 

@@ -1,6 +1,7 @@
 """Turns the RRsets of a request into a command.
 
-A change of a service's RRset changes the endpoints of the service. It cannot be combined with other changes.
+A service is never changed. Tools such as octoDNS send the changes of a whole zone in one request, with a default TTL,
+and delete what their files lack. So changes of a service's records are skipped, and the other changes are made.
 """
 
 import re
@@ -8,25 +9,24 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from node.api.auth.authentication import require_scope
-from node.api.http.http_types import Identity
 from node.api.http.names import read_name, read_rdatas, read_type
 from node.api.http.problem_details import Problem
 from node.compat.etcd.keys import plain_comment
 from node.compat.powerdns.bodies import RRsetChange
 from node.compat.powerdns.contents import keeps_text
-from node.compat.powerdns.rows import is_of, join_comments, service_comment, shows_endpoints
-from node.health.service import Endpoint, IpAddress, Service, canonical_address
+from node.compat.powerdns.rows import join_comments, name_rows
+from node.health.service import canonical_address
 from node.state.apply.signing import find_own_rrset
-from node.state.model.command import ChangeZone, Command, PutService
+from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
-from node.state.state import ServiceState, State
+from node.state.state import State
 from node.state.zone_defaults import default_ttl
 from node.zone.name import Name, is_within, plain, to_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
     ANY,
+    CNAME,
     KEY_TYPES,
     NS,
     SOA,
@@ -53,12 +53,12 @@ def read_absolute_name(text: str) -> Name:
 
 
 def build_command(
-    state: State, zone: Name, given: Sequence[RRsetChange], identity: Identity, warnings: list[str]
-) -> Command | None:
+    state: State, zone: Name, given: Sequence[RRsetChange], warnings: list[str]
+) -> ChangeZone | None:
     """Return the command for the changes, None without any. Adds to ``warnings``. Raises ``Problem``."""
     changes: list[Change] = []
     required: list[Prerequisite] = []
-    services: dict[Name, Service] = {}
+    refusals: list[Problem] = []
     seen: set[tuple[Name, int, str]] = set()
     latest: dict[tuple[Name, int], RRset | None] = {}  # what earlier changes of the request have made
     for position, rrset_change in enumerate(given):
@@ -72,10 +72,15 @@ def build_command(
         if (name, type_, change_type) in seen:
             raise Problem("invalid", f"Duplicate RRset {_title(rrset_change)} with changetype: {change_type}")
         seen.add((name, type_, change_type))
-        if type_ in (A, AAAA) and shows_endpoints(state, name) and state.services[name].service.zone == zone:
-            stored = state.services[name]
-            _require_only_addresses(stored, rrset_change)
-            services[name] = _with_addresses(services.get(name, stored.service), rrset_change, type_)
+        if _belongs_to_service(state, zone, name, type_):
+            text = (
+                f"{_title(rrset_change)} belongs to the service {plain(name)}, which this API does not change"
+            )
+            warnings.append(text)
+            if _edits_records(state, zone, rrset_change):
+                refusals.append(
+                    Problem("invalid", text, "add, delete or drain its endpoints with qdns endpoint")
+                )
             continue
         stored_rrset = find_own_rrset(state, state.zones[zone], name, type_)
         present = latest.get((name, type_), stored_rrset)
@@ -103,10 +108,9 @@ def build_command(
         warnings.append(
             f"{to_text(rrset.name)} {type_to_text(rrset.type)} is replaced: a name has an ALIAS or addresses, not both"
         )
-    services = {name: service for name, service in services.items() if service != state.services[name].service}
-    if not services:
-        return ChangeZone(zone, tuple(changes), tuple(required)) if changes else None
-    return _service_command(state, services, changes, identity)
+    if refusals and not changes:  # few clients show warnings, and this error holds up no other record
+        raise refusals[0]
+    return ChangeZone(zone, tuple(changes), tuple(required)) if changes else None
 
 
 def _find_displaced(state: State, zone: Name, written: dict[tuple[Name, int], RRset | None]) -> list[RRset]:
@@ -233,42 +237,31 @@ def _with_comments(rrset: RRset, rrset_change: RRsetChange, present: RRset | Non
     return replace(rrset, comment=text, written=WrittenForm(texts, comments) if texts or comments else None)
 
 
-def _require_only_addresses(stored: ServiceState, rrset_change: RRsetChange) -> None:
-    """Refuse comments and disabled records of a service, unless they are as they were read. Raises ``Problem``."""
-    if rrset_change.changetype.upper() not in ("REPLACE", "EXTEND"):
-        return
-    service = stored.service
-    owner = f"{_title(rrset_change)} belongs to the service {plain(service.fqdn)}"
-    if any(comment.content not in ("", service_comment(service)) for comment in rrset_change.comments or ()):
-        raise Problem("invalid", f"{owner}, which has no comments")
-    withdrawn = {endpoint.key for endpoint in service.endpoints}.difference(stored.published)
-    for record in rrset_change.records or ():
-        if record.disabled and _address(record.content) not in withdrawn:
-            hint = f"qdns endpoint drain {plain(service.fqdn)} {record.content}"
-            raise Problem("invalid", f"{owner}, whose health checks disable records", hint)
+def _belongs_to_service(state: State, zone: Name, name: Name, type_: int) -> bool:
+    stored = state.services.get(name)
+    if stored is None or stored.service.zone != zone:
+        return False
+    return type_ in (A, AAAA) or (type_ == CNAME and stored.service.answer == "cname")
 
 
-def _with_addresses(service: Service, rrset_change: RRsetChange, type_: int) -> Service:
-    """Return the service with these addresses of one family; present endpoints stay as they are."""
-    given = [_address(record.content) for record in rrset_change.records or []]
-    present = {endpoint.key: endpoint for endpoint in service.endpoints if is_of(endpoint.key, type_)}
+def _edits_records(state: State, zone: Name, rrset_change: RRsetChange) -> bool:
+    """Return whether a change asks for other records or comments than this API shows; the TTL does not count."""
+    name, type_ = _read_key(zone, rrset_change)
     change_type = rrset_change.changetype.upper()
-    if change_type == "REPLACE" and rrset_change.records is None:
-        return service  # only the comments were sent, and a service has none of its own
-    if change_type == "EXTEND":
-        addresses = [*present, *given]
-    elif change_type == "PRUNE":
-        addresses = [address for address in present if address not in given]
-    else:
-        addresses = [] if change_type == "DELETE" else given
-    kept = [
-        endpoint
-        for endpoint in service.endpoints
-        if not is_of(endpoint.key, type_) or endpoint.key in addresses
-    ]
-    added = [Endpoint(IpAddress(address)) for address in dict.fromkeys(addresses) if address not in present]
-    ttl = rrset_change.ttl if rrset_change.ttl is not None and change_type == "REPLACE" else service.ttl
-    return replace(service, endpoints=(*kept, *added), ttl=ttl)
+    if change_type != "REPLACE":
+        return change_type != "DELETE"
+    rows = [row for row in name_rows(state, state.zones[zone], name) if row["type"] == type_to_text(type_)]
+    comments = {comment["content"] for row in rows for comment in row["comments"]}
+    if any(comment.content not in ("", *comments) for comment in rrset_change.comments or ()):
+        return True
+    if not rrset_change.records:
+        return False
+    shown = {record["content"]: record["disabled"] for row in rows for record in row["records"]}
+    wanted = {
+        record.content if type_ == CNAME else _address(record.content): record.disabled
+        for record in rrset_change.records
+    }
+    return wanted.keys() != shown.keys() or any(wanted[content] and not shown[content] for content in wanted)
 
 
 def _address(text: str) -> str:
@@ -276,18 +269,3 @@ def _address(text: str) -> str:
         return canonical_address(text)
     except ValueError as error:
         raise Problem("invalid", str(error)) from None
-
-
-def _service_command(
-    state: State, services: dict[Name, Service], changes: list[Change], identity: Identity
-) -> PutService:
-    name, service = next(iter(services.items()))
-    if changes or len(services) > 1:
-        text = f"{to_text(name)} A/AAAA belongs to the service {plain(name)}"
-        raise Problem("invalid", f"{text}: change its endpoints in a separate request")
-    try:
-        require_scope(identity, "services:write")
-    except Problem as problem:
-        text = f"{to_text(name)} belongs to the service {plain(name)}: {problem.detail}"
-        raise Problem("invalid", text) from None
-    return PutService(service, state.services[name].index)

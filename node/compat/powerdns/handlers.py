@@ -164,7 +164,10 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
         if value:  # Go clients send empty values for what they do not set
             raise Problem("invalid", f"PATCH changes only rrsets, not {key}", "change settings with PUT")
     warnings: list[str] = []
-    command = build_command(state, zone.name, body.rrsets, request.identity, warnings)
+    command = build_command(state, zone.name, body.rrsets, warnings)
+    if command is None:
+        request.warnings.extend(warnings)
+        return Response(status_code=204)
 
     def answer(after: State, accepted: Accepted) -> Response:
         request.warnings.extend(warnings)
@@ -176,7 +179,7 @@ def patch_zone(context: ApiContext, request: Request) -> Proposal | Response:
                 request.warnings.append(f"{what} are served until they are replaced: a zone needs them")
         return no_content(after, accepted)
 
-    return Response(status_code=204) if command is None else Proposal(command, answer, can_replan=True)
+    return Proposal(command, answer, can_replan=True)
 
 
 @powerdns_route("PUT", "/api/v1/servers/localhost/zones/{id}", "records:write", accepts_zone_scopes=True)

@@ -52,8 +52,8 @@ def iter_rrset_rows(state: State, order: NameOrder, zone: Zone) -> Iterator[Row]
         yield from name_rows(state, zone, name)
 
 
-def shows_endpoints(state: State, name: Name) -> bool:
-    """Return whether the records at a name stand for endpoints. Host names cannot, so their records are read-only."""
+def _shows_endpoints(state: State, name: Name) -> bool:
+    """Return whether the records at a name stand for endpoints. Those of host names are shown as published."""
     return name in state.services and not state.services[name].hosts
 
 
@@ -61,7 +61,7 @@ def name_rows(state: State, zone: Zone, name: Name) -> Iterator[Row]:
     """Show the RRsets of one name."""
     if not is_loaded(state, zone.name):
         return
-    is_ours = shows_endpoints(state, name) and state.services[name].service.zone == zone.name
+    is_ours = _shows_endpoints(state, name) and state.services[name].service.zone == zone.name
     stored = state.services[name] if is_ours else None
     for rrset in own_rrsets(state, zone, name):
         if not rrset.is_marked_deleted and (stored is None or rrset.type not in (A, AAAA)):
@@ -90,21 +90,21 @@ def _rrset_row(rrset: RRset) -> Row:
     return _row(rrset.name, rrset.type, rrset.ttl, records, comments)
 
 
-def is_of(address: str, type_: int) -> bool:
+def _is_of(address: str, type_: int) -> bool:
     """Return whether an address belongs into records of this type, A or AAAA."""
     return (":" in address) == (type_ == AAAA)
 
 
-def service_comment(service: Service) -> str:
+def _service_comment(service: Service) -> str:
     """Return the comment of a service's RRsets."""
     return f"decided by the health of the service {plain(service.fqdn)}"
 
 
 def _service_rows(stored: ServiceState) -> Iterator[Row]:
     service = stored.service
-    comments = [WrittenComment(service_comment(service), "", 0)]
+    comments = [WrittenComment(_service_comment(service), "", 0)]
     for type_ in (A, AAAA):
-        addresses = [endpoint.key for endpoint in service.endpoints if is_of(endpoint.key, type_)]
+        addresses = [endpoint.key for endpoint in service.endpoints if _is_of(endpoint.key, type_)]
         if addresses:
             records = [
                 {"content": address, "disabled": address not in stored.published} for address in addresses

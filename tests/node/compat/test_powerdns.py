@@ -314,26 +314,29 @@ def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
     assert ["192.0.2.10", "192.0.2.11", "192.0.2.77"] == [record["content"] for record in rrset["records"]]
     refused = patch(api, change("REPLACE", "www.example.org.", "A", "192.0.2.10"))
     assert "belongs to the service" in refused.json()["error"]
+    assert 204 == patch(api, {"name": "www.example.org.", "type": "A", "changetype": "DELETE"}).status_code
 
 
-def test_change_service(cluster: FakeCluster) -> None:
-    """REPLACE of a service's RRset sets its endpoints of that family, if the token may."""
-    secret = "qdns_pdns"
-    digest = hashlib.sha256(secret.encode()).hexdigest()
-    wanted = change("REPLACE", "www.example.org.", "A", "192.0.2.10", "192.0.2.99", ttl=5)
-    key = {"X-API-Key": secret}
-    records_only = Api(cluster, tokens=(Token("ext", digest, ("records:write",)),), trusted_loopback=False)
-    refused = patch(records_only, wanted, headers=key)
-    assert (422, True) == (
-        refused.status_code,
-        "belongs to the service www.example.org" in refused.json()["error"],
-    )
-    both = Api(cluster, tokens=(Token("ext", digest, ("write",)),), trusted_loopback=False)
-    mixed = patch(both, wanted, change("REPLACE", "a.example.org.", "A", "192.0.2.1"), headers=key)
-    assert (422, True) == (mixed.status_code, "in a separate request" in mixed.json()["error"])
-    assert 204 == patch(both, wanted, headers=key).status_code
-    addresses = [each.address for each in cluster.state.services[WWW].service.endpoints]
-    assert ["192.0.2.10", "2001:db8::12", "192.0.2.99"] == addresses
+@pytest.mark.parametrize(
+    ("wanted", "status_alone"),
+    [
+        (change("REPLACE", "www.example.org.", "A", "192.0.2.10", "192.0.2.11", ttl=3600), 204),
+        (change("DELETE", "www.example.org.", "A"), 204),
+        (change("REPLACE", "www.example.org.", "A", "192.0.2.10", "192.0.2.99"), 422),
+        (change("EXTEND", "www.example.org.", "A", "192.0.2.99"), 422),
+        (change("PRUNE", "www.example.org.", "A", "192.0.2.10"), 422),
+    ],
+)
+def test_service_is_never_changed(api: Api, wanted: dict[str, Any], status_alone: int) -> None:
+    """A change of a service's records does not hold up the other changes of a request."""
+    before = api.cluster.state.services[WWW].service
+    alone = patch(api, wanted)
+    mixed = patch(api, wanted, change("REPLACE", "a.example.org.", "A", "192.0.2.1"))
+    assert (status_alone, 204) == (alone.status_code, mixed.status_code)
+    for response in (alone, mixed):
+        assert "belongs to the service www.example.org" in f"{response.text} {dict(response.headers)}"
+    assert before == api.cluster.state.services[WWW].service
+    assert from_text("a.example.org") in api.cluster.state.zones[ZONE].nodes
 
 
 @pytest.mark.parametrize(

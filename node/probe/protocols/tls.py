@@ -146,6 +146,9 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
     if verify:
         context = ssl.create_default_context()
         context.hostname_checks_common_name = False  # browsers ignore it, too (RFC 9525 section 6.3)
+        # The default flags depend on the version of Python. These are the flags of curl: any listed CA is a trust
+        # anchor, and it needs no key usage, which "openssl req -x509" leaves out.
+        context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
         if ca_file is not None:
             load_authorities(context, ca_file)
         elif not _has_trust_store(context):

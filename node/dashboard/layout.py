@@ -398,7 +398,9 @@ def render_page(
     """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
     state, links = context.state(), node_links(context, request)
     raft = context.cluster.status()
-    query = {key: value for key, value in request.query.items() if key not in ("done", _MESSAGE, _WARNINGS)}
+    query = {
+        key: value for key, value in request.query.items() if key not in ("done", "test", _MESSAGE, _WARNINGS)
+    }
     frame: dict[str, Any] = {
         "query": query,
         "object_names": find_names(context, request),

@@ -149,8 +149,13 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
             context, request, fqdn, proposal, lambda test: _new_service_page(context, _as_typed(request), test)
         )
     return redirect_after(
-        proposal, service_path(name), "Health check added." if sent.get("from") else "Service created."
+        proposal, _path_with_test(name), "Health check added." if sent.get("from") else "Service created."
     )
+
+
+def _path_with_test(name: str) -> str:
+    """Return the path of the overview with the first results of the check, so that a wrong check is seen at once."""
+    return f"{service_path(name)}?test=1"
 
 
 def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
@@ -224,7 +229,8 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
         return redirect_after(proposal, "/services", f"{name} deleted.")
     if not request.identity.may_change(service):  # else errors could quote the secrets of the check
         raise Problem("forbidden", f"you may not change {name}")
-    proposal = call_api(services.put_service, context, request, {"fqdn": name}, _read_settings(sent, service))
+    body = _read_settings(sent, service)
+    proposal = call_api(services.put_service, context, request, {"fqdn": name}, body)
     if sent.get("action") == "test":
         return _test_first(
             context,
@@ -233,7 +239,9 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
             proposal,
             lambda test: _settings_page(context, _as_typed(request), test),
         )
-    return redirect_after(proposal, f"{service_path(name)}/settings", "Settings saved.")
+    has_new_check = read_data(Check, body["healthcheck"]) != service.check
+    path = _path_with_test(name) if has_new_check else f"{service_path(name)}/settings"
+    return redirect_after(proposal, path, "Settings saved.")
 
 
 # --- the overview and endpoints -------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from shlex import quote
@@ -183,8 +184,15 @@ def render_service_page(
 
 @page("/services/{fqdn}", accepts_zone_scopes=True)
 async def get_service(context: ApiContext, request: Request) -> Reply:
-    """Show the answer, the endpoints, their latency, and the push targets."""
-    return await _overview(context, request, None)
+    """Show the answer, the endpoints, their latency, and the push targets; with ``test``, also test the check."""
+    test = None
+    if "test" in request.query:
+        fqdn = find_service(context.state(), request.values["fqdn"]).service.fqdn
+        with suppress(
+            Problem
+        ):  # the service is saved, even if it has nothing to test or the client may not test
+            test = await run_trial(context, request, plan_trial(context, request, fqdn, None))
+    return await _overview(context, request, test)
 
 
 async def _overview(context: ApiContext, request: Request, test: ServiceTestRow | None) -> Response | Compute:

@@ -21,7 +21,7 @@ from node.state.state import State
 from node.util.egress import EgressPolicy
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.probe.faulty_servers import listening
-from tests.support.api.forms import SERVICE, fields, send
+from tests.support.api.forms import SERVICE, fields, hidden, send
 from tests.support.api.pages import text
 from tests.support.api.server import SETTINGS, stop_without_pauses
 from tests.support.api.tokens import ADMIN, SECRET, bearer, digest_of
@@ -174,3 +174,12 @@ def test_overview_shows_the_results(cluster: FakeCluster) -> None:
     shown = text(send(Api(cluster, prober__run_trial=refused), SERVICE, action="test").text)
     assert "192.0.2.10 ns1 Failed connection refused" in shown
     assert "ns3 Not tested" in shown
+
+
+def test_saving_a_check_leads_to_its_first_results(cluster: FakeCluster) -> None:
+    api = Api(cluster, prober__run_trial=returning({"192.0.2.10": ProbeResult(False, 0, "connection refused")}))
+    created = send(api, "/new-service", fqdn="new.example.org", kind="http", address_0="192.0.2.10")
+    path = "/services/new.example.org/settings"
+    changed = send(api, path, kind="tcp", port="81", index=hidden(api.get(path))["index"])
+    for response in (created, changed):
+        assert "192.0.2.10 ns1 Failed connection refused" in text(api.get(response.headers["location"]).text)

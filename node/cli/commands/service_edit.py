@@ -27,6 +27,7 @@ from node.cli.errors import (
     os_reason,
     usage,
 )
+from node.cli.first_results import show_first_results
 from node.cli.main import Command
 from node.cli.options import allow_empty_option, complete_services
 from node.cli.output import Json, report
@@ -199,6 +200,8 @@ def edit(session: Session, fqdn: str) -> None:
     if reply is None:
         reply = {"index": row.index, "serial": None, "changed": False}
     report(session.out, "changed", f"service {row.fqdn}", reply)
+    if edited.has_new_check:
+        show_first_results(session, row.fqdn)
 
 
 @dataclass
@@ -208,6 +211,7 @@ class _ServiceEdit:
     session: Session
     path: str
     row: ServiceRow
+    has_new_check: bool = False
 
     @property
     def before(self) -> Json:
@@ -224,7 +228,9 @@ class _ServiceEdit:
         return [*(f"ERROR {error}" for error in errors), "", *about]
 
     def write(self, value: Json) -> Json:
-        return self.session.client.write("PUT", self.path, value, unchanged_since=self.row.index)
+        reply = self.session.client.write("PUT", self.path, value, unchanged_since=self.row.index)
+        self.has_new_check = value.get("healthcheck") != self.before["healthcheck"]
+        return reply
 
 
 def _edit(draft: EditedFile, editor: list[str], edited: _ServiceEdit, *, is_terminal: bool) -> Json | None:

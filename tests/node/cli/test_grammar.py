@@ -23,7 +23,6 @@ NOT_IN_THE_LOG = {
     "service refresh": "only wakes the push targets",
     "notify test": "only sends a message",
     "tsig test": "only sends queries",
-    "service test": "it only runs health checks",
     "log level": "concerns one process until its restart",
     "plan": "is the dry run of apply",
 }

@@ -11,7 +11,7 @@ from node.cli.status_view import running_text
 from node.cli.terminal import Terminal, columns_of
 from node.responses.node_status import NodeStatus
 from tests.node.cli.conftest import Qdns, Serve, require_golden
-from tests.node.cli.fake import DATA, FakeNode
+from tests.node.cli.fake import DATA, FakeNode, scene
 
 CASES = {
     "status_degraded": ("degraded", "status"),
@@ -112,8 +112,13 @@ CASES = {
 
 @pytest.mark.parametrize("name", CASES)
 def test_output_equals_golden_file(name: str, qdns: Qdns, serve: Serve) -> None:
-    scene, words = CASES[name]
-    node = serve(scene)
+    scene_name, words = CASES[name]
+    probes = [{"address": "192.0.2.30", "result": "down", "latency_ms": 1, "evidence": "HTTP 404"}]
+    test = {
+        "service": "new.example.com",
+        "nodes": [{"name": name, "probes": probes} for name in ("ns1", "ns2")],
+    }
+    node = serve(scene(scene_name) | {"POST /v1/services/new.example.com/test": test})
     result = qdns(*shlex.split(words.replace("{data}", str(DATA))))
     text = f"$ qdns {words}\n{result.out}"
     if result.err:

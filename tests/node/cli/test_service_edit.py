@@ -294,3 +294,14 @@ def test_api_accepts_definition() -> None:
         state = ServiceState(service, endpoints, (), fail_open=False, index=1)
         row = json.loads(encode(full_row(state)))
         assert service == read(Service, row["definition"] | {"fqdn": row["fqdn"]}, DocumentErrors())
+
+
+def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor) -> None:
+    probes = [{"address": "192.0.2.10", "result": "down", "latency_ms": 1, "evidence": "HTTP 404"}]
+    test = {"service": "www.example.com", "nodes": [{"name": "ns1", "probes": probes}]}
+    serve_service(serve, **{f"POST {PATH}/test": test})
+    editor.steps("text = text.replace('{}:', '{}:1')")
+    change = ("service", "set", "www.example.com")
+    results = [qdns(*WORDS), qdns(*change, "--expect-status", "200"), qdns(*change, "--ttl", "9")]
+    assert [0, 0, 0] == [result.code for result in results]
+    assert [True, True, False] == ["down: HTTP 404 (ns1)" in result.out for result in results]

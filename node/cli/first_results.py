@@ -1,0 +1,40 @@
+"""Runs a new or changed health check once, so that the operator sees a wrong check at once."""
+
+from node.cli.api_address import segment
+from node.cli.decoding import decode
+from node.cli.errors import ExitCode, Failure
+from node.cli.session import Session
+from node.responses.probes import ServiceTestRow
+from node.util.progress import show_progress
+
+RESULTS = {"up": "● up", "down": "✕ down", "untested": "◌ untested"}
+TEST_TIMEOUT_S = 120.0
+"""Default time to wait for a test: the checks have their own timeouts, which can be long."""
+
+
+def request_test(session: Session, fqdn: str) -> ServiceTestRow:
+    """Let all nodes run the check of a service once. Raises ``Failure``."""
+    client = session.new_client(timeout_s=session.settings.timeout or TEST_TIMEOUT_S)
+    with show_progress(f"Testing {fqdn}"):
+        return decode(ServiceTestRow, client.request("POST", f"/v1/services/{segment(fqdn)}/test").value)
+
+
+def show_first_results(session: Session, fqdn: str) -> None:
+    """Print one line for each endpoint and result. The service is saved, so nothing here fails the command."""
+    if not session.out.is_for_people:
+        return
+    try:
+        test = request_test(session, fqdn)
+    except Failure as failure:
+        if failure.code is not ExitCode.USAGE:  # a service without probes or endpoints has nothing to test
+            session.warnings.append(f"the check was not tested: {failure.message}")
+        return
+    nodes_by_result: dict[str, list[str]] = {}
+    for node in test.nodes:
+        if node.error:
+            session.warnings.append(f"{node.name} did not run the test: {node.error}")
+        for probe in node.probes:
+            result = f"{probe.label} {RESULTS.get(probe.result, probe.result)}: {probe.evidence}"
+            nodes_by_result.setdefault(result, []).append(node.name)
+    for result, nodes in sorted(nodes_by_result.items()):
+        session.remark(f"  {result} ({', '.join(nodes)})")

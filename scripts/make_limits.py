@@ -46,7 +46,7 @@ LIMITS = {
         "health.check:REQUEST_BODY_BYTES_MAX": "Size of the request body that an HTTP check sends",
         "probe.protocols.http_response:BODY_BYTES_MAX": "How much of the response body an HTTP check searches",
         "health.check:PATTERN_CHARACTERS_MAX": "Length of the regular expression in `expect_body`",
-        "probe.protocols.http:REDIRECTS_MAX": "Redirects that an HTTP check follows with `follow_redirects`",
+        "probe.protocols.http:REDIRECTS_MAX": "Redirects that an HTTP check follows",
     },
     "Limits of client classes": {
         "zone.class_map:CLASSES_MAX": "Client classes",

@@ -233,6 +233,9 @@ def _service(service: ServiceObject) -> dict[str, Any]:
         "healthcheck": service.healthcheck,
         "endpoints": service.ipaddrs,
     }
+    if service.healthcheck.lower().startswith(("http://", "https://")):
+        # A redirect that passes before the move must not take the endpoint out of DNS after it.
+        table["healthcheck"] = {"url": service.healthcheck, "follow_redirects": False}
     if service.probe_interval_ms is not None:
         table |= _times(service.probe_interval_ms)
     return table

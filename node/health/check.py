@@ -24,6 +24,8 @@ _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 """A method or a header's name (RFC 9110 section 5.6.2)."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9._*-]+)(:[0-9]{1,5})?|[0-9A-Fa-f:.]+")
 """A name or an address, perhaps with a port."""
+ENDPOINT_HOST = "{}"
+"""As the ``host`` of a check, it stands for the host name or address of each endpoint."""
 REQUEST_BODY_BYTES_MAX = 16 * 1024
 REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
 """Maximum length of the method, path, host and headers of a check together."""
@@ -228,9 +230,9 @@ class Check(Spec, frozen=True):
         str,
         Typed("NAME"),
         Key(
-            "name for the `Host` header and TLS; default: the endpoint's host name, else the service's name",
+            "name for the `Host` header and TLS, or `{}` for that of each endpoint; default: the service's name",
             label="Host name",
-            hint="For the Host header and TLS. Leave empty for the endpoint's host name, or else the service's name",
+            hint="For the Host header and TLS. Leave empty for the service's name, or enter {} for that of each endpoint",
             public=True,
         ),
     ] = ""
@@ -333,12 +335,12 @@ class Check(Spec, frozen=True):
     follow_redirects: Annotated[
         bool,
         Key(
-            "follow redirects that stay on the endpoint",
+            "following of redirects that stay on the endpoint",
             label="Follow redirects",
             hint="Only those that stay on the endpoint",
             public=True,
         ),
-    ] = False
+    ] = True
     credentials: Annotated[
         Word,
         Typed("NAME"),
@@ -740,7 +742,7 @@ def _check_problem(check: Check) -> str | None:
         return "the check's path, method, host and headers cannot contain line breaks"
     if not check.path.startswith("/") or "#" in check.path:
         return "the check's path must begin with / and cannot contain #"
-    if check.host and not _HOST.fullmatch(check.host):
+    if check.host not in ("", ENDPOINT_HOST) and not _HOST.fullmatch(check.host):
         return f'"{check.host}" is not a host; write it like "www.example.org" or "www.example.org:8080"'
     for token in (check.method, *(name for name, _ in check.headers)):
         if not _TOKEN.fullmatch(token):

@@ -211,8 +211,6 @@ def _http_conflicts(check: Check) -> Iterator[str]:
     # Codes below 200 are interim responses, except for 101 Switching Protocols.
     if not statuses - {100, *range(102, 200)}:
         yield "expect_status has no final status code, so the check never passes"
-    elif check.follow_redirects and statuses <= {301, 302, 303, 307, 308}:
-        yield "expect_status has only redirects, which follow_redirects follows; remove one of them"
     elif check.expect_body and statuses <= {204, 304}:
         yield "expect_body cannot match: responses with status 204 or 304 have no body"
     if check.expect_body and method == "HEAD":
@@ -224,4 +222,4 @@ def _http_conflicts(check: Check) -> Iterator[str]:
     if check.kind == "http" and check.host and "host" in headers:
         yield "host has no effect beside the header Host; remove one of them"
     if check.kind == "http" and not check.verify and not check.follow_redirects:
-        yield "verify has no effect without TLS; use https://, or follow_redirects"
+        yield "verify has no effect without TLS; use https://, or follow redirects"

@@ -25,7 +25,7 @@ from node.probe.protocols.tcp import explain_os_error, probe_tcp, probe_tls
 from node.probe.protocols.tls import SessionKey, Sessions, load_client_certificate, make_context
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, ProbeResult, Progress
-from node.probe.shares import current_share, is_limited_check
+from node.probe.shares import current_share, is_limited_check, registration_refusal
 from node.util.tasks import start_task
 from node.util.threads import run_in_own_thread
 from node.zone.name import Name, to_text
@@ -349,6 +349,8 @@ async def _attempt(
     evidence = str(outcome)
     if progress.redirect and not up and not evidence.startswith(progress.redirect):
         evidence = f"{progress.redirect}, then {evidence}"
+    if progress.advice and not up:
+        evidence = f"{evidence}; {progress.advice}"
     return ProbeResult(up, latency_ms, evidence, outcome.answered, outcome.tried, progress.warning)
 
 
@@ -406,8 +408,11 @@ async def _probe_http(
     def tls_for(redirected: HttpRequest) -> Tls:
         return _tls(redirected.check, fqdn, redirected.host, resources)
 
+    def refusal(redirected: Check, address: str) -> str | None:
+        return resources.refusal(redirected, address) or registration_refusal.get()(redirected, address)
+
     patterns = resources.patterns if current_share.get() is None else resources.limited_patterns
-    probe = HttpProbe(address, patterns, progress, tls_for, resources.refusal)
+    probe = HttpProbe(address, patterns, progress, tls_for, refusal)
     if check.kind == "http":
         return await probe.run(request, None)
     tls = _tls(check, fqdn, host, resources, resume_at=address if resume else None)

@@ -39,6 +39,7 @@ from node.probe.shares import (
     connection_count,
     current_share,
     is_limited_check,
+    registration_refusal,
 )
 from node.probe.trials import LOOKUP_S, WAIT_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
@@ -521,12 +522,17 @@ class Prober:
         is_limited_check.set(probe.limited_zone is not None)
         started_s = self._clock_s()
         config, resume = probe.config, probe.may_resume(started_s)
-        check = with_host(config.check, probe.host_name) if probe.host_name else config.check
+        check = with_host(config.check, probe.host_name or str(probe.target))
+
+        def refusal(sent: Check, address: str) -> str | None:
+            if not probe.sources:
+                return None
+            return self.permissions.registration_refusal(sent, address, self._state(), probe.sources)
+
+        registration_refusal.set(refusal)
 
         async def run_at(address: str) -> ProbeResult:
-            if probe.sources and (
-                reason := self.permissions.registration_refusal(check, address, self._state(), probe.sources)
-            ):
+            if reason := refusal(check, address):
                 return ProbeResult(False, 0, reason, tried=False)
             return await self._run(check, probe.fqdn, address, config.timeout_s, self._resources, resume)
 

@@ -38,6 +38,8 @@ class Progress:
     warning: str = ""
     redirect: str = ""
     """The last redirect that was followed, such as ``HTTP 302 to /login``."""
+    advice: str = ""
+    """How to accept a redirect that may have left the endpoint, for the evidence of a failure."""
     is_own_work: bool = False
     """Whether the probe waits for this node itself, so that a timeout does not count."""
 

@@ -83,6 +83,10 @@ current_share: ContextVar[ProbeShare | None] = ContextVar("current_share", defau
 """The share that pays for the probe of this task; None if an administrator defined the check and its addresses."""
 is_limited_check: ContextVar[bool] = ContextVar("is_limited_check", default=False)
 """Whether a limited client defined the check of this task, so that the egress policy applies."""
+registration_refusal: ContextVar[Callable[[Check, str], str | None]] = ContextVar(
+    "registration_refusal", default=lambda _check, _address: None
+)
+"""Returns why this task may not send a check to an address that it took from the records of our zones, or None."""
 
 
 @contextlib.contextmanager

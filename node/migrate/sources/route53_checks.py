@@ -63,6 +63,7 @@ def translate_check(config: CheckConfig) -> HealthCheck | None:
 
 
 def _web_check(scheme: str, port: int, path: str) -> Table:
-    """Return a check by HTTP or HTTPS; port 0 is the usual one. Route 53 accepts any certificate."""
+    """Return a check by HTTP or HTTPS; port 0 is the usual one. Route 53 accepts any certificate and redirect."""
     url = f"{scheme}://{{}}{f':{port}' if port else ''}/{path.removeprefix('/')}"
-    return {"url": url, "verify": False} if scheme == "https" else {"url": url}
+    check: Table = {"url": url, "follow_redirects": False}
+    return check | {"verify": False} if scheme == "https" else check

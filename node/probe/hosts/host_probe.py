@@ -3,11 +3,10 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from functools import lru_cache
 
 import msgspec
 
-from node.health.check import Check, has_option
+from node.health.check import ENDPOINT_HOST, Check
 from node.health.hosts import in_family
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.result import ProbeResult
@@ -19,17 +18,12 @@ _FAMILY_TRIES_MAX = 16
 """Addresses of each family that one probe tries: it opens all these connections at once."""
 
 
-@lru_cache(maxsize=16_384)
 def with_host(check: Check, host: str) -> Check:
-    """Return the check with an endpoint's name for the Host header and TLS, where it names no host itself.
-
-    A check of ``https://{}/`` then asks for the endpoint's own name. Route 53 does the same, and a CDN serves
-    no other name on its certificate.
-    """
+    """Return the check with an endpoint's host name or address in place of ``ENDPOINT_HOST``."""
     if check.parts:
         parts = (msgspec.structs.replace(part, check=with_host(part.check, host)) for part in check.parts)
         return msgspec.structs.replace(check, parts=tuple(parts))
-    if check.host or not has_option(check.kind, "host"):
+    if check.host != ENDPOINT_HOST:
         return check
     return msgspec.structs.replace(check, host=host)
 

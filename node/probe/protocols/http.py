@@ -62,17 +62,23 @@ class HttpProbe:
             self._progress.missing = "no connection"
             tls = self._tls_for(request) if request.check.kind == "https" else None
             exchange = _HttpExchange(request.check, encode_request(request), self._progress)
+        if not 400 <= exchange.reader.status <= 499:  # else the endpoint may not know the name
+            self._progress.advice = ""
         evidence = await self._verify_response(exchange, check)
         return f"{evidence} after {pluralize(redirects, 'redirect')}" if redirects else evidence
 
     def _follow(self, request: HttpRequest, reader: HttpReader, redirect: str) -> HttpRequest:
+        advice = f"if it leads to another server, accept it with expect_status {reader.status}"
         try:
-            request = follow_redirect(request, reader.status, reader.location, self._address)
+            redirected = follow_redirect(request, reader.status, reader.location, self._address)
         except ProbeFailed as error:
+            self._progress.advice = advice
             raise ProbeFailed(f"{redirect}: {error}") from None
-        if reason := self._refusal(request.check, self._address):
+        if reason := self._refusal(redirected.check, self._address):
             raise ProbeFailed(f"{redirect}: {reason}")
-        return request
+        if redirected.host not in (request.host, request.host.partition(":")[0]):
+            self._progress.advice = advice
+        return redirected
 
     async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:
         """Read the response until it ends, or until an unfinished body has the expected text."""
@@ -175,7 +181,10 @@ class _HttpExchange(CheckExchange):
             self.fail(str(error))
 
     def must_follow(self) -> bool:
-        return self.check.follow_redirects and bool(self.reader.location)
+        if not self.check.follow_redirects or not self.reader.location:
+            return False
+        # A check that names the status of a redirect, unlike the default 200-399, wants that redirect as its answer.
+        return not any(300 <= low <= self.reader.status <= high for low, high in self.check.expect_status)
 
     def has_expected_status(self) -> bool:
         return any(low <= self.reader.status <= high for low, high in self.check.expect_status)

@@ -18,6 +18,7 @@ _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 """Methods that change nothing on the server (RFC 9110 section 9.2.1)."""
 _DEFAULT_FIELDS = (("User-Agent", "quorumdns-probe"), ("Accept", "*/*"), ("Accept-Encoding", "identity"))
 _LOCATION_CHARACTERS_MAX = 80
+_HOST_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 
 
 class HttpRequest(NamedTuple):
@@ -62,7 +63,7 @@ def authority(host: str, port: int, default_port: int) -> str:
 def follow_redirect(request: HttpRequest, status: int, location: str, address: str) -> HttpRequest:
     """Return the next request to the same endpoint. Raises ``ProbeFailed`` if the redirect leads elsewhere.
 
-    A check tests one endpoint. If it followed to another host, that host's health would count, and an endpoint could
+    A check tests one endpoint. If it connected to another host, that host's health would count, and an endpoint could
     make the nodes send requests, and secrets, to any address that they reach.
     """
     check = request.check
@@ -72,10 +73,14 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
         target = urlsplit(urljoin(origin.geturl() + check.path, _quote_location(location)))
         if target.scheme not in _PORTS:
             raise ProbeFailed("not an HTTP URL")
-        is_same_server = (target.scheme, _port_of(target)) == (origin.scheme, _port_of(origin))
+        is_same_port = (target.scheme, _port_of(target)) == (origin.scheme, _port_of(origin))
     except ValueError:
         raise ProbeFailed("not a valid URL") from None
-    if (target.hostname or "").removesuffix(".") not in (origin.hostname, address):
+    name, next_name = origin.hostname or address, (target.hostname or "").removesuffix(".")
+    is_same_name = next_name in (name, address)
+    if not is_same_name and not _may_ask_for(
+        next_name, name, is_verified=target.scheme == "https" and check.verify
+    ):
         raise ProbeFailed("redirects to other hosts are not followed")
     if (origin.scheme, target.scheme) == ("https", "http"):
         raise ProbeFailed("redirects from HTTPS to HTTP are not followed")
@@ -87,15 +92,16 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     if (status == 303 and method != "HEAD") or (status in (301, 302) and method == "POST"):
         headers = tuple(pair for pair in check.headers if not pair[0].lower().startswith("content-"))
         check = msgspec.structs.replace(check, method="GET", body="", headers=headers)
-    if is_same_server:
+    if is_same_name and is_same_port:
         return request._replace(check=check)
 
-    # Another port may be another program, which gets no secrets. The step from HTTP to HTTPS is the exception.
-    is_upgrade = origin.scheme != target.scheme
+    # Another name or port may be another program, which gets no secrets. The step to HTTPS alone is the exception.
+    is_upgrade = is_same_name and origin.scheme != target.scheme
+    other = "port" if is_same_name else "name"
     if check.body and not is_upgrade:
-        raise ProbeFailed("the body is not sent to another port")
+        raise ProbeFailed(f"the body is not sent to another {other}")
     if check.method.upper() not in _SAFE_METHODS and not is_upgrade:
-        raise ProbeFailed(f"{check.method.upper()} is not sent to another port")
+        raise ProbeFailed(f"{check.method.upper()} is not sent to another {other}")
     headers = tuple(pair for pair in check.headers if is_upgrade and pair[0].lower() != "host")
     check = msgspec.structs.replace(
         check,
@@ -104,7 +110,17 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
         headers=headers,
         credentials=check.credentials if is_upgrade else "",
     )
-    return HttpRequest(check, origin.hostname or address, request.authorization if is_upgrade else "")
+    return HttpRequest(check, name if is_same_name else next_name, request.authorization if is_upgrade else "")
+
+
+def _may_ask_for(next_name: str, name: str, *, is_verified: bool) -> bool:
+    """Return whether the endpoint's response for another name would count.
+
+    A server answers for a foreign name with its default page. So the name must be the same but for ``www``, or a
+    certificate must prove that the server has it.
+    """
+    is_same_site = next_name.removeprefix("www.") == name.removeprefix("www.")
+    return (is_same_site or is_verified) and bool(_HOST_NAME.fullmatch(next_name))
 
 
 def _port_of(url: SplitResult) -> int:

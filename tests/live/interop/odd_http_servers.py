@@ -164,8 +164,8 @@ CASES = {
     "Brotli": Case(compressed("br", b"\x0b\x03\x80healthy\x03"), "down up up", WORD, "we ask for no compression and read only gzip and deflate; the evidence says so", compression="br"),
     "Brotli, not wanted": Case(compressed("br", b"\x0b\x03\x80healthy\x03"), "up"),
     # --- redirects
-    "redirect, not followed": Case(moves("/new"), "up"),
-    "redirect in place of the text": Case(moves("/new"), "down", WORD),
+    "redirect, not followed": Case(moves("/new"), "up", {"follow_redirects": False}),
+    "redirect in place of the text": Case(moves("/new"), "down", WORD | {"follow_redirects": False}),
     "relative redirect": Case(moves("a/../new"), "up", FOLLOW),
     "absolute redirect": Case(moves("http://localhost:PORT/new#part", 301), "up", FOLLOW),
     "redirect without a scheme": Case(moves("//LOCALHOST:PORT/new"), "up", FOLLOW),

@@ -104,7 +104,7 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
                 "--method",
                 "POST",
             ),
-            *("--header", "Accept: text/plain", "--follow-redirects", "--credentials", "shop"),
+            *("--header", "Accept: text/plain", "--no-follow-redirects", "--credentials", "shop"),
         ),
         "PUT",
         "/v1/services/new.example.com",
@@ -112,7 +112,7 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
             "healthcheck": {
                 "url": "http://{}:80/up",
                 "method": "POST",
-                "follow_redirects": True,
+                "follow_redirects": False,
                 "credentials": "shop",
                 "headers": {"Accept": "text/plain"},
             },
@@ -205,7 +205,7 @@ def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdn
     ok = {"index": 1, "delegation": None, "serial": 1, "changed": True}
     node = serve(scene("degraded") | {f"{method} {path}": ok})
     assert 0 == qdns(*words).code
-    (sent,) = node.writes
+    (sent,) = (each for each in node.writes if not each.target.endswith("/test"))
     assert (method, path, body) == (sent.method, sent.target, sent.body)
 
 
@@ -243,7 +243,7 @@ def test_create_needs_replace_for_existing_service(qdns: Qdns, serve: Serve) -> 
     words = ("service", "create", "new.example.com", "192.0.2.1", "--check", "http://{}:80/")
     qdns(*words)
     qdns(*words, "--replace")
-    assert ["*", None] == [each.headers.get("if-none-match") for each in node.writes]
+    assert ["*", None] == [each.headers.get("if-none-match") for each in node.writes if each.method == "PUT"]
 
 
 @pytest.mark.parametrize(

@@ -40,8 +40,8 @@ def service(check: str, more: str = "") -> str:
             Check("https", 443, verify=False, warn_expiry_days=14),
         ),
         (
-            '{ url = "http://{}/", method = "POST", body = "ping", follow_redirects = true }',
-            Check("http", 80, method="POST", body="ping", follow_redirects=True),
+            '{ url = "http://{}/", method = "POST", body = "ping", follow_redirects = false }',
+            Check("http", 80, method="POST", body="ping", follow_redirects=False),
         ),
         ('{ exec = "queue" }', Check("exec", 0, command="queue")),
         (
@@ -150,7 +150,11 @@ def test_paths_of_credentials_belong_to_the_node() -> None:
         (WITH_CREDENTIALS, CREDENTIALS + 'token = "hunter2"', "secrets are not allowed"),
         (WITH_CREDENTIALS, CREDENTIALS + 'pasword = "hunter2"', 'did you mean "password"'),
         (WITH_CREDENTIALS, CREDENTIALS.replace("com", "org") + PASSWORD, "are not for www.example.com"),
-        (WITH_CREDENTIALS, CREDENTIALS + 'cert = "a"\nkey = "file:b"', "which needs https://"),
+        (
+            '{ url = "http://{}/", credentials = "shop", follow_redirects = false }',
+            CREDENTIALS + 'cert = "a"\nkey = "file:b"',
+            "which needs https://",
+        ),
         ('{ url = "tls://{}:853", credentials = "shop" }', CREDENTIALS + PASSWORD, "no client certificate"),
         ('"http://me:hunter2@{}/"', "", "cannot contain a user or password"),
         ('"http://me:a/hunter2@{}/"', "", "cannot contain a user or password"),

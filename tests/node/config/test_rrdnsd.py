@@ -63,7 +63,7 @@ def test_defaults_of_rrdnsd():
     (service,) = load(SEED, {}).services
     assert (1000, 1, 1, 0) == (service.interval_ms, service.rise, service.fall, service.fail_open.minimum)
     assert service.timeout_ms < service.interval_ms
-    assert Check(kind="http", port=8778) == service.check
+    assert Check(kind="http", port=8778, follow_redirects=False) == service.check
     assert (5, ("127.0.0.1", "127.0.0.2")) == (service.ttl, tuple(each.address for each in service.endpoints))
 
 

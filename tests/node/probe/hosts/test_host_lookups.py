@@ -27,7 +27,7 @@ from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.node.probe.faulty_servers import eventually, listening, responds, server_tls
 from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, not_committed, service, until
-from tests.support.probe.http_servers import OK, recording
+from tests.support.probe.http_servers import OK, moved, recording
 from tests.support.probe.probers import probe_times, run_probers
 from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
 from tests.support.state.hosts import record
@@ -660,7 +660,7 @@ def test_probe_address_replaces_the_addresses_found():
     assert {"192.0.2.9"} == {address for *_, address in world.probed}
 
 
-def test_request_goes_to_the_address_found_and_names_the_endpoint():
+def test_request_goes_to_the_address_found_and_names_the_service():
     async def main():
         requests = []
         async with listening(recording(requests, OK)) as server:
@@ -671,15 +671,13 @@ def test_request_goes_to_the_address_found_and_names_the_endpoint():
             await prober.start()
             await eventually(lambda: world.votes("www") == {"127.0.0.1": True})
             await prober.stop()
-        assert f"Host: {LB}:{server.port}\r\n".encode() in requests[0]
+        assert f"Host: www.example.test:{server.port}\r\n".encode() in requests[0]
 
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(
-    ("host", "server_name", "is_up"), [("", LB, True), ("www.example.test", "www.example.test", False)]
-)
-def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
+@pytest.mark.parametrize(("host", "server_name", "is_up"), [("{}", LB, True), ("", "www.example.test", False)])
+def test_name_in_the_tls_handshake(authority, host, server_name, is_up):
     """The server has only the certificate of the endpoint."""
     server_names = set()
     context = server_tls(authority.issue_cert(LB))
@@ -701,8 +699,33 @@ def test_tls_handshake_names_the_endpoint(authority, host, server_name, is_up):
     assert {server_name} == server_names
 
 
-def test_host_name_is_the_default_host_of_a_check():
-    parts = (Check("https", 443), Check("tls", 443, host="www.example.test"), Check("tcp", 22))
+def test_redirect_does_not_lead_from_a_registered_address_to_a_port_of_a_node():
+    """The check is an administrator's, but a limited client chooses the address and runs the server."""
+    requests = []
+    egress = EgressPolicy([ip_network("127.0.0.0/8")])
+    egress.is_writable = lambda _name: True
+
+    async def main():
+        async with (
+            listening(recording(requests, OK)) as api,
+            listening(recording([], moved(f"http://127.0.0.1:{api.port}/"))) as server,
+        ):
+            egress.set_listeners([("127.0.0.1", api.port)])
+            world = registering(service("www", INNER, check=Check("http", server.port), interval_ms=100))
+            world.do(record(INNER, "A", "127.0.0.1"))
+            prober = world.probers["ns1"] = Prober(
+                "ns1", lambda: world.state, world.propose, ChecksTable(), egress=egress, resolver=StubResolver()
+            )
+            await prober.start()
+            await eventually(lambda: "127.0.0.1" in world.votes("www"))
+            await prober.stop()
+        return world.votes("www")
+
+    assert ({"127.0.0.1": False}, []) == (asyncio.run(main()), requests)
+
+
+def test_placeholder_as_host_is_replaced_in_parts():
+    parts = (Check("https", 443, host="{}"), Check("tls", 443, host="www.example.test"), Check("tcp", 22))
     check = with_host(Check("composite", 0, parts=tuple(map(Part, parts))), LB)
     assert [LB, "www.example.test", ""] == [part.check.host for part in check.parts]
 

@@ -159,7 +159,8 @@ def test_redirects_proxies_and_netrc_are_ignored(authority, monkeypatch, tmp_pat
             for kind in ("http", "https"):
                 tls = server_tls(authority.issue_cert(host)) if kind == "https" else None
                 async with listening(redirects, tls=tls) as server:
-                    results.append(await run(Check(kind, server.port), FQDN, "127.0.0.1", 2.0, resources))
+                    check = Check(kind, server.port, follow_redirects=False)
+                    results.append(await run(check, FQDN, "127.0.0.1", 2.0, resources))
             await resources.close()
             return requests, heads, results
 

@@ -68,14 +68,14 @@ GOOD = {
         {},
         "HTTP 200",
     ),
-    "a redirect is an answer and is not followed": (
+    "an expected redirect is not followed": (
         responds(b"HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"),
-        {},
+        {"expect_status": ((302, 302),)},
         "HTTP 302 to http://127.0.0.1:1/",
     ),
     "a redirect with secrets": (
         responds(b"HTTP/1.1 302 Found\r\nLocation: https://me:pw@a.test/t0ken/\x1b;id=1?key=2\r\n\r\n"),
-        {"path": "/t0ken?a=b"},
+        {"path": "/t0ken?a=b", "follow_redirects": False},
         "HTTP 302 to https://a.test/(hidden)/%1B",
     ),
     "text in chunks without the last one": (
@@ -212,7 +212,7 @@ BAD = {
     ),
     "a redirect in place of the text": (
         responds(b"HTTP/1.1 302 Found\r\nLocation: /default.cgi\r\nContent-Length: 0\r\n\r\n"),
-        {"expect_body": "healthy"},
+        {"expect_body": "healthy", "follow_redirects": False},
         "HTTP 302 to /default.cgi: body does not match",
     ),
     "an unknown compression": (

@@ -17,12 +17,13 @@ from node.probe import checks
 from node.probe.checks import ProbeResources, run
 from node.probe.credential_sources import credential_sources
 from node.probe.credentials import REREAD_S
-from node.probe.protocols.http_request import describe_location
+from node.probe.protocols.http_request import HttpRequest, describe_location, follow_redirect
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening, server_tls
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
 
-SECRETS = {"credentials": "shop", "headers": (("X-Key", "hunter2"),), "follow_redirects": True}
+SECRETS = {"credentials": "shop", "headers": (("X-Key", "hunter2"),)}
+ADVICE = "; if it leads to another server, accept it with expect_status 307"
 
 
 def resources_with(authority, table=None, **options):
@@ -61,6 +62,37 @@ def test_upgrade_to_https_verifies_the_certificate(authority):
     assert result.evidence.endswith("/new, then certificate is not for www.example.test")
 
 
+@pytest.mark.parametrize(
+    ("scheme", "name"), [("http", "example.test"), ("https", "example.test"), ("https", "shop.test")]
+)
+def test_another_name_of_the_endpoint_is_asked_without_secrets(authority, scheme, name):
+    result, (request,) = follow(authority, "http", f"{scheme}://{name}:{{}}/", name=name)
+    assert (True, "HTTP 200 after 1 redirect") == (result.up, result.evidence)
+    assert f"Host: {name}:".encode() in request
+    assert b"t0ken" not in request
+    assert b"hunter2" not in request
+
+
+def test_another_name_on_the_same_port_gets_no_secrets():
+    check = Check("https", 443, **SECRETS)
+    request = HttpRequest(check, "example.test", "Bearer t0ken")
+    redirected = follow_redirect(request, 301, "https://www.example.test/", "192.0.2.1")
+    assert HttpRequest(Check("https", 443), "www.example.test") == redirected
+
+
+def test_redirect_to_another_server_fails_with_advice(authority):
+    result, requests = follow(authority, "http", "https://login.test:{}/")
+    assert (False, True, []) == (result.up, result.tried, requests)
+    assert result.evidence.endswith(f"then certificate is not for login.test{ADVICE}")
+    accepted, _ = follow(authority, "http", "https://login.test:{}/", expect_status=((307, 307),))
+    assert accepted.up
+
+
+def test_verification_does_not_depend_on_the_version_of_python(authority):
+    context = checks.make_context(verify=True, ca_file=authority.path)
+    assert ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN == context.verify_flags
+
+
 @pytest.mark.parametrize("kind", ["http", "https"])
 def test_another_port_gets_no_secrets(authority, kind):
     result, (request,) = follow(authority, kind, kind + "://www.example.test:{}/new")
@@ -75,6 +107,14 @@ def test_another_port_gets_no_secrets(authority, kind):
         ("http", "http://localhost:{}/", {}, "redirects to other hosts are not followed"),
         ("http", "http://www.example.test@localhost:{}/", {}, "redirects to other hosts are not followed"),
         ("http", "http://169.254.169.254/", {}, "redirects to other hosts are not followed"),
+        ("http", "https://login.test:{}/", {"verify": False}, "redirects to other hosts are not followed"),
+        ("http", "https://a..test:{}/", {}, "redirects to other hosts are not followed"),
+        (
+            "http",
+            "https://example.test:{}/",
+            {"method": "POST", "body": "a"},
+            "the body is not sent to another name",
+        ),
         ("https", "http://www.example.test:{}/", {}, "redirects from HTTPS to HTTP are not followed"),
         (
             "http",
@@ -92,7 +132,8 @@ def test_refused_redirects(authority, kind, target, options, reason):
     result, requests = follow(authority, kind, target, **options)
     assert (False, True, []) == (result.up, result.tried, requests)
     assert result.evidence.startswith("HTTP 307 to ")
-    assert result.evidence.endswith(reason)
+    assert f": {reason}" in result.evidence
+    assert result.evidence.endswith(ADVICE) == (target != "/")
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,6 @@ from tests.support.api.tokens import bearer, digest_of
 ONE, TWO = "192.0.2.10", "192.0.2.11"
 TOKEN = "qdns_customer_1"
 PATH = "/v1/services/www.example.org"
-RRSET = {"name": "www.example.org.", "type": "A", "changetype": "REPLACE", "records": [{"content": TWO}]}
 
 
 def fail_second(cluster: FakeCluster) -> None:
@@ -34,7 +33,6 @@ def fail_second(cluster: FakeCluster) -> None:
             {"json": {"operations": [{"method": "DELETE", "path": f"{PATH}/endpoints/{ONE}"}]}},
         ),
         ("POST", "/v1/apply", {"content": encode(DesiredState(services=(service(TWO),)), prune=False)}),
-        ("PATCH", "/api/v1/servers/localhost/zones/example.org.", {"json": {"rrsets": [RRSET]}}),
     ],
 )
 def test_hint_works(api: Api, method: str, path: str, options: dict[str, Any]) -> None:

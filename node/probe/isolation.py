@@ -15,12 +15,15 @@ an HTTP 503 proves that the network works; a timeout or a missing route does not
    outage of all endpoints is voted down, even in a cluster of one node.
 6. Such a down vote may still be the fault of the node, so it is marked as *blind*. It withdraws the endpoint, but starts
    no hold. This needs only two remote addresses that answered lately; see ``is_blind``.
+7. When an endpoint with a blind vote passes again, the others of its service are probed at once, and up votes wait for
+   their results. Otherwise a standby that happens to be probed first would be published until the primary is up too.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import chain, islice
 
 from node.probe.endpoint_probe import EndpointProbe
+from node.zone.name import Name
 
 RECOVERY_S = 60.0
 """Seconds after a blackout in which endpoints may still be unreachable, because routes return one after the other."""
@@ -53,6 +56,8 @@ class IsolationDetector:
         """
         self._blackout_seen_s = float("-inf")
         """When all endpoints last fell silent."""
+        self._retries: dict[Name, dict[EndpointProbe, float]] = {}
+        """By service: the probes for which up votes wait (rule 7), each with the time from which a failure counts."""
 
     def watch(self, probe: EndpointProbe, *, is_reference: bool = False) -> None:
         """Count a probe as evidence about the network, unless its address is local."""
@@ -63,6 +68,7 @@ class IsolationDetector:
             self._applies = self._can_compare = None
 
     def forget(self, probe: EndpointProbe) -> None:
+        self._end_retry(probe)
         if probe in self._endpoints or probe in self._references:
             self._endpoints.discard(probe)
             self._references.discard(probe)
@@ -115,6 +121,32 @@ class IsolationDetector:
             and not self._trusts_silence
             and self._last_answer_s <= probe.down_since_s
         )
+
+    def begin_retries(self, probes: Iterable[EndpointProbe], now_s: float) -> None:
+        """Let the up votes of a service wait for these of its probes (rule 7)."""
+        for probe in probes:
+            self._retries.setdefault(probe.fqdn, {}).setdefault(probe, now_s)
+
+    def is_retrying(self, fqdn: Name) -> bool:
+        """Return whether the up votes of a service have to wait (rule 7)."""
+        return fqdn in self._retries
+
+    def review_retry(self, probe: EndpointProbe, started_s: float, *, has_passed: bool) -> bool:
+        """End the wait for a probe if its result decides; return whether it has failed too early to count."""
+        from_s = self._retries.get(probe.fqdn, {}).get(probe)
+        if from_s is None:
+            return False
+        if not has_passed and started_s < from_s:
+            return True
+        if not has_passed or probe.streak.vote is True:
+            self._end_retry(probe)
+        return False
+
+    def _end_retry(self, probe: EndpointProbe) -> None:
+        retries = self._retries.get(probe.fqdn, {})
+        retries.pop(probe, None)
+        if not retries:
+            self._retries.pop(probe.fqdn, None)
 
     def end_after_hold(self, now_s: float, others_see_more: Callable[[], bool]) -> bool:
         """End the isolation after the hold time (rule 5); return whether it has just ended."""

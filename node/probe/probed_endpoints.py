@@ -62,6 +62,9 @@ class ProbedEndpoints:
     def remote_endpoints(self) -> Iterator[EndpointProbe]:
         return (probe for probe in self.endpoints() if probe.is_remote)
 
+    def of_service(self, fqdn: Name) -> Iterable[EndpointProbe]:
+        return self._probes.get(fqdn, {}).values()
+
     def find(self, fqdn: Name, address: str) -> EndpointProbe | None:
         return self._probes.get(fqdn, {}).get(address)
 

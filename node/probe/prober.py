@@ -584,6 +584,8 @@ class Prober:
             self._isolation_changed(now_s)
         elif self._isolation.is_isolated:
             self._check_isolation(now_s)
+        if probe.is_blind and was_silent and result.up:
+            self._retry_service(probe.fqdn, now_s)
         self._update_blind_votes(probe, now_s)
         is_vote_settled = probe.is_replicated and probe.streak.vote == vote_before
         if not self._probed.is_reference(probe) and not is_vote_settled:
@@ -599,6 +601,10 @@ class Prober:
         last = probe.last
         if last is not None and last.tried and wants_recheck(probe.streak, last.up):
             next_s = min(next_s, started_s + probe.config.recheck_s)
+        if self._isolation.is_retrying(probe.fqdn):
+            if self._isolation.review_retry(probe, started_s, has_passed=last is not None and last.up):
+                next_s = started_s
+            self._voter.wake()
         self._schedule.put(probe, max(next_s, self._clock_s()))
         if probe.due_s + _TICK_S < self._wake_at_s:
             self._wake.set()
@@ -616,6 +622,15 @@ class Prober:
             if probe in self._schedule:
                 soon_s = now_s + probe.config.recheck_s * self._random()
                 self._schedule.put(probe, min(probe.due_s, soon_s))
+        self._wake.set()
+
+    def _retry_service(self, fqdn: Name, now_s: float) -> None:
+        """Probe the endpoints with blind votes now, as the network may be back for them too."""
+        blind = [probe for probe in self._probed.of_service(fqdn) if probe.is_blind]
+        self._isolation.begin_retries(blind, now_s)
+        for probe in blind:
+            if probe.is_silent and probe in self._schedule:
+                self._schedule.put(probe, min(probe.due_s, now_s))
         self._wake.set()
 
     def _update_blind_votes(self, probe: EndpointProbe, now_s: float) -> None:

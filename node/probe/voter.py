@@ -234,6 +234,8 @@ class Voter:
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
                 is_any_held = True
+            elif probe.streak.vote and self._isolation.is_retrying(probe.fqdn):
+                continue
             elif limit.take(probe.fqdn):
                 votes.append(health_vote(probe))
         if is_any_held:

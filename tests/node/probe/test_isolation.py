@@ -381,6 +381,40 @@ def test_lost_uplink_starts_no_hold(others, seconds, late_s):
 
 
 @OTHER_SERVICES
+@pytest.mark.parametrize("seconds", [30, 31.3])  # after 31.3 s, the standby is probed first
+def test_standby_is_not_published_when_the_uplink_returns(others, seconds):
+    world = with_standby(*others)
+
+    async def script(_):
+        await asyncio.sleep(20)
+        world.answers |= dict.fromkeys(NODES, SILENT)
+        await asyncio.sleep(seconds)
+        before = world.state.services[from_text("www", ZONE)]
+        world.answers = {}
+        await asyncio.sleep(10)
+        return before
+
+    before = run_probers(world, script, *NODES)
+    after = world.state.services[from_text("www", ZONE)]
+    assert (True, False) == (before.is_down, after.is_down)
+    assert ((ACTIVE,), before.published_index) == (after.published, after.published_index)
+
+
+def test_standby_takes_over_from_a_primary_that_died_without_uplink():
+    world = with_standby()
+
+    async def script(_):
+        await asyncio.sleep(20)
+        world.answers |= dict.fromkeys(NODES, SILENT)
+        await asyncio.sleep(30)
+        world.answers = {ACTIVE: SILENT}
+        await asyncio.sleep(4)
+
+    run_probers(world, script, *NODES)
+    assert ((STANDBY,), []) == published_and_holds(world)
+
+
+@OTHER_SERVICES
 @pytest.mark.parametrize("late", [ACTIVE, STANDBY])
 @pytest.mark.parametrize("interval_ms", [2_000, 15_000])
 def test_real_outage_starts_a_hold_that_outlasts_a_lost_uplink(others, late, interval_ms):

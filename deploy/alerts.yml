@@ -126,7 +126,7 @@ groups:
       - alert: QuorumdnsFailOpen
         expr: max by (service) (qdns_service_fail_open) == 1
         for: 1m
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
           summary: "{{ $labels.service }} publishes addresses that are down (fail-open)"
           description: "Too many of its endpoints are down. Run: qdns service show {{ $labels.service }}"

@@ -31,9 +31,6 @@ def wait_for_endpoint(session: Session, fqdn: str, address: str, index: int) -> 
             raise _not_ready(service, address, "it was deleted meanwhile")
         if _is_ready(service, endpoint):
             break
-        is_frozen = service.maintenance is not None and service.maintenance.active
-        if is_frozen and not endpoint.published:
-            raise _not_ready(service, address, "the service is in maintenance")
         if endpoint.override is not None or time.monotonic() - started_s > _patience_s(service):
             raise _not_ready(service, address, _describe(endpoint))
         time.sleep(_PAUSE_S)

@@ -70,8 +70,7 @@ def maintenance_line(reply: MaintenanceChanged) -> str:
     until = _until(maintenance)
     if not maintenance.active:
         return f"{service}: maintenance scheduled from {clock(maintenance.from_at)}{until}"
-    frozen = f"frozen in DNS ({dns_state}){until}"
-    return f"{service}: {frozen}; probes continue, no alerts, no pushes"
+    return f"{service}: in maintenance{until} ({dns_state}); dead servers stay in DNS, and no alerts are sent"
 
 
 def failover_line(reply: OverridesChanged, fqdn: str, *, is_auto: bool) -> str:
@@ -180,7 +179,8 @@ def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
 
 def _head(service: ServiceRow, definition: ServiceKeys) -> tuple[str, ...]:
     minimum = str(definition.fail_open)
-    fail_open = "no fail-open" if minimum == "0%" else f"fail-open below {minimum} up"
+    special = {"0%": "no fail-open", "1": "fail-open if none is up"}
+    fail_open = special.get(minimum, f"fail-open below {minimum} up")
     if service.fail_open:
         fail_open += ": active"
     types = " ".join(service.types)
@@ -244,7 +244,7 @@ def override_lines(service: ServiceRow) -> list[str]:
     lines = []
     maintenance = service.maintenance
     if maintenance:
-        what = "frozen in DNS" if maintenance.active else f"from {clock(maintenance.from_at)}"
+        what = "no automatic failover" if maintenance.active else f"from {clock(maintenance.from_at)}"
         lines.append(f"maintenance: {what}{_until(maintenance)}{_author_and_reason(maintenance)}")
     for endpoint in service.endpoints:
         override = endpoint.override

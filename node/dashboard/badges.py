@@ -4,7 +4,7 @@ from node.api.http.names import read_name
 from node.cluster.delegation_checks import DelegationChecks
 from node.monitoring.delegations import delegation_status
 from node.responses.zones import DelegationState, DelegationStatus, DsState
-from node.state.endpoints import counted_states
+from node.state.endpoints import counted_states, dead_published
 from node.state.state import ServiceState, State, is_catalog, record_values
 from node.zone.zone import Zone
 
@@ -80,8 +80,9 @@ def service_badges(state: State, fqdn: str) -> list[Badge]:
     stored = state.services.get(read_name(fqdn))
     if stored is None:
         return []
-    is_frozen = stored.maintenance is not None and stored.maintenance.active
-    return [health_badge(stored), ("Maintenance", "info")] if is_frozen else [health_badge(stored)]
+    return (
+        [health_badge(stored), ("Maintenance", "info")] if stored.is_in_maintenance else [health_badge(stored)]
+    )
 
 
 def health_badge(stored: ServiceState) -> Badge:
@@ -90,7 +91,7 @@ def health_badge(stored: ServiceState) -> Badge:
     if not verdicts:
         return "No endpoints", ""
     text = f"{verdicts.count('up')} of {len(verdicts)} up"
-    if stored.is_down:
+    if stored.is_down or dead_published(stored):
         return text, "bad"
     unresolved = sum(bool(host.unresolved_ms) for host in stored.hosts.values())
     if unresolved:  # such a name keeps its last addresses for an hour, and they may be up

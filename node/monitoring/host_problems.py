@@ -92,7 +92,7 @@ def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[Statu
     # A service from the configuration file has no first lookup, so its clients get no address at first.
     if is_new and (stored.definition.answer == "cname" or published_addresses(stored)):
         return
-    if isinstance(stored, ServiceState) and stored.maintenance is not None and stored.maintenance.active:
+    if isinstance(stored, ServiceState) and stored.is_in_maintenance:
         return
     since_at = format_time(since_ms)
     text = f"{fqdn}: {name} {describe_host(name, host)}"

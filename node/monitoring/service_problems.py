@@ -12,7 +12,7 @@ from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import format_some, verdict_without_votes
-from node.state.endpoints import effective_overrides, iter_endpoints
+from node.state.endpoints import dead_published, effective_overrides, iter_endpoints
 from node.state.preference import describe_idle_preference
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers
 from node.state.wildcard_fallthrough import (
@@ -72,8 +72,11 @@ def find_service_problems(
         yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
     for text in _iter_idle_settings(state, stored.service):
         yield problem_row("setting_without_effect", "warning", f"{fqdn}: {text}", "qdns service edit", fqdn)
-    if maintenance is not None and maintenance.active:
-        return  # endpoints are expected to fail during maintenance
+    if stored.is_in_maintenance:
+        if dead := dead_published(stored):
+            text = f"{fqdn}: maintenance keeps endpoints in DNS that are down: {format_some(dead)}"
+            yield problem_row("down_in_maintenance", "critical", text, "qdns service show", fqdn)
+        return  # other failures are expected during maintenance
     judged = [endpoint for endpoint in row.counted_endpoints if endpoint.override is None]
     down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
     since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
@@ -81,9 +84,9 @@ def find_service_problems(
         which = "its only endpoint is" if len(judged) == 1 else f"all {len(judged)} endpoints are"
         text = f"{fqdn} is down: {which} down; {_published_text(row)}"
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
-    elif row.fail_open:
+    elif row.fail_open or dead_published(stored):  # ``when_down`` can keep the dead addresses of one family
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
-        yield problem_row("fail_open", "warning", text, "qdns service show", fqdn, since_at=since_at)
+        yield problem_row("fail_open", "critical", text, "qdns service show", fqdn, since_at=since_at)
     else:
         for endpoint in _without_addresses_of_dead_hosts(row, down):
             against = sum(not vote.up for vote in endpoint.votes)
@@ -207,7 +210,7 @@ def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> Statu
         return problem_row("maintenance_planned", "note", text, command)
     down = sum(endpoint.verdict == "down" for endpoint in row.counted_endpoints)
     meanwhile = f"; {down} of {len(row.counted_endpoints)} endpoints are down" if down else ""
-    text = f"{fqdn} is in maintenance{_author_text(maintenance)}; its records are frozen{meanwhile}"
+    text = f"{fqdn} is in maintenance{_author_text(maintenance)}; automatic failover is off{meanwhile}"
     return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
 
 

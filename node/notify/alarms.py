@@ -53,6 +53,8 @@ _HAVE_EVENTS = frozenset(
     }
 )
 """The log has events for the beginning and the end of these problems, which receivers get at once."""
+_NOT_SENT = _HAVE_EVENTS | {"down_in_maintenance"}
+"""Maintenance turns off the notifications about a service."""
 _EVENT_NAMES = {"no_quorum": ("quorum.lost", "quorum.restored"), "node_unreachable": ("node.down", "node.up")}
 _OTHER_EVENT_NAMES = ("problem.started", "problem.ended")
 _EVENT_LIST = ""
@@ -214,7 +216,7 @@ class Alarms:
         return max(self._wall_ms(), self._alarms[key].version + 1 if key in self._alarms else 0)
 
     def _should_raise(self, problem: SeenProblem, view: ClusterView) -> bool:
-        if problem.code in _HAVE_EVENTS or (view.reports_only_itself and problem.subject != self._node):
+        if problem.code in _NOT_SENT or (view.reports_only_itself and problem.subject != self._node):
             return False
         if problem.code == "node_unreachable" and not view.has_quorum:
             return False  # this node may be the one that is cut off

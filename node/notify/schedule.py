@@ -76,11 +76,7 @@ class MaintenanceHistory:
             service_state = state.services.get(from_text(service))
         except BadName:
             return False
-        return (
-            service_state is not None
-            and service_state.maintenance is not None
-            and service_state.maintenance.active
-        )
+        return service_state is not None and service_state.is_in_maintenance
 
 
 def first_number(state: State) -> int:

@@ -203,9 +203,9 @@ def _present_counters(stored: ServiceState) -> Iterator[tuple[str, int | None]]:
     for address, endpoint in stored.endpoints:
         yield address, {"up": _UP, "down": _DOWN}.get(endpoint.verdict) if is_checked else None
     verdicts = {endpoint.verdict for _, endpoint in stored.endpoints}
-    if stored.maintenance is not None and stored.maintenance.active:
+    if stored.is_in_maintenance:
         yield "", _MAINTENANCE
-    elif stored.is_down:
+    elif stored.is_down or stored.fail_open:
         yield "", _DOWN
     elif is_checked and "up" in verdicts:
         yield "", _DEGRADED if "down" in verdicts else _UP

@@ -12,6 +12,7 @@ SERVICE_FAILURES = (
     "service_down",
     "no_address",
     "fail_open",
+    "down_in_maintenance",
     "endpoint_down",
     "host_unresolved",
     "host_pending",

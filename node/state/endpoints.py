@@ -142,8 +142,12 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
     ``part`` is one of the ``split_families`` of the ``checked_service``. With it, the result has only its endpoints.
     """
     service, states = part or checked_service(stored), dict(stored.endpoints)
-    verdicts = {key: state.verdict for key, state in stored.endpoints}
-    holds = {key: state.hold for key, state in stored.endpoints if state.hold is not None}
+    verdicts = {key: state.verdict for key, state in stored.endpoints} | stored.frozen_verdicts
+    holds = {
+        key: state.hold
+        for key, state in stored.endpoints
+        if state.hold is not None and key not in stored.frozen_verdicts
+    }
     new = [key for key, state in stored.endpoints if state.is_new]
     hosts, overrides = hosts_by_address(stored), effective_overrides(stored)
     for address, host in hosts.items():
@@ -233,3 +237,11 @@ def counted_states(stored: ServiceState) -> dict[str, EndpointState]:
     rows = {key: state for key, state in stored.endpoints if state.presence != "gone"}
     with_addresses = {state.host for state in rows.values()}
     return {key: state for key, state in rows.items() if key not in with_addresses}
+
+
+def dead_published(stored: ServiceState) -> list[str]:
+    """Return the endpoints that are published although they are down, and that no operator has forced up."""
+    published = set(stored.published).difference(effective_overrides(stored))
+    return [
+        key for key, state in counted_states(stored).items() if state.verdict == "down" and key in published
+    ]

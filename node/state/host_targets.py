@@ -319,7 +319,7 @@ def _answer_inputs(publisher: Publisher) -> tuple[object, ...]:
         publisher.is_down,
         publisher.is_down and publisher.is_blind,
         publisher.overrides,
-        publisher.maintenance,
+        publisher.frozen_verdicts,
         [endpoint.verdict for _, endpoint in publisher.endpoints],
         hosts,
     )

@@ -87,7 +87,9 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     for endpoint, health in iter_endpoints(service_state):
         published = endpoint.key in service_state.published
         reason = reasons[endpoint.key]
-        why = "DNS is frozen during maintenance" if _is_maintained(service_state) else STATES[reason].why
+        why = STATES[reason].why
+        if service_state.frozen_verdicts.get(endpoint.key, health.verdict) != health.verdict:
+            why = f"it is {health.verdict}, but maintenance keeps its former verdict"
         lines: tuple[Line, ...] = (
             Line(
                 0,
@@ -155,10 +157,6 @@ def format_time(at_ms: int) -> str:
 
 def _since(at_ms: int) -> str:
     return f"since {format_time(at_ms)}"
-
-
-def _is_maintained(service_state: ServiceState) -> bool:
-    return service_state.maintenance is not None and service_state.maintenance.active
 
 
 def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]:
@@ -391,7 +389,7 @@ def _change_lines(
 ) -> Iterator[Line]:
     """Explain what would change the endpoint's state."""
     service = service_state.service
-    if _is_maintained(service_state):
+    if address in service_state.frozen_verdicts:
         yield Line(1, "it is evaluated again when the maintenance ends")
     elif override is not None:
         yield Line(1, "it follows its health check again when the override ends")

@@ -35,6 +35,7 @@ from node.zone.name import plain
 from node.zone.zone import sort_names
 
 DURATION_S_MAX = 366 * 86_400
+_MAINTENANCE_MS = 3_600_000
 
 
 def _require_timestamp(text: str) -> None:
@@ -93,7 +94,7 @@ class OverridesBody(DrainBody, kw_only=True):
 
 
 class MaintenanceBody(TimedBody):
-    """A request to freeze the DNS records of a service."""
+    """A request to freeze the verdicts of a service."""
 
     from_at: Annotated[
         _Timestamp | None,
@@ -385,11 +386,13 @@ def delete_failover(context: ApiContext, request: Request) -> Reply:
     accepts_zone_scopes=True,
 )
 def put_maintenance(context: ApiContext, request: Request) -> Proposal:
-    """Freeze the DNS records of a service, now or later."""
+    """Freeze the verdicts of a service, now or later; for an hour unless an end is given."""
     body = _optional(MaintenanceBody, request)
     fqdn = find_service(context.state(), request.values["fqdn"]).service.fqdn
     from_ms = body.from_ms()
-    until_ms = body.until_ms(from_ms or context.cluster.now_ms())
+    now_ms = context.cluster.now_ms()
+    # Failover is off meanwhile, so a maintenance that somebody forgets must end by itself.
+    until_ms = body.until_ms(from_ms or now_ms) or max(from_ms, now_ms) + _MAINTENANCE_MS
     return _maintenance_proposal(SetMaintenance(fqdn, True, from_ms, until_ms))
 
 

@@ -294,11 +294,10 @@ def _search_map(data: bytes) -> class_map.StackSearch:
 
 def healthy_sites(service_state: ServiceState) -> dict[str, list[str]]:
     """Return the published addresses of a service by site, without those that are published although they are down."""
-    is_frozen = service_state.maintenance is not None and service_state.maintenance.active
     down = {
         address
         for address, endpoint_state in service_state.endpoints
-        if endpoint_state.verdict == "down" and not is_frozen
+        if service_state.frozen_verdicts.get(address, endpoint_state.verdict) == "down"
     }
     down -= {
         address for address, override in effective_overrides(service_state).items() if override.kind == "up"

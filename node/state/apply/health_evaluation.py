@@ -24,15 +24,12 @@ from node.health.verdict import Rule, evaluate_votes, write_rule
 from node.state.apply.host_addresses import with_address_rows, without_deleted_names
 from node.state.draft import Draft
 from node.state.endpoints import (
-    checked_service,
     current_selection,
     effective_overrides,
     has_address_rows,
-    hosts_by_address,
     is_checked_by_address,
     is_uncheckable,
     iter_endpoints,
-    iter_shared_addresses,
     iter_voted_endpoints,
 )
 from node.state.state import (
@@ -221,20 +218,19 @@ def evaluate_service(
         after = _update_addresses(draft, service_state)
     else:
         after = _update_verdicts(draft, service_state)
-    if service_state.maintenance is not None and service_state.maintenance.active:
-        after = msgspec.structs.replace(after, published=_frozen_answer(draft, after))
-    else:
-        selection = current_selection(after)
-        after = msgspec.structs.replace(
-            after,
-            published=selection.published,
-            fail_open=selection.fail_open,
-            is_unsettled=_is_unsettled(after),
-            # The service is down if at least one endpoint counts and all that count are down.
-            is_down=0 < selection.down == selection.counted,
-        )
-        after = _end_needless_holds(draft, after)
-        _report_service(draft, service_state, after)
+    if after.is_in_maintenance or after.frozen_verdicts:
+        after = msgspec.structs.replace(after, frozen_verdicts=_freeze_verdicts(after))
+    selection = current_selection(after)
+    after = msgspec.structs.replace(
+        after,
+        published=selection.published,
+        fail_open=selection.fail_open,
+        is_unsettled=after.is_unsettled if after.is_in_maintenance else _is_unsettled(after),
+        # The service is down if at least one endpoint counts and all that count are down.
+        is_down=0 < selection.down == selection.counted,
+    )
+    after = _end_needless_holds(draft, after)
+    _report_service(draft, service_state, after)
     # The TTL follows ``is_unsettled`` and the host names, so the RRsets can change while the addresses stay.
     is_republished = (after.published, after.ttl) != (service_state.published, former_ttl)
     is_republished = is_republished or set(record_values(after)) != set(former_values)
@@ -290,30 +286,28 @@ def report_deleted_service(draft: Draft, before: ServiceState) -> None:
         draft.add_event("service.up", text, service=text, cause="removed")
 
 
-def _frozen_answer(draft: Draft, service_state: ServiceState) -> tuple[str, ...]:
-    """Return ``published`` during maintenance: verdicts change nothing, but the published host names are still followed."""
-    service, states = service_state.service, dict(service_state.endpoints)
-    hosts = hosts_by_address(service_state)
-    present = {*map(str, (*service.addresses, *checked_service(service_state).addresses))}
-    kept = dict.fromkeys(key for key in service_state.published if key in present)
-    if not hosts:
-        return tuple(kept)
-    former = dict(draft.base.services.get(service.fqdn, service_state).endpoints)
-    # The drain of a host name waits for the end of the maintenance, but a drained address must not join.
-    drained = {key for key, override in service_state.overrides if override.kind != "up"}
-    forced_up = {key for key, override in effective_overrides(service_state).items() if override.kind == "up"}
-    new = {key for key in hosts if key in states and states[key].is_new} - forced_up
-    with_address = {hosts[key] for key in kept if key in hosts and key not in new}
-    with_address |= {endpoint.key for endpoint, key in iter_shared_addresses(service_state) if key in kept}
-    for address, host in hosts.items():
-        was_absent = address not in former or former[address].is_new or former[address].presence == "gone"
-        has_joined = was_absent and address not in new
-        if host in kept and address not in drained and (has_joined or host not in with_address):
-            kept[address] = None
-    addresses = kept.keys() & states.keys() - service_state.hosts.keys()
-    if any(key in forced_up or states[key].verdict == "up" for key in addresses):
-        return tuple(key for key in kept if key not in new)
-    return tuple(kept)
+def _freeze_verdicts(service_state: ServiceState) -> dict[str, HealthVerdict]:
+    """Return the verdicts that the maintenance keeps.
+
+    An endpoint that is new, on hold or overridden follows its checks until that ends. Otherwise an added server would
+    never be published, and the end of a drain could publish one that has died meanwhile.
+    """
+    if not service_state.is_in_maintenance:
+        return {}
+    former, overrides = service_state.frozen_verdicts, effective_overrides(service_state)
+    frozen: dict[str, HealthVerdict] = {}
+    for endpoint, state in iter_endpoints(service_state):
+        if endpoint.key in overrides:
+            continue
+        if state.host in frozen and not is_checked_by_address(service_state.service, endpoint):
+            frozen[endpoint.key] = frozen[state.host]
+        elif endpoint.key in former:
+            # The first "up" withdraws nothing, and new endpoints wait only beside one that is up.
+            is_first_up = former[endpoint.key] == "undecided" and state.verdict == "up"
+            frozen[endpoint.key] = "up" if is_first_up else former[endpoint.key]
+        elif not state.is_new and state.hold is None:
+            frozen[endpoint.key] = state.verdict
+    return frozen
 
 
 def _is_unsettled(service_state: ServiceState) -> bool:

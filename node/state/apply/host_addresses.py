@@ -166,7 +166,7 @@ def without_deleted_names(stored: ServiceState) -> ServiceState:
     deleted = {
         endpoint.key for endpoint in service.endpoints if _is_deleted(stored.hosts.get(endpoint.key, None))
     }
-    if not deleted or (stored.maintenance is not None and stored.maintenance.active):
+    if not deleted:
         return stored
     overrides = effective_overrides(stored)
     up_families = {

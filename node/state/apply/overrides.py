@@ -80,6 +80,11 @@ def _end_holds(draft: Draft, fqdn: Name, addresses: list[str], cause: str) -> No
         hold = states[address].hold
         kind = hold.kind if hold is not None else ""
         endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, hold=kind, cause=cause)
+    if cause == "operator":  # a failback also acts on an endpoint that has recovered during maintenance
+        frozen = {
+            key: verdict for key, verdict in service_state.frozen_verdicts.items() if key not in addresses
+        }
+        service_state = msgspec.structs.replace(service_state, frozen_verdicts=frozen)
     store_service(draft, without_holds(service_state, addresses))
     evaluate_service(draft, fqdn)
 
@@ -186,6 +191,7 @@ def set_maintenance(draft: Draft, command: SetMaintenance) -> Result:
     )
     store_service(draft, msgspec.structs.replace(service_state, maintenance=maintenance))
     _report_maintenance(draft, service_state.service.fqdn, "started" if is_active else "scheduled", maintenance)
+    evaluate_service(draft, command.fqdn)
     return draft.accepted()
 
 
@@ -322,6 +328,7 @@ def _update_maintenance(draft: Draft, service_state: ServiceState, now_ms: int) 
         begun = msgspec.structs.replace(maintenance, active=True)
         store_service(draft, msgspec.structs.replace(service_state, maintenance=begun))
         _report_maintenance(draft, service_state.service.fqdn, "started", begun, before="scheduled")
+        evaluate_service(draft, service_state.service.fqdn)
 
 
 def _end_maintenance(draft: Draft, service_state: ServiceState) -> None:

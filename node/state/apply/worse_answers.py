@@ -9,9 +9,11 @@ that removes its address from a host name reports that it is leaving, and the en
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from node.health.endpoint_texts import words_of
 from node.health.hosts import LEVELS_MAX
-from node.health.selection import split_families
+from node.health.selection import Selection, split_families
 from node.health.service import Service
 from node.health.terms import ALLOW_EMPTY_OPTION, HealthVerdict
 from node.state.apply.health_evaluation import format_some
@@ -62,14 +64,14 @@ def find_worse_answers(
 
 
 def _is_down(service_state: ServiceState) -> bool:
-    if service_state.is_down and _is_frozen(service_state):
-        selection = current_selection(service_state)  # a maintenance freezes ``is_down``, but endpoints recover
+    if service_state.is_down and service_state.is_in_maintenance:
+        selection = _selection_after_maintenance(service_state)
         return selection.down == selection.counted
     return service_state.is_down
 
 
-def _is_frozen(service_state: ServiceState) -> bool:
-    return service_state.maintenance is not None and service_state.maintenance.active
+def _selection_after_maintenance(service_state: ServiceState) -> Selection:
+    return current_selection(replace(service_state, frozen_verdicts={}))
 
 
 def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -> set[Name]:
@@ -97,16 +99,11 @@ def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -
 
 def _iter_worse(old: ServiceState, new: ServiceState) -> Iterator[WorseAnswer]:
     answers = [(old.published, new.published)]
-    if _is_frozen(new):
-        for family in _family_names(new.service):
-            # If all endpoints are replaced, the old ones leave the frozen records, and the new ones do not enter them.
-            if _answered(old, old.published, family) and not _answered(new, new.published, family):
-                records = f"{family} records" if family else "records"
-                detail = f"this would leave {plain(new.service.fqdn)} without {records} during its maintenance"
-                yield WorseAnswer(detail, f"end the maintenance first, or add {ALLOW_EMPTY_OPTION}")
-                return
-        # The records are frozen now. But a maintenance can end by its timer, and that is never refused.
-        answers.append((current_selection(old).published, current_selection(new).published))
+    if new.is_in_maintenance:
+        # A maintenance ends by its timer, and that is never refused.
+        answers.append(
+            (_selection_after_maintenance(old).published, _selection_after_maintenance(new).published)
+        )
     for before, after in answers:
         for part, family in zip(split_families(checked_service(new)), _family_names(new.service), strict=True):
             was, now = _answered(old, before, family), _answered(new, after, family)
@@ -152,7 +149,8 @@ def _compare(
     down = [key for key in now if new_health.get(key) == "down" and key not in was]
     if down:
         verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")
-        detail = f"this would make {name} fail open and publish {format_some(down)}, which {verb} down"
+        effect = "fail open and publish" if new.fail_open or not new.is_in_maintenance else "publish"
+        detail = f"this would make {name} {effect} {format_some(down)}, which {verb} down"
         return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
     return None
 

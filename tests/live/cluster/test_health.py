@@ -156,7 +156,7 @@ def test_alternating_endpoint_stays_up(cluster: HealthCluster) -> None:
 
 def test_fail_open(cluster: HealthCluster) -> None:
     before = cluster.index()
-    fewer = [ALL - {each} for each in ALL] + [{a, b} for a in ALL for b in ALL - {a}]
+    fewer = [ALL - {each} for each in ALL] + [{a, b} for a in ALL for b in ALL]
     both = set(addresses(DARK))
     with only_expected_answers(cluster, www=fewer, dark=[set(), *({each} for each in both)]):
         endpoints = [cluster.endpoint(WWW, place) for place in range(4)] + [

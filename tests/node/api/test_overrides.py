@@ -1,6 +1,7 @@
 """What operators say over HTTP: drain, force, maintenance, failover, refresh."""
 
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -204,15 +205,23 @@ def test_overrides_are_notes(api: Api) -> None:
     assert "local drained 192.0.2.10 of www.example.org" in page
 
 
-def test_no_problems_during_maintenance(api: Api) -> None:
-    """Endpoints that go down meanwhile are told in the note."""
+def test_maintenance_ends_after_an_hour(api: Api) -> None:
+    for body in ({}, {"from_at": "2099-01-01T00:00:00Z"}):
+        row = api.put(f"{WWW}/maintenance", json=body).json()["maintenance"]
+        duration = datetime.fromisoformat(row["until_at"]) - datetime.fromisoformat(row["from_at"])
+        assert 60 == round(duration.total_seconds() / 60)
+
+
+def test_dead_addresses_during_maintenance_are_critical(api: Api) -> None:
     api.put(f"{WWW}/maintenance")
     for address in (ONE, TWO, SIX):
         api.cluster.vote(address, False)
     found = [each for each in api.get("/v1/status").json()["problems"] if "www.example.org" in each["text"]]
-    assert [("maintenance", "note")] == [(each["code"], each["severity"]) for each in found]
-    assert "3 of 3 endpoints are down" in found[0]["text"]
-    assert "3 of 3 endpoints are down" in api.get("/").text
+    assert [("down_in_maintenance", "critical"), ("maintenance", "note")] == [
+        (each["code"], each["severity"]) for each in found
+    ]
+    assert ONE in found[0]["text"]
+    assert "keeps endpoints in DNS that are down" in api.get("/").text
 
 
 @pytest.mark.parametrize(

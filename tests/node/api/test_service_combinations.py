@@ -208,7 +208,7 @@ def test_change_of_fail_open_is_shown_as_written(api: Api) -> None:
     api.put(PATH, json=BASE)
     api.put(PATH, json=BASE | {"fail_open": 2})
     entry = api.get("/v1/audit").json()["items"][0]
-    assert ["fail_open 50% -> 2"] * 2 == [entry["events"][0]["text"], entry["changes"][0]["text"]]
+    assert ["fail_open 1 -> 2"] * 2 == [entry["events"][0]["text"], entry["changes"][0]["text"]]
 
 
 def test_fail_open_as_a_number(api: Api) -> None:

@@ -64,28 +64,29 @@ def test_endpoint_stays_down(
     assert "undo: " in result.out
 
 
+def test_endpoint_joins_during_maintenance(
+    run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause
+) -> None:
+    on_pause(lambda: cluster.vote("192.0.2.9", True))
+    _, result = run_commands("service maintenance www.example.org on", CREATE)
+    assert (0, True) == (result.code, "is up and in DNS" in result.out)
+
+
 def test_standby(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
     on_pause(lambda: cluster.vote("192.0.2.9", True))
     changed, result = run_commands("service set www.example.org --mode active-standby", CREATE)
     assert (0, 0, True) == (changed.code, result.code, "is up and a standby" in result.out)
 
 
-@pytest.mark.parametrize(
-    ("before", "reason"),
-    [
-        ("endpoint drain www.example.org/site:fra", "it is drained"),
-        ("service maintenance www.example.org on", "the service is in maintenance"),
-    ],
-)
-def test_only_an_operator_can_help(
-    run_commands: RunCommands, on_pause: OnPause, before: str, reason: str
-) -> None:
+def test_only_an_operator_can_help(run_commands: RunCommands, on_pause: OnPause) -> None:
     pauses: list[None] = []
     on_pause(lambda: pauses.append(None))
     *_, result = run_commands(
-        "endpoint set www.example.org/192.0.2.11 --site fra", before, f"{CREATE} --site fra"
+        "endpoint set www.example.org/192.0.2.11 --site fra",
+        "endpoint drain www.example.org/site:fra",
+        f"{CREATE} --site fra",
     )
-    assert (13, True, []) == (result.code, reason in result.err, pauses)
+    assert (13, True, []) == (result.code, "it is drained" in result.err, pauses)
 
 
 def test_host_name_without_a_check(run_commands: RunCommands) -> None:

@@ -21,7 +21,6 @@ from node.state.model.command_types import (
     EndpointKey,
     PutRRset,
     ReportPush,
-    SetMaintenance,
     SetOverrides,
     Target,
 )
@@ -392,8 +391,14 @@ def test_drain_says_where_the_address_stays(
     run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
 ) -> None:
     put(cluster, "mail", ENDPOINT, 60)
-    cluster.do(SetMaintenance(WWW, True))
-    (result,) = run_commands(f"{DRAIN} --wait expired")
+    others = " ".join(
+        f"www.example.org/{key}" for key, _ in cluster.state.services[WWW].endpoints if key != ENDPOINT
+    )
+    *_, result = run_commands(
+        f"service set www.example.org --fallback {ENDPOINT}",
+        f"endpoint drain {others}",
+        f"{DRAIN} --wait expired",
+    )
     assert (13, []) == (result.code, sleeper.sleeps)
     assert f"{ENDPOINT} is still published at mail.example.org" in result.err
     assert f"service www.example.org: it still publishes {ENDPOINT}" in result.err

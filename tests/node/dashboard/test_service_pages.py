@@ -180,7 +180,7 @@ def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None
 def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     check = {"url": "https://{}/", "headers": {"X": "y"}, "tls": {"warn_expiry": "7d", "verify": False}}
     api.put(
-        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "fail_open": 1}
+        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "fail_open": 0}
     ).raise_for_status()
     form = {
         "kind": "https",
@@ -193,7 +193,7 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     assert 303 == send(api, SETTINGS, **form).status_code
     service = stored(api)
     assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
-    assert (1, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
+    assert (0, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
         service.fail_open.count,
         service.rule,
         service.flap_limit,
@@ -237,6 +237,24 @@ def test_manual_failback(api: Api) -> None:
     assert "Put back into DNS now" in api.get(ENDPOINT).text
     send(api, ENDPOINT, action="end-hold")
     assert "192.0.2.10" in api.cluster.state.services[WWW].published
+
+
+@pytest.mark.parametrize("cause", ["maintenance", "fail_open"])
+def test_dead_address_in_dns_is_not_called_healthy(api: Api, cause: str) -> None:
+    assert "All healthy endpoints" in api.get(SERVICE).text
+    if cause == "maintenance":
+        send(api, SERVICE, action="maintenance")
+    else:
+        send(api, SETTINGS, kind="http", fail_open="100%")
+    api.cluster.vote("192.0.2.10", False)
+    page = api.get(SERVICE).text
+    assert ("Visitors reach a dead server" in page, "All healthy endpoints" in page) == (True, False)
+    assert "critical" == api.get("/v1/status").json()["health"]
+
+
+def test_drain_is_offered_before_maintenance(api: Api) -> None:
+    page = api.get(SERVICE).text
+    assert page.index(">Drain<") < page.index(">Maintenance<")
 
 
 def test_planned_maintenance(api: Api) -> None:

@@ -137,7 +137,7 @@ def test_reason_for_withdrawn_endpoint() -> None:
         "down on 2 of 3 nodes, no result from 1; the rule is that a majority must say down",
         "▼ n1 fra  HTTP 503",
         "· n3  no vote",
-        "fail-open does not apply: 2 of 3 counted endpoints are up, fail_open is 50%",
+        "fail-open does not apply: 2 of 3 counted endpoints are up, fail_open is 1",
         "about 1 second after it recovers, once enough nodes have each seen 2 successful checks in a row",
         "push target knot does not have it yet",
         "192.0.2.2 is published: it is undecided",
@@ -152,7 +152,7 @@ def test_reason_for_override() -> None:
     assert "drained since" in cluster.text("www.example.org")
     assert "by alice: work, until 2023-11-14 22:23:20 UTC" in cluster.text("www.example.org")
     cluster.do(SetMaintenance(WWW, True))
-    assert "DNS is frozen during maintenance" in cluster.text("www.example.org")
+    assert "it is evaluated again when the maintenance ends" in cluster.text("www.example.org")
 
 
 def test_reason_for_fail_open_and_kept_verdict() -> None:

@@ -102,14 +102,14 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
 
 
 def test_endpoints_down(cluster: FakeCluster) -> None:
-    """One endpoint down is told with its votes, most of them down as fail-open, all down as critical."""
+    """One endpoint down is told with its votes, and all down as critical."""
     decided(cluster)
     cluster.vote("2001:db8::12", False, "ns1", "ns2")
     status = read_status(cluster.context(), peers(cluster))
     assert "www.example.org 2001:db8::12 is withdrawn: 2 of 3 nodes voted down" == status["problems"][0]["text"]
     assert ["qdns", "service", "show", "www.example.org"] == status["problems"][0]["next"]
     cluster.vote("192.0.2.11", False)
-    assert ["fail_open"] == codes(read_status(cluster.context(), peers(cluster)))
+    assert ["endpoint_down"] * 2 == codes(read_status(cluster.context(), peers(cluster)))
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster))
     assert ("critical", ["service_down"]) == (status["health"], codes(status))

@@ -299,6 +299,10 @@ def test_problems_with_events_in_the_log_are_not_sent_twice() -> None:
     assert [] == Nodes().run(LONG, SeenProblem("service_down", "www.example.org", "critical", "down"))
 
 
+def test_maintenance_sends_no_alarm() -> None:
+    assert [] == Nodes().run(LONG, SeenProblem("down_in_maintenance", "www.example.org", "critical", "down"))
+
+
 def test_thousands_of_problems_are_a_few_notifications() -> None:
     nodes = Nodes()
     problems = [SeenProblem("signatures_end", f"z{number}.test", "critical", "soon") for number in range(2_000)]

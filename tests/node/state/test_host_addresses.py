@@ -137,10 +137,10 @@ def test_a_probe_address_gives_all_addresses_one_verdict():
 
 
 def test_most_addresses_down_fail_open_but_a_dead_name_counts_once():
-    cluster = site([ONE, TWO, THREE])
+    cluster = site([ONE, TWO, THREE], fail_open=FailOpen(50))
     cluster.votes(ONE, TWO, up=False)
     assert ([ONE, TWO, THREE], True) == (cluster.www, cluster.stored.fail_open)
-    cluster = site([ONE, TWO, THREE], [FOUR])
+    cluster = site([ONE, TWO, THREE], [FOUR], fail_open=FailOpen(50))
     cluster.votes(ONE, TWO, THREE, up=False)
     assert ([FOUR], False) == (cluster.www, cluster.stored.fail_open)
 

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from node.health.fail_open import FailOpen
+from node.health.flap_damping import Failback
 from node.health.service import Endpoint
 from node.state.apply import overrides
 from node.state.apply.overrides import next_due_ms
@@ -11,6 +12,7 @@ from node.state.model.command import PutService
 from node.state.model.command_types import (
     ApplySchedule,
     ClearOverrides,
+    EndHolds,
     EndpointKey,
     SetMaintenance,
     SetOverrides,
@@ -126,6 +128,17 @@ def test_maintenance_keeps_published_addresses() -> None:
     assert ["maintenance.started", "maintenance.ended"] == [
         kind for kind in cluster.kinds if kind.startswith("maintenance")
     ]
+
+
+def test_failback_acts_during_maintenance() -> None:
+    cluster = ServiceCluster(failback=Failback("manual"))
+    cluster.cast(ONE, True)
+    cluster.cast(ONE, False)
+    cluster.do(SetMaintenance(WWW, on=True))
+    cluster.cast(ONE, True)
+    assert (TWO, THREE) == cluster.published
+    cluster.do(EndHolds(endpoint_keys(ONE)))
+    assert ADDRESSES == cluster.published
 
 
 def test_scheduled_maintenance() -> None:

@@ -79,15 +79,18 @@ def test_clear_votes_without_votes(cluster: Cluster) -> None:
     assert Accepted(2, False) == cluster.do(ClearVotes("ns2")).result
 
 
-def test_fail_open(cluster: Cluster) -> None:
+def test_fail_open_begins_when_no_endpoint_is_up(cluster: Cluster) -> None:
     for address in ("192.0.2.1", "192.0.2.2"):
         cluster.do(cast("ns1", address, up=False))
         cluster.do(cast("ns2", address, up=False))
+    assert (IP3,) == cluster.addresses()
+    for node in ("ns1", "ns2"):
+        cluster.do(cast(node, "192.0.2.3", up=False))
     assert (IP1, IP2, IP3) == cluster.addresses()
     assert cluster.state.services[WWW].fail_open
     for node in ("ns1", "ns2"):
         cluster.do(cast(node, "192.0.2.2", up=True))
-    assert (IP2, IP3) == cluster.addresses()
+    assert (IP2,) == cluster.addresses()
 
 
 def test_no_fail_open_with_half_down(cluster: Cluster) -> None:

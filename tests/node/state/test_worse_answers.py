@@ -130,9 +130,10 @@ def test_maintenance_hides_no_loss() -> None:
     cluster = make_cluster((ONE,), (TWO,))
     cluster.do(SetMaintenance(WWW, True, 0, cluster.now_ms + 1_000))
     cluster.do_refused(drain(ONE))
-    cluster.do(drain(ONE), allow_empty=True)
+    cluster.cast(TWO, True)
+    cluster.cast(ONE, False)
     assert (ONE,) == cluster.published
-    cluster.do_refused(SetMaintenance(WWW, False))
+    cluster.do_refused(drain(TWO))
 
 
 @pytest.mark.parametrize("is_limited", [False, True])
@@ -244,12 +245,11 @@ def test_endpoint_that_joins_a_drained_site_is_drained(sites: tuple[str, ...]) -
     assert (*ADDRESSES, FOUR) == cluster.published
 
 
-def test_replacing_all_endpoints_during_maintenance_is_refused() -> None:
-    """The frozen answer would lose the old endpoints, and not get the new ones."""
+def test_all_endpoints_can_be_replaced_during_maintenance() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(SetMaintenance(WWW, True))
-    refused = cluster.do_refused(redefined(cluster, endpoints=endpoints(TWO)))
-    assert refused.hint.startswith("end the maintenance first")
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
+    assert (TWO,) == cluster.published
 
 
 def test_service_that_recovers_during_maintenance_is_protected() -> None:

@@ -32,6 +32,7 @@ def tables(folder: Path) -> str:
     services = "".join(
         f'[[services]]\nfqdn = "{label}.example.org"\nhealthcheck = "tcp://{{}}:{port}"\nendpoints = {ENDPOINTS}\n'
         + (f'fallback = ["{FALLBACK}"]\n' if label == "all" else "")
+        + ('fail_open = "50%"\n' if label == "most" else "")
         for label, port in PORTS.items()
     )
     return f"""{services}
@@ -82,7 +83,7 @@ def endpoint_down(incident: Incident) -> None:
         incident.expect_answer("one", " ".join(ENDPOINTS[1:]))
 
 
-@scenario("most endpoints are down")
+@scenario("too few endpoints are up for `fail_open`")
 def most_endpoints_down(incident: Incident) -> None:
     with _failed_endpoints(incident, "most", 2):
         incident.confirm("most.example.org", by=1)

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from itertools import product
 from typing import NamedTuple
 
+from node.monitoring import service_problems
+from node.responses.builders.services import service_row
 from node.state.exposure import find_exposure
 from node.state.state import find_publisher
 from node.state.wildcard_fallthrough import iter_fallthroughs
@@ -12,7 +14,8 @@ from node.zone.name import from_text
 from tests.node.dns.validator import Bogus
 from tests.visitors.messages import ADDRESS_TYPES, Record, Response
 from tests.visitors.nodes import RESOLVERS, Nodes, Question, Resolver
-from tests.visitors.oracle import BrokenPromise, Oracle, Served
+from tests.visitors.oracle import BrokenPromise, Condition, Oracle, Served
+from tests.visitors.push_target import PushTarget
 from tests.visitors.secondary import Secondary
 from tests.visitors.steps import Step
 from tests.visitors.world import (
@@ -23,6 +26,7 @@ from tests.visitors.world import (
     OWN_HOSTS,
     PUBLISHERS,
     ZONES,
+    Target,
     World,
     zone_of,
 )
@@ -56,6 +60,7 @@ class Observer:
         self._rng, self._world, self._nodes = rng, world, nodes
         self._secondaries = {zone: Secondary(zone) for zone in ZONES}
         self._responses = {resolver: nodes.ask_all(resolver, QUESTIONS) for resolver in RESOLVERS}
+        self._push_target = PushTarget()
         self._changes: list[AnswerChange] = []
         self._published: set[tuple[str, Record]] = set()
         self._cache: dict[tuple[str, Record], int] = {}
@@ -76,6 +81,8 @@ class Observer:
         self.oracle.check()
         self.served = {name: self.oracle.served(name) for name in world.pools}
         self._check_waits()
+        self._check_push_target()
+        self._check_status()
         for name, type_ in QUESTIONS:
             self._check_secondary(name, type_)
         for resolver, name, type_, _, _ in self._rng.sample(
@@ -89,6 +96,55 @@ class Observer:
         """Check what the operator is told of a write. It must be the only entry that the last ``check`` has seen."""
         self._check_dry_run(self._changes)
         self._check_write_wait(step, self._changes)
+
+    def frozen_answers(self, changing: list[Target]) -> dict[str, set[Record]]:
+        """Return the records of the services in maintenance that new results for these targets must not change."""
+        frozen = {}
+        for name, pool in self._world.pools.items():
+            # An endpoint is not frozen while it is new or on hold, and an inner service is not frozen at all.
+            has_inner = any(self._world.is_publisher(self._world.follow(key)) for key in pool.keys)
+            given = self.served[name].given
+            is_settled = all(
+                key in given and target.is_up and not target.is_new
+                for key, target in pool.targets.items()
+                if any(target is other for other in changing)
+            )
+            if pool.maintenance_until_ms and is_settled and not has_inner:
+                frozen[name] = self._secondaries[zone_of(name)].records_at(name)
+        return frozen
+
+    def check_frozen(self, frozen: dict[str, set[Record]]) -> None:
+        for name, records in frozen.items():
+            if records != self._secondaries[zone_of(name)].records_at(name):
+                raise BrokenPromise("check acts during maintenance", f"{name} had {sorted(map(str, records))}")
+
+    def _check_status(self) -> None:
+        """While a service gives an address that the voters have found down, it must have a critical problem."""
+        state = self._nodes.state
+        for name, served in self.served.items():
+            targets, stored = self._world.pools[name].targets, state.services[from_text(name)]
+            if stored.is_in_maintenance and not self._world.pools[name].maintenance_until_ms:
+                raise BrokenPromise("maintenance does not end", name)
+            dead = [
+                key
+                for key, condition in served.given.items()
+                if condition is Condition.DOWN and key in targets and targets[key].is_up is False
+            ]
+            if dead:
+                row = service_row(stored)
+                problems = service_problems.find_service_problems(state, row, stored, self._world.now_ms)
+                if all(problem.severity != "critical" for problem in problems):
+                    raise BrokenPromise("status hides a dead address", f"{name} has {dead}")
+
+    def _check_push_target(self) -> None:
+        """After a push, the target has the same records as a secondary."""
+        if not self._push_target.receive(self._nodes.state):
+            return
+        for name in PUBLISHERS:
+            pushed, copy = self._push_target.records_at(name), self._secondaries[zone_of(name)].records_at(name)
+            if pushed != copy:
+                detail = f"it has {sorted(map(str, pushed))}, a secondary {sorted(map(str, copy))}"
+                raise BrokenPromise("push target differs", detail)
 
     def _check_waits(self) -> None:
         """``qdns wait SERVER`` must not succeed while an answer or a cache has the server."""

@@ -101,6 +101,8 @@ class Oracle:
         name = self._world.follow(host)
         if name in self._world.aliases:
             return self._is_down(self._world.aliases[name].target)
+        if name in self._world.pools and self._world.pools[name].maintenance_until_ms:
+            return self._world.pools[name].is_frozen_down
         conditions = set(self.conditions(name).values()) if name in self._world.pools else set()
         return Condition.DOWN in conditions and conditions.isdisjoint(GOOD)
 
@@ -183,6 +185,7 @@ class Oracle:
             shown = {key: conditions[key].value for key in part}
             answer = [key for key in given if key in part]
             has_good = any(conditions[key] in GOOD for key in part if key in self.members(name))
+            has_good = has_good and not pool.maintenance_until_ms  # then only operators withdraw addresses
             for key in answer:
                 condition = conditions[key]
                 is_excused = condition is Condition.DOWN and _is_failing_open(

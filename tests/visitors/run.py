@@ -48,7 +48,12 @@ class Run:
 
     def play(self) -> None:
         steps = Steps(self._rng, self._world, lambda host: sorted(self._observer.oracle.resolve(host)))
-        for make_step in (*steps.opening(), *[steps.random_step] * STEPS, *steps.closing()):
+        for make_step in (
+            *steps.opening(),
+            *[steps.random_step] * STEPS,
+            *steps.maintenance(),
+            *steps.closing(),
+        ):
             if (step := make_step()) is None:
                 continue
             self._take(step)
@@ -120,6 +125,7 @@ class Run:
                 target = targets[endpoint.key] = pool.targets.get(endpoint.key, Target("", is_new))
                 target.host = row.host or endpoint.key
             pool.targets, pool.is_created = targets, False
+            pool.is_frozen_down = stored.is_down
             hosts = {key: row.host or key for key, row in stored.endpoints}
             for key, override in list(pool.overrides.items()):
                 if key in hosts:
@@ -165,12 +171,14 @@ class Run:
             return
         results = dict.fromkeys(f"{vote.address} {'up' if vote.up else 'down'}" for _, vote in changes)
         self._log(f"probes find {', '.join(results)}")
+        frozen = self._observer.frozen_answers([target for target, _ in changes])
         for node in _MAJORITY:
             self._commit(CastVotes(node, tuple(vote for _, vote in changes)))
         for target, vote in changes:
             target.is_up, target.is_new = vote.up, target.is_new and not vote.up
         self._follow_targets()
         self._observer.check()
+        self._observer.check_frozen(frozen)
 
     def _pause(self, seconds: int) -> None:
         world = self._world
@@ -183,5 +191,7 @@ class Run:
             pool.overrides = {
                 key: override for key, override in overrides if not 0 < override.until_ms <= world.now_ms
             }
+            if pool.maintenance_until_ms <= world.now_ms:
+                pool.maintenance_until_ms = 0
         self._commit(ApplySchedule(world.now_ms))
         self._observer.check()

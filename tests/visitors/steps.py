@@ -12,6 +12,7 @@ from node.health.flap_damping import Failback
 from node.health.hosts import limit_addresses
 from node.health.service import Endpoint, Service, parse_endpoint
 from node.state.apply.classes import CLASS
+from node.state.apply.push_targets import TARGET
 from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import (
     BatchCommand,
@@ -31,6 +32,7 @@ from node.state.model.command_types import (
     DeleteRRset,
     EndpointKey,
     PutRRset,
+    SetMaintenance,
     SetOverrides,
     SignZone,
 )
@@ -39,6 +41,7 @@ from node.zone.name import ROOT, from_text, plain
 from node.zone.rrset import A, make_rrset, rdata_from_text, type_from_text
 from tests.visitors.messages import ADDRESS_TYPES, type_of
 from tests.visitors.nodes import KEYRING, RESOLVERS
+from tests.visitors.push_target import SPEC as PUSH_TARGET
 from tests.visitors.world import (
     CLASS_SERVERS,
     FOREIGN_HOSTS,
@@ -61,7 +64,7 @@ from tests.visitors.world import (
 
 TTLS = (5, 5, 30, 60, 300, 3600)
 SITES = ("fra", "nyc", "")
-FAIL_OPEN = (FailOpen(0), FailOpen(0), FailOpen(50), FailOpen(60), FailOpen(2, "endpoints"))
+FAIL_OPEN = (FailOpen(0), FailOpen(1, "endpoints"), FailOpen(50), FailOpen(60), FailOpen(2, "endpoints"))
 CHECK = Check("tcp", 443)
 CLASS_SITES = {"us": ("nyc", "fra"), "office": ("fra",)}
 _KEYS = {zone: KEYRING.new_key(from_text(zone)) for zone in ZONES}
@@ -91,7 +94,8 @@ def seed_command() -> Seed:
         if name
     )
     members = tuple(Member(resolver.node, site=resolver.site) for resolver in RESOLVERS)
-    return Seed(members, tuple(PutZone(from_text(zone), settings) for zone in ZONES), objects=tuple(classes))
+    objects = (*classes, TARGET.put(PUSH_TARGET))
+    return Seed(members, tuple(PutZone(from_text(zone), settings) for zone in ZONES), objects=objects)
 
 
 def _change(name: str, type_: str, ttl: int = 0, *texts: str) -> PutRRset | DeleteRRset:
@@ -157,6 +161,11 @@ class Steps:
         """Return what takes all servers out of DNS. Waits matter only for servers that no name has any more."""
         weights = [lambda name=name: self._select_cname_by_weight(name) for name in PUBLISHERS]
         return [*weights, *(lambda name=name: self.delete_publisher(name) for name in reversed(PUBLISHERS))]
+
+    def maintenance(self) -> list[Callable[[], Step | None]]:
+        """Return a maintenance with failures and other steps in it. It may end by its timer before them."""
+        steps = [self.fail_or_recover, self.override, self.random_step] * 3
+        return [self.start_maintenance, self.fail_in_maintenance, *steps, self.end_maintenance]
 
     def _select_cname_by_weight(self, name: str) -> Step | None:
         pool = self._world.pools.get(name)
@@ -475,6 +484,43 @@ class Steps:
             lambda: self._world.pools[name].overrides.pop(key),
             is_guarded=True,
         )
+
+    # --- maintenance ------------------------------------------------------------------------------
+
+    def start_maintenance(self) -> Step | None:
+        names = [name for name, pool in self._world.pools.items() if pool.is_checked] or [*self._world.pools]
+        if not names:
+            return None
+        name = self._focus = self._rng.choice(names)
+        pool = self._world.pools[name]
+        seconds = self._rng.choice([30, 3600])
+        until_ms = self._world.now_ms + 1000 * seconds
+        return Step(
+            f"service maintenance {name} on --for {seconds}s",
+            SetMaintenance(pool.service.fqdn, True, 0, until_ms),
+            lambda: setattr(pool, "maintenance_until_ms", until_ms),
+        )
+
+    def fail_in_maintenance(self) -> Step | None:
+        targets = {
+            key for pool in self._world.pools.values() if pool.maintenance_until_ms for key in pool.targets
+        }
+        alive = [server for server in SERVERS if server in targets and server not in self._world.dead]
+        if not alive:
+            return None
+        server = self._rng.choice(alive)
+        return Step(f"{server} fails", effect=lambda: self._world.dead.add(server))
+
+    def end_maintenance(self) -> Step | None:
+        for name, pool in self._world.pools.items():
+            if pool.maintenance_until_ms:
+                return Step(
+                    f"service maintenance {name} off",
+                    SetMaintenance(pool.service.fqdn, False),
+                    lambda pool=pool: setattr(pool, "maintenance_until_ms", 0),
+                    insistence=1,
+                )
+        return None
 
 
 def _redefine(text: str, command: Command, pool: Pool, service: Service) -> Step:

@@ -13,8 +13,10 @@ from node.api import changed_answers
 from node.dns import classes, explain, transfer
 from node.health import selection
 from node.health.hosts import HostState
+from node.monitoring import service_problems
+from node.push import desired_rrsets
 from node.state import endpoints, former_records, state, write_caches
-from node.state.apply import health_evaluation, host_addresses, hosts, services, worse_answers
+from node.state.apply import health_evaluation, host_addresses, hosts, overrides, services, worse_answers
 from node.zone import address_hints
 from node.zone.rrset import ALIAS, CNAME
 from tests.visitors.oracle import BrokenPromise
@@ -60,6 +62,12 @@ def _share_verdict_of_name(original, draft, stored, name, addresses, states, sit
 
 def _transfer_stored_ttl(original, rrset):
     return replace(original(rrset), ttl=rrset.ttl)
+
+
+def _freeze_answer(original, stored):
+    chosen = original(stored)
+    kept = tuple(key for key in stored.published if key in dict(stored.endpoints))
+    return replace(chosen, published=kept) if stored.is_in_maintenance else chosen
 
 
 MUTATIONS = {
@@ -147,6 +155,25 @@ MUTATIONS = {
         lambda original, *arguments: replace(original(*arguments), is_empty=False),
         "without an address",
         2,
+    ),
+    # Maintenance freezes verdicts and nothing else, hides nothing, and ends.
+    "frozen verdicts": Mutation(health_evaluation, "_freeze_verdicts", lambda *_: {}, "check acts", 4),
+    "drain during maintenance": Mutation(
+        health_evaluation, "current_selection", _freeze_answer, "is drained", 6
+    ),
+    "dead address during maintenance": Mutation(
+        service_problems, "dead_published", lambda *_: [], "status hides", 3
+    ),
+    "end of maintenance": Mutation(overrides, "_update_maintenance", lambda *_: None, "does not end", 0),
+    # A push target follows.
+    "push of a drain": Mutation(
+        desired_rrsets, "publisher_change_index", lambda _, publisher: publisher.index, "push target", 0
+    ),
+    "push of a removed endpoint": Mutation(
+        desired_rrsets, "owned_values", lambda _, publisher: state.possible_values(publisher), "push target", 0
+    ),
+    "push of a deleted service": Mutation(
+        desired_rrsets, "_with_removed", lambda _, desired, _removed: desired, "push target", 0
     ),
     # All views agree.
     "explain on the answering node": Mutation(

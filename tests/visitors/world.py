@@ -69,6 +69,10 @@ class Pool:
     """The endpoints that it was created with, and those that have had an address that was up."""
     is_created: bool = True
     """Whether it was created by the last entry."""
+    maintenance_until_ms: int = 0
+    """0 outside maintenance."""
+    is_frozen_down: bool = False
+    """During maintenance: whether the status says that it is down. Services that follow it go by that."""
 
     @property
     def is_checked(self) -> bool:

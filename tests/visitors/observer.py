@@ -22,7 +22,6 @@ from tests.visitors.world import (
     CLASS_SERVERS,
     HINTED,
     LINK,
-    NEGATIVE_TTL,
     OWN_HOSTS,
     PUBLISHERS,
     ZONES,
@@ -47,6 +46,8 @@ class AnswerChange(NamedTuple):
     type: str
     before: set[Record]
     after: set[Record]
+    former_ttl: int
+    """For how long a cache keeps the former answer, also an empty one."""
 
     def __str__(self) -> str:
         before, after = (sorted(map(str, records)) for records in (self.before, self.after))
@@ -62,6 +63,7 @@ class Observer:
         self._responses = {resolver: nodes.ask_all(resolver, QUESTIONS) for resolver in RESOLVERS}
         self._push_target = PushTarget()
         self._changes: list[AnswerChange] = []
+        self._publishers: set[str] = set()
         self._published: set[tuple[str, Record]] = set()
         self._cache: dict[tuple[str, Record], int] = {}
         """Until when the unluckiest cache has a server: it has asked just before the record went or changed."""
@@ -86,7 +88,7 @@ class Observer:
         self._check_status()
         for name, type_ in QUESTIONS:
             self._check_secondary(name, type_)
-        for resolver, name, type_, _, _ in self._rng.sample(
+        for resolver, name, type_, *_ in self._rng.sample(
             self._changes, min(len(self._changes), _SAMPLE_SIZE)
         ):
             self._check_explanation(resolver, name, type_)
@@ -170,11 +172,12 @@ class Observer:
         """If a service or ALIAS loses its addresses, caches may keep the empty answer no longer than its TTL."""
         for change in self._changes:
             limit = self._ttl_limit(change.name)
-            if limit is None or change.after:
-                continue
+            if limit is None or change.after or change.name not in self._publishers:
+                continue  # a new service has not lost what a wildcard answered before
             for response in self._responses[change.resolver][change.name, change.type]:
                 if response.negative_ttl > limit:
                     raise BrokenPromise("empty answer is cached", f"for {response.negative_ttl} s: {change}")
+        self._publishers = set(filter(self._world.is_publisher, PUBLISHERS))
 
     def _ttl_limit(self, name: str) -> int | None:
         """Return the TTL of a service, or of an ALIAS and the service behind it; None for another name."""
@@ -203,7 +206,7 @@ class Observer:
                 record.value for record in change.after
             }
             is_ttl_raised = is_ttl_raised and _ttl_of(change.after) > _ttl_of(change.before)
-            if not is_ttl_raised and end_ms < now_ms + 1000 * _ttl_of(change.before):
+            if not is_ttl_raised and end_ms < now_ms + 1000 * change.former_ttl:
                 raise BrokenPromise("write waits too briefly", f"{(end_ms - now_ms) // 1000} s for {change}")
         for (server, record), until_ms in sorted(self._cache.items()):
             if (record.name, server) in step.withdrawn and until_ms > end_ms:
@@ -267,11 +270,12 @@ def _iter_changes(
     for resolver, (name, type_) in product(RESOLVERS, QUESTIONS):
         old, new = (_own_records(responses[resolver][name, type_], name) for responses in (before, after))
         if old != new:
-            yield AnswerChange(resolver, name, type_, old, new)
+            negative_ttl = max(response.negative_ttl for response in before[resolver][name, type_])
+            yield AnswerChange(resolver, name, type_, old, new, _ttl_of(old) if old else negative_ttl)
 
 
 def _ttl_of(records: set[Record]) -> int:
-    return max((record.ttl for record in records), default=NEGATIVE_TTL)
+    return max((record.ttl for record in records), default=0)
 
 
 def _own_records(responses: set[Response], name: str) -> set[Record]:

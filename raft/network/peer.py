@@ -53,6 +53,7 @@ class Peer:
         self._chosen_at = 0.0
         self._changed = asyncio.Event()
         self._superseded: deque[bytes] = deque(maxlen=_SUPERSEDED_MAX)
+        """Replaced processes. They are refused, or two that run at once would take the connection in turns."""
 
     @property
     def heard_at(self) -> float | None:
@@ -60,7 +61,7 @@ class Peer:
         return self.current.heard_at if self.current is not None else self._heard_at
 
     def is_superseded(self, instance: bytes) -> bool:
-        """Return whether a newer process with the same name has replaced this one."""
+        """Return whether a newer process with the same name has replaced this one, and is still connected."""
         return instance in self._superseded
 
     def is_redundant(self, connection: Connection) -> bool:
@@ -94,6 +95,7 @@ class Peer:
             return False
         self.current = None
         self._heard_at = connection.heard_at
+        self._superseded.clear()  # the newer process may have been a clone that is now switched off
         return True
 
     def ping(self, silence_max_s: float | None) -> None:

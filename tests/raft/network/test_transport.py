@@ -184,6 +184,21 @@ def test_newer_process_replaces_the_older_one() -> None:
     asyncio.run(run())
 
 
+def test_replaced_process_connects_again_when_the_newer_one_ends() -> None:
+    async def run() -> None:
+        a, original, clone = TransportNode("a"), TransportNode("b"), TransportNode("b")
+        async with closing(a, original, clone):
+            a.add_peer(original)
+            to_a = original.add_peer(a)
+            await until(lambda: original.transport.is_connected(to_a))
+            clone.add_peer(a)
+            await until(lambda: any("replaced by a newer process" in reason for _, reason in original.refusals))
+            clone.transport.destroy()
+            await until(lambda: original.transport.send(to_a, {"text": "back"}) and a.messages)
+
+    asyncio.run(run())
+
+
 def test_replica_connects_as_readonly_node() -> None:
     async def run() -> None:
         a, r = TransportNode("a"), TransportNode("r", role="replica")

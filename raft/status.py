@@ -105,6 +105,9 @@ class RaftStatus:
     """Received and total size of the leader's snapshot; zeros if none is being received or restored."""
     stuck_s: float = 0.0
     """For how long this node has been behind a leader that it hears, without progress; 0 below ``STUCK_S``."""
+    hears_of_majority: bool = False
+    """Another node has just said that a majority works, with or without this one."""
+    data_dir_id: str = field(default="", repr=False)
 
     def refuses_key(self, name: str, key_id: str) -> bool:
         """Return whether a node must not connect with this key."""
@@ -200,6 +203,8 @@ class StatusBuilder:
             files=files,
             snapshot_bytes=compaction.received_bytes,
             stuck_s=self._stuck_s(compaction.progress_s),
+            hears_of_majority=core.majority_news.is_heard(),
+            data_dir_id=core.members.data_dir_id,
         )
 
     def _stuck_s(self, progress_s: float) -> float:

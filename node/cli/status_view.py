@@ -20,6 +20,7 @@ NODE_STATES: dict[str, str] = {
     "ready": "● ready",
     "starting": "◐ starting",
     "outdated": "! outdated",
+    "behind": "✕ behind",
     "expired": "✕ expired",
     "connected": "● connected",
     "halted": "! halted",
@@ -205,8 +206,10 @@ def headline(status: ClusterStatus) -> str:
     if starting := sum(node.state == "starting" for node in status.nodes):
         nodes += f", {starting} starting"
     if any(node.name == status.node and node.state == "halted" for node in status.nodes):
-        answers = "answers DNS queries from old data" if status.zones else "has no zones to answer from"
+        answers = "has only old data" if status.zones else "has no zones to answer from"
         return f"This node ({status.node}) has halted and {answers}."
+    if any(node.name == status.node and node.state == "behind" for node in status.nodes):
+        return f"This node ({status.node}) is behind the others and answers SERVFAIL."
     if not status.quorum:
         return f"Cluster {cluster} has no quorum and refuses changes: {nodes}."
     sentence = f"Cluster {cluster} is {cluster_health(status)}: {nodes}."

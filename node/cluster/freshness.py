@@ -1,7 +1,8 @@
 """Decide whether this node answers DNS queries from its data.
 
 A node that starts waits a few seconds to catch up with a leader. Then it answers from the committed entries that it
-has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``.
+has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``, or while it is
+*behind*: it has known for ``BEHIND_S`` that a majority works without it.
 """
 
 import time
@@ -13,9 +14,11 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.leader_contact import LeaderContact
 from node.cluster.startup import waits_for
+from node.util.behind import BEHIND_S
 from node.util.text import format_seconds
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
+from raft.consensus.majority import BELIEVED_S
 from raft.status import RaftStatus
 
 logger = structlog.get_logger()
@@ -41,6 +44,9 @@ class Freshness:
         self._started_s = time.monotonic()
         self._has_data = False
         self._was_expired = False
+        self._left_out_since_s: float | None = None
+        self.is_behind = False
+        """Whether queries get SERVFAIL because a majority works without this node."""
 
     def _limit_s(self) -> float | None:
         limit_s = self._configured_limit_s()
@@ -66,7 +72,9 @@ class Freshness:
         return is_late and self._cluster.has_applied(status.stored_commit_index)
 
     def is_expired(self) -> bool:
-        """Return whether the data is older than ``serve_stale_for``."""
+        """Return whether the data is older than ``serve_stale_for``, or this node is behind."""
+        if self.is_behind:
+            return True
         limit_s = self._limit_s()
         if limit_s is None or self._contact.age_s() <= limit_s:
             return False
@@ -75,11 +83,15 @@ class Freshness:
 
     def expires_at_s(self) -> float | None:
         """Return when the data expires without further contact, by the monotonic clock; None for never."""
+        if self.is_behind:
+            return time.monotonic()
         limit_s = self._limit_s()
         return None if limit_s is None else time.monotonic() + limit_s - self._contact.age_s()
 
     def expiry_reason(self) -> str:
         """Return why queries get SERVFAIL although there is data; an empty text if they do not."""
+        if self.is_behind:
+            return "a majority of the nodes works without this one, so its data may be outdated"
         if not self.is_expired():
             return ""
         return f"no contact with a leader for {format_seconds(round(self._contact.age_s()))}, which is longer than serve_stale_for"
@@ -105,12 +117,26 @@ class Freshness:
         """Follow the contact with a leader, and log the start and end of an expiry; call it several times a second."""
         self._note_contact()
         self.has_data()
+        self._note_majority()
         reason = self.expiry_reason()
         if reason and not self._was_expired:
             logger.error("dns.expired", detail=f"DNS queries get SERVFAIL: {reason}")
         elif self._was_expired and not reason:
             logger.info("dns.resumed", detail="DNS queries are answered again")
         self._was_expired = bool(reason)
+
+    def _note_majority(self) -> None:
+        status, now_s = self._cluster.status(), time.monotonic()
+        is_catching_up = self.is_behind and status.applied_index < status.commit_index
+        is_left_out = not is_in_contact(status) or status.stuck_s > 0 or is_catching_up
+        # A Raft thread that hangs would not learn that the majority is lost.
+        is_known = status.hears_of_majority and (self._cluster.blocked_s() or 0.0) < BELIEVED_S
+        if not (is_left_out and is_known):
+            self._left_out_since_s, self.is_behind = None, False
+        elif self._left_out_since_s is None:
+            self._left_out_since_s = now_s
+        else:
+            self.is_behind = self._has_data and now_s - self._left_out_since_s >= BEHIND_S
 
     def _note_contact(self) -> None:
         # The status may be old: the Raft thread does not update it while it hangs in a write to the disk.

@@ -15,6 +15,7 @@ from pathlib import Path
 import structlog
 
 from node.cluster.peers import PeerAnswer, Peers
+from node.daemon.absent_nodes import ANSWERS_OUTDATED, check_absent_nodes, find_absent_nodes
 from node.monitoring.cluster_status import find_own_problems
 from node.monitoring.context import NodeContext
 from node.monitoring.replica_rows import read_replica_problems
@@ -26,6 +27,7 @@ from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode
 from node.state.state import has_publisher
+from node.util.faults import faults
 from node.util.tasks import start_task
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
@@ -67,6 +69,7 @@ class ProblemMonitor:
         self._of_replicas: dict[str, list[StatusProblem]] = {}
         """The problems that each replica last reported, starting with the replica that was asked longest ago."""
         self._task: asyncio.Task[None] | None = None
+        self._absent_check: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         self._task = start_task(self._run(), "looks for problems")
@@ -74,17 +77,26 @@ class ProblemMonitor:
     async def stop(self) -> None:
         self._peers.close()
         self._replicas.close()
-        if self._task is not None:
-            self._task.cancel()
+        for task in filter(None, (self._task, self._absent_check)):
+            task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
-                await self._task
+                await task
         await self.alarms.stop()
 
     async def _run(self) -> None:
         while True:
             await next_period(ROUND_S)
+            self._check_absent_nodes()
             await self.check_once()
             await asyncio.sleep(ROUND_S / 2)  # a timer that fires early must not add a round
+
+    def _check_absent_nodes(self) -> None:
+        """Do it in a task: the timeouts of a machine that is off must not delay the round."""
+        absent = find_absent_nodes(self._context.cluster.status())
+        if not absent:
+            faults.end_all(ANSWERS_OUTDATED)
+        elif self._absent_check is None or self._absent_check.done():
+            self._absent_check = start_task(check_absent_nodes(self._context, absent), "checks absent nodes")
 
     async def check_once(self) -> None:
         """Run one round."""

@@ -28,6 +28,7 @@ IN_SYNC: Badge = ("In sync", "ok")
 _STATE_BADGES: dict[str, Badge] = {
     "starting": ("Starting", "warn"),
     "outdated": ("Outdated", "warn"),
+    "behind": ("Behind", "bad"),
     "expired": ("Expired", "bad"),
     "halted": ("Halted", "bad"),
     "diverged": ("Data differs", "bad"),

@@ -115,6 +115,8 @@ def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -
 
 
 def _own_state(context: NodeContext, status: RaftStatus) -> NodeState:
+    if context.dns.freshness.is_behind:
+        return "behind" if status.halt is None else "halted"
     if context.dns.freshness.is_expired():
         return "expired"
     if status.halt is not None:
@@ -135,7 +137,8 @@ def _list_unreadable(context: NodeContext, status: RaftStatus) -> list[str]:
 def _own_error(context: NodeContext, status: RaftStatus) -> str:
     freshness = context.dns.freshness
     if status.halt is not None:
-        expiry = f"{freshness.not_ready_reason()}; " if freshness.is_expired() else ""
+        is_too_old = freshness.is_expired() and not freshness.is_behind
+        expiry = f"{freshness.not_ready_reason()}; " if is_too_old else ""
         return expiry + status.halt.reason
     if status.ready:
         return freshness.not_ready_reason()

@@ -37,7 +37,8 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
         return
     if row.state == "halted":
         halt = describe_halt(name, row.applied_index or 0, row.error or "")
-        yield problem_row("node_halted", "warning", f"{halt} Until then, its DNS answers are outdated.", *show)
+        text = f"{halt} Until then, it answers SERVFAIL as long as a majority works without it."
+        yield problem_row("node_halted", "warning", text, *show)
         return
     if row.state == "unknown":
         yield problem_row("replica_unknown", "warning", f"the state of {name} is unknown: {row.error}", *show)
@@ -70,6 +71,8 @@ def _answering_problems(row: NodeStatus) -> Iterator[StatusProblem]:
     if row.state == "outdated":
         text = f"{name} has not caught up since it started: {row.error}"
         yield problem_row("node_outdated", "warning", text, *show)
+    if row.state == "behind":
+        yield problem_row("node_behind", "warning", f"{name} answers SERVFAIL: {row.error}", *show)
     if row.state == "expired":
         yield problem_row("data_expired", "critical", f"{name} answers SERVFAIL: {row.error}", *show)
     if row.worker_problem:

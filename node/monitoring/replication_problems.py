@@ -147,6 +147,9 @@ def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[Statu
     if replica.halt is not None:  # it hears no leader, so it cannot tell whether there is a quorum
         text = "this node has halted; the zones and services it shows are outdated"
         yield problem_row("data_outdated", "critical", text, "qdns node show", replica.node)
+    elif own.state == "behind":
+        text = "a majority works without this node; the zones and services it shows may be outdated"
+        yield problem_row("data_outdated", "critical", text, "qdns node show", replica.node)
     elif replica.survey.awaited and replica.leader is None:
         text = f"no cluster yet: this node has no data and waits for {', '.join(replica.survey.awaited)}; {answers}"
         yield problem_row("nodes_awaited", "critical", text, "qdns node list")

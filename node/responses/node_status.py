@@ -9,7 +9,16 @@ from node.responses.problems import StatusProblem
 from node.util.faults import Fault
 
 NodeState = Literal[
-    "ready", "starting", "outdated", "expired", "connected", "halted", "diverged", "unreachable", "unknown"
+    "ready",
+    "starting",
+    "outdated",
+    "behind",
+    "expired",
+    "connected",
+    "halted",
+    "diverged",
+    "unreachable",
+    "unknown",
 ]
 
 
@@ -87,11 +96,12 @@ class NodeStatus(Struct):
         NodeState,
         doc(
             "outdated: it answers DNS from its disk, and has not caught up since its start; "
+            "behind: it answers SERVFAIL because a majority works without it; "
             "expired: it answers SERVFAIL because of serve_stale_for; "
             "connected: its Raft connection works, its status is unknown; "
             "unreachable: that connection is down; "
             "halted: its disk has failed, or it is a replica that cannot apply the log; "
-            "it answers DNS from its old data, or SERVFAIL without any; "
+            "it answers SERVFAIL while a majority works without it, and else from its old data; "
             "diverged: its data differs from that of the majority; "
             "unknown: no voter has reported on this replica"
         ),

@@ -24,6 +24,7 @@ from raft.consensus.entry_receiver import EntryReceiver
 from raft.consensus.entry_sender import EntrySender
 from raft.consensus.halt import Halts
 from raft.consensus.leadership import Leadership
+from raft.consensus.majority import MajorityNews
 from raft.consensus.member_tracker import MemberTracker, by_name
 from raft.consensus.messages import TERM_STEP_MAX, TermFarAhead, check_message
 from raft.consensus.outbox import Outbox
@@ -101,6 +102,7 @@ class Core:
         self.receiver = EntryReceiver(engine, members, election, outbox, host.entries_truncated)
         self.sender = EntrySender(engine, members, election, timeouts, halts, outbox, snapshot_sender)
         self.leadership = Leadership(engine, members, election, self.sender, halts, outbox, self.clocks)
+        self.majority_news = MajorityNews(engine, election, self.leadership)
 
         self._handlers = self._message_handlers()
         engine.attach(self._library_hooks())
@@ -305,11 +307,15 @@ class Core:
         self.sender.reset_progress(node)
 
     def _send_ping(self, node: Node) -> None:
-        self.timeouts.send_ping(node, is_halted=bool(self.halts.reason))
+        self.timeouts.send_ping(
+            node, is_halted=bool(self.halts.reason), has_majority=self.majority_news.can_tell()
+        )
 
     def _on_ping(self, node: Node, message: Message) -> None:
         if not message.get("halted"):
             self.halts.of_peers.pop(node, None)
+        if message.get("majority") and self.members.may_be_voter(node):
+            self.majority_news.note(node)
         self.timeouts.on_ping(node, message)
 
     def _on_part_received(self, node: Node, _message: Message) -> None:

@@ -86,6 +86,8 @@ class _Halted(_Typed):
 class _Ping(_Typed):
     sent_us: Number
     halted: NotRequired[bool]
+    majority: NotRequired[bool]
+    """The sender is part of a majority that works."""
     sync_us: NotRequired[Number]
     """The longest of the sender's latest writes to disk, if its disk is slow."""
 

@@ -43,13 +43,15 @@ def kill_all(cluster: LoadedCluster) -> None:
             row["commit_index"] for each in cluster.nodes.numbers if (row := cluster.nodes.status(each))
         )
         first, *others = chance.sample(list(cluster.nodes.numbers), 3)
-        cluster.nodes.kill(first)
-        if number % 3 == 1:
+        with cluster.queries.behind(first, *others):  # two may be back long before the third
+            cluster.nodes.kill(first)
+            if number % 3 == 1:
+                cluster.wait_writes(10)
+            cluster.nodes.kill(*others)
+            committed.read(cluster.nodes, cluster.data, index)
+            cluster.nodes.start()
             cluster.wait_writes(10)
-        cluster.nodes.kill(*others)
-        committed.read(cluster.nodes, cluster.data, index)
-        cluster.nodes.start()
-        cluster.wait_writes(10)
+            cluster.nodes.wait_ready()
     assert {} == committed.duplicates()
 
 
@@ -59,7 +61,8 @@ def stop_leader(cluster: LoadedCluster) -> None:
         old, others = cluster.leader_and_others()
         cluster.nodes.signal(old, signal.SIGSTOP)
         begin_s = time.monotonic()
-        with isolated(cluster, old) if is_cut else contextlib.nullcontext(), _waiting_reads(cluster, old):
+        network = isolated(cluster, old) if is_cut else contextlib.nullcontext()
+        with cluster.queries.behind(old), network, _waiting_reads(cluster, old):
             cluster.wait_writes(10, *others)
             wait_until(lambda: time.monotonic() - begin_s > (SILENT_S if is_cut else 1), "the time is over")  # noqa: B023
             cluster.nodes.signal(old, signal.SIGCONT)
@@ -90,8 +93,9 @@ def partition_network(cluster: LoadedCluster) -> None:
         _flapping_connection,
     ) * ROUNDS:
         leader, (follower, other) = cluster.leader_and_others()
-        way(cluster, leader, follower, other)
-        cluster.wait_writes(5, *cluster.nodes.numbers)
+        with cluster.queries.behind(follower):
+            way(cluster, leader, follower, other)
+            cluster.wait_writes(5, *cluster.nodes.numbers)
 
 
 def _isolate_leader(cluster: LoadedCluster, leader: int, follower: int, other: int) -> None:
@@ -134,10 +138,12 @@ def _flapping_connection(cluster: LoadedCluster, leader: int, follower: int, oth
 
 
 def fill_disk(cluster: LoadedCluster) -> None:
-    """Fill the disk of the leader, then of a follower, which is restarted. The node answers, and catches up later."""
+    """Fill the disk of the leader, then of a follower, which is restarted. The node responds, and catches up later."""
     for is_leader in (True, False) * ROUNDS:
         leader, followers = cluster.leader_and_others()
-        _fill_disk_of(cluster, leader if is_leader else followers[0], restarts=not is_leader)
+        full = leader if is_leader else followers[0]
+        with cluster.queries.behind(full):
+            _fill_disk_of(cluster, full, restarts=not is_leader)
 
 
 def _fill_disk_of(cluster: LoadedCluster, full: int, *, restarts: bool) -> None:
@@ -154,7 +160,7 @@ def _fill_disk_of(cluster: LoadedCluster, full: int, *, restarts: bool) -> None:
             cluster.disks.fill(nodes.folder / "data" / f"ns{full}")
             nodes.start(full)
             wait_until(lambda: problem_text(cluster, others[0], "node_halted"), "it halts again")
-            wait_until(lambda: nodes.answer(full, "example.org", "SOA"), "it answers")
+            wait_until(lambda: nodes.answer(full, "example.org", "SOA") is not None, "it responds")
     assert 503 == nodes.api("GET", full, "/readyz").status_code
     ballast.unlink()
     cluster.wait_writes(5, full)

@@ -1,4 +1,4 @@
-"""DNS queries to all nodes; running nodes must answer."""
+"""DNS queries to all nodes; running nodes must answer, unless a fault has left them behind."""
 
 import contextlib
 import threading
@@ -11,6 +11,7 @@ import dns.query
 import dns.rcode
 
 from tests.support.nodes import DNS_PORT, Nodes
+from tests.support.wait import wait_until
 from tests.support.write_log import ZONE
 
 PAUSE_S = 0.15
@@ -26,6 +27,7 @@ class Queries:
         self._pause_s = pause_s
         self._away = Counter[int]()
         self._times_away = Counter[int]()
+        self._behind = Counter[int]()
         self.answered = Counter[int]()
         self.missed: list[str] = []
 
@@ -39,13 +41,27 @@ class Queries:
         finally:
             self._away[node] -= 1
 
+    @contextlib.contextmanager
+    def behind(self, *nodes: int) -> Iterator[None]:
+        """Allow SERVFAIL from nodes that the majority may work without; then wait until they answer again."""
+        self._behind.update(nodes)
+        try:
+            yield
+            for address in map(self._nodes.lab.address, nodes):
+                wait_until(lambda a=address: not self._ask_once(a), f"{address} answers again", 120, 0.1)
+        finally:
+            self._behind.subtract(nodes)
+
     def ask(self, node: int, stopped: threading.Event) -> None:
         """Send queries to one node until the event is set."""
         while not stopped.wait(self._pause_s):
             was_away, times_away = self._away[node], self._times_away[node]
+            was_behind = self._behind[node]
             problem = self._ask_once(self._nodes.lab.address(node))
             if not problem:
                 self.answered[node] += 1
+            elif problem == "SERVFAIL" and was_behind:
+                continue
             elif not was_away and times_away == self._times_away[node]:
                 self.missed.append(f"ns{node}: {problem}")
 

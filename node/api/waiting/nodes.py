@@ -15,6 +15,7 @@ from node.cluster.peers import PeerAnswer
 from node.dns.server.secondary_monitor import ANSWER_S, read_serial
 from node.dns.sockets import ListenAddress, ListenFailed, read_address
 from node.dns_client import build_query, exchange_udp, with_random_id
+from node.monitoring.context import NodeContext
 from node.push.desired_rrsets import publisher_change_index, zone_change_index
 from node.state.auto_hints import answers_vary
 from node.state.node_tags import decode
@@ -59,9 +60,9 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
         else:
             cut_off.append(name)
     if cut_off:
-        addresses = _find_dns_addresses(context, peers)
+        addresses = find_dns_addresses(context, peers)
         await asyncio.gather(
-            *(_ask_dns_port(progress, name, addresses.get(name, ()), state, zones) for name in cut_off)
+            *(ask_dns_port(progress, name, addresses.get(name, ()), state, zones) for name in cut_off)
         )
     if await context.main_loop.run(context.cluster.wait_applied(state.index, ANSWER_S)):
         progress.confirmed.add(context.node)
@@ -71,7 +72,7 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
     return progress
 
 
-def _find_dns_addresses(context: ApiContext, peers: Mapping[str, PeerStatus]) -> dict[str, list[ListenAddress]]:
+def find_dns_addresses(context: NodeContext, peers: Mapping[str, PeerStatus]) -> dict[str, list[ListenAddress]]:
     """Return for each node the DNS addresses at which no other node answers: as it announced them, else from the file."""
     nodes = context.file.config.nodes if context.file.config else ()
     listeners = {node.name: (node.raft, node.dns) for node in nodes}
@@ -100,7 +101,7 @@ def _iter_addresses(raft_host: str, listeners: Sequence[str]) -> Iterator[Listen
                 yield address
 
 
-async def _ask_dns_port(
+async def ask_dns_port(
     progress: ServerProgress,
     node: str,
     addresses: Sequence[ListenAddress],

@@ -1,16 +1,25 @@
-"""``serve_stale_for`` in the workers.
+"""When the workers stop answering from their table.
 
 The main process keeps moving the table's time of expiry ahead while it is in contact with a leader. So the table expires
 by itself if that process stops or hangs. Workers then pass all queries to the main process, which says why it does not
 answer. If it is silent, they send SERVFAIL themselves.
+
+Without ``serve_stale_for``, the table expires only when the main process knows that the node is behind. Workers that
+have lost their main process learn that from the leader: see ``Notices``.
 """
 
 import time
 
 from node.dns.table import layout
+from node.util.behind import BEHIND_S
 
 MAIN_SILENT_S = 1.5
 """The main process is silent if it has sent no message for this time: it sends two pings a second."""
+NOTICE_HEADER = b"\0\0\x78" + bytes(9)
+"""A DNS header with the unassigned opcode 15, which the compiled reader leaves to Python."""
+NOTICE_COUNTS_S = 15.0
+"""A notice counts for three of the leader's rounds, so one may be lost, and the leader may change."""
+_FROM_MS, _UNTIL_MS = 0, 1
 _HEADER_BYTES = 12
 _LABEL_BYTES_MAX = 63
 _NAME_BYTES_MAX = 255
@@ -21,6 +30,30 @@ def has_expired(words: memoryview) -> bool:
     """Return whether the table with these words is too old to answer from."""
     expires_ms: int = words[layout.WORD_EXPIRY]
     return expires_ms != layout.NEVER and expires_ms <= time.monotonic_ns() // 1_000_000
+
+
+class Notices:
+    """The leader's datagrams that tell UDP workers without a main process that a majority works.
+
+    Only one worker gets each datagram, so all share two ``words``: from when and until when the node is behind.
+    """
+
+    def __init__(self, words: memoryview) -> None:
+        self._words = words
+
+    def note(self, main_heard_at: float) -> None:
+        """Take a notice, unless the main process runs: it knows better, and nobody can silence it with a copy."""
+        now = time.monotonic()
+        if now - main_heard_at > MAIN_SILENT_S:
+            self._words[_FROM_MS] = int(1000 * (main_heard_at + BEHIND_S))
+            self._words[_UNTIL_MS] = int(1000 * (now + NOTICE_COUNTS_S))
+
+    def is_behind(self) -> bool:
+        until_ms: int = self._words[_UNTIL_MS]
+        return until_ms != 0 and self._words[_FROM_MS] <= 1000 * time.monotonic() < until_ms
+
+    def forget(self) -> None:
+        self._words[_UNTIL_MS] = 0
 
 
 def is_query(packet: bytes) -> bool:

@@ -55,6 +55,8 @@ LINE_WORDS = 256
 LINES_MAX = 64
 BYTES = LINES_MAX * LINE_WORDS * 8
 """A multiple of the largest page size, 64 KiB: the accounts of the rate limit are mapped from this offset."""
+NOTICE_WORDS = slice(-2, None)
+"""The unused end of the last line, which all workers write: see ``expiry.Notices``."""
 
 
 def answer_place(type_: int, rcode: int) -> int:

@@ -77,6 +77,8 @@ class SupervisorSettings:
     udp_workers: int = field(default_factory=lambda: len(os.sched_getaffinity(0)))
     orphan_life_s: float | None = None
     """None: until a main process connects or the directory is deleted."""
+    notice: bytes = field(default=b"", repr=False)
+    """See ``process.make_notice``."""
 
 
 class Supervisor:
@@ -91,7 +93,7 @@ class Supervisor:
         self._share = share
         self._cleared_at = time.monotonic()
         self.slots: list[WorkerSlot] = []
-        self.resources = WorkerResources(policy, settings.udp_workers)
+        self.resources = WorkerResources(policy, settings.udp_workers, settings.notice)
         self.on_gone: Callable[[int], None] = lambda _: None
         """Called with the number of a worker that has ended."""
         self._identity = ""

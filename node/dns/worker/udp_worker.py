@@ -74,6 +74,9 @@ class UdpWorker:
         self._refusal = ""
         """Why the library does not fit, as last reported to the main process."""
         self._line = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
+        self._notices = expiry.Notices(self._line[stats.NOTICE_WORDS])
+        self._notice: bytes | None = None
+        """The datagram with which the leader says that this node is behind."""
 
     def end(self) -> None:
         """End after the current batch."""
@@ -100,7 +103,7 @@ class UdpWorker:
                 break
 
     def _has_expired(self) -> bool:
-        return self._table is not None and expiry.has_expired(self._table.words)
+        return self._table is not None and (expiry.has_expired(self._table.words) or self._notices.is_behind())
 
     def fail(self, text: str) -> None:
         """Report why this worker ends, over the connection if possible: nobody reads an adopted worker's stderr."""
@@ -186,6 +189,8 @@ class UdpWorker:
                 self.end()
             case ipc.PING:
                 self._send(ipc.PONG)
+                if not self._notices.is_behind():  # the main process is back in time
+                    self._notices.forget()
                 self._load_reader()
                 if message == ipc.PING_AND_CLEAR:
                     self._backlog.clear()
@@ -198,7 +203,9 @@ class UdpWorker:
         counters, table, epochs, capture, *sockets = fds
         self._fds = fds
         self._capture = CaptureMemory(capture)
-        self._line = stats.Stats(mmap.mmap(counters, stats.BYTES)).line(self._number)
+        all_lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
+        self._line = all_lines.line(self._number)
+        self._notices = expiry.Notices(all_lines.words[stats.NOTICE_WORDS])
         self._accounts = mmap.mmap(counters, ACCOUNTS_BYTES, offset=stats.BYTES)
         self._table = MappedTable(table, epochs, self._number)
         self._apply_policy(rules)
@@ -215,6 +222,7 @@ class UdpWorker:
 
     def _apply_policy(self, rules: dict[str, Any]) -> None:
         self._policy = from_row(rules["policy"])
+        self._notice = bytes.fromhex(rules["notice"]) or None
         self._limiter = None
         if self._policy.limiter is not None and self._accounts is not None:
             key = bytes.fromhex(rules["key"])
@@ -256,9 +264,14 @@ class UdpWorker:
         for fd in self._fds[1:3]:
             os.close(fd)
         self._fds[1:3] = table, epochs
+        self._notices.forget()
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
         """Forward a packet to the main process; shed it if it has no ticket or the queue is full."""
+        if packet == self._notice:
+            self._notices.note(self._heard_at)
+            self._backlog.release(sender.ticket)
+            return
         if self._link is None or (
             self._has_expired() and time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
         ):

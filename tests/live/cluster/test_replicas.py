@@ -97,7 +97,7 @@ def problem_texts(cluster: LocalCluster, by: str) -> dict[str, str]:
 
 
 def assert_halted(cluster: LocalCluster, reason: str) -> None:
-    """The replica answers from the data that it had, and every place says why."""
+    """The replica stops answering, and every place says why."""
     wait_state(cluster, VOTER, VOTER, "ready")
 
     def reports_only_the_halt(by: str) -> bool:
@@ -111,13 +111,18 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
     wait_until(lambda: reason in (cluster.folder / f"{REPLICA}.log").read_text(), "the reason is logged")
     readiness = get(cluster, REPLICA, "/readyz")
     assert (503, True) == (readiness.status_code, reason in readiness.text)
-    wait_until(lambda: get(cluster, REPLICA, "/readyz?noleader").ok, "its UDP workers are ready", PATIENCE_S)
+
+    def has_stopped() -> bool:
+        return (
+            "a majority of the nodes works without this one" in get(cluster, REPLICA, "/readyz?noleader").text
+        )
+
+    wait_until(has_stopped, "its anycast route is withdrawn", PATIENCE_S)
     assert get(cluster, REPLICA, "/healthz").ok
     wait_metric(cluster, REPLICA, "qdns_raft_halted 1")
     wait_metric(cluster, VOTER, f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1')
     assert reason in put(cluster, "after", "?wait=all").json()["unconfirmed"][REPLICA]
-    assert 1 == len(cluster.ask(REPLICA, "before.example.org").answer)
-    assert dns.rcode.NXDOMAIN == cluster.ask(REPLICA, "after.example.org").rcode()
+    assert dns.rcode.SERVFAIL == cluster.ask(REPLICA, "before.example.org").rcode()
 
 
 def restart(cluster: LocalCluster, name: str, *patches: str) -> None:

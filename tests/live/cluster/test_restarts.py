@@ -14,7 +14,7 @@ import requests
 from node.dns.worker.native import load_library
 from node.dns.worker.process import stop_orphans
 from node.dns.worker.udp_workers import is_supported
-from raft.errors import EXIT_DISK_FAULT
+from raft.errors import EXIT_DISK_FAULT, EXIT_WRONG_SETUP
 from raft.storage.journal_records import decode_header, replay
 from tests.live.cluster.local_cluster import LocalCluster
 from tests.live.processes import stopped, worker_pid
@@ -36,10 +36,12 @@ def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     cluster.stop()
 
 
-def start(cluster: LocalCluster, *names: str, replicas: tuple[str, ...] = (), dns_lines: str = "") -> None:
+def start(
+    cluster: LocalCluster, *names: str, replicas: tuple[str, ...] = (), dns_lines: str = "", workers: int = 1
+) -> None:
     """Start a cluster and write www.example.org; return as soon as all nodes answer with it."""
     for name in names:
-        cluster.configure(name, *names, replicas=replicas, dns=f"udp_workers = 1\n{dns_lines}")
+        cluster.configure(name, *names, replicas=replicas, dns=f"udp_workers = {workers}\n{dns_lines}")
         cluster.start(name)
     cluster.wait_for("ns1", **{name: "replica" if name in replicas else "voter" for name in names})
     cluster.qdns("record", "set", "www.example.org", "A", ADDRESS, by="ns1")
@@ -183,3 +185,18 @@ def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:
     cluster.qdns("node", "set-aside", "-c", "ns1.toml", "--node", "ns1")
     cluster.start("ns1", command=("restore", "today.qdns"))
     wait_for_answer(cluster, "ns1", ADDRESS)
+
+
+@needs_workers
+def test_workers_of_a_failed_restart_answer_only_without_a_majority(cluster: LocalCluster) -> None:
+    start(cluster, *NAMES, workers=3)
+    cluster.kill("ns3")
+    cluster.configure("ns3", *NAMES, dns="udp_wrokers = 3")
+    cluster.start("ns3")
+    assert EXIT_WRONG_SETUP == cluster.exit_code("ns3")
+    wait_for_answer(cluster, "ns3", "SERVFAIL")
+    assert {"SERVFAIL"} == {answer(cluster, "ns3") for _ in range(30)}  # each worker gets some
+    assert "answers_outdated" not in problems(cluster, "ns1")
+    cluster.terminate("ns2")
+    wait_until(lambda: answer(cluster, "ns3") == ADDRESS, "ns3 answers again", 60)
+    assert ADDRESS == answer(cluster, "ns1")

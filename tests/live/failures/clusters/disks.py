@@ -28,8 +28,10 @@ def disk_full(incident: Incident) -> None:
         incident.put(1, path, {"rdatas": [f'"{letter * 250}"' for letter in "abcd"]})
     incident.write("while-full", 1, 3)
     incident.confirm("ns2", by=1)
-    incident.expect_answer("before-full", ADDRESS, 2)
-    incident.expect_answer("while-full", "NXDOMAIN", 2)
+    incident.expect_answer("before-full", "SERVFAIL", 2)
+    incident.terminate(3)
+    incident.expect_answer("before-full", ADDRESS, 1, 2)
+    incident.nodes.start(3)
     ballast.unlink()
     incident.expect_answer("while-full", ADDRESS, 2)
 

@@ -73,9 +73,8 @@ def disk_read_only(incident: Incident) -> None:
     wait_for(lambda: remount(disks, "ro"), "no process has a file open for writing")
     incident.nodes.start(2)
     incident.write("while-read-only", 1, 3)
-    incident.expect_answer("before-read-only", ADDRESS, 2)
     incident.confirm("ns2", by=1)
-    incident.expect_answer("while-read-only", "NXDOMAIN", 2)
+    incident.expect_answer("before-read-only", "SERVFAIL", 2)
     assert remount(disks, "rw")
     assert remount(
         ["nsenter", "-t", str(incident.nodes.pid(2)), "-m"], "rw"
@@ -93,7 +92,7 @@ def volume_changed(incident: Incident) -> None:
     subprocess.run([*in_node, "mount", "-t", "tmpfs", "none", data_dir], check=True)
     incident.confirm("ns3", by=1)
     incident.write("while-mounted", 1, 2)
-    incident.expect_answer("while-mounted", "NXDOMAIN", 3)
+    incident.expect_answer("before-mount", "SERVFAIL", 3)
     subprocess.run([*in_node, "umount", "--lazy", data_dir], check=True)
     incident.expect_answer("while-mounted", ADDRESS, 3)
 

@@ -118,8 +118,7 @@ def main_process_stopped(incident: Incident) -> None:
     with stopped(incident.nodes.pid(1)):
         incident.write("during-stop", 2, 3)
         incident.confirm("ns1", by=2)
-        incident.expect_answer("before-stop", ADDRESS, 1)
-        incident.expect_answer("during-stop", "NXDOMAIN", 1)
+        incident.expect_answer("before-stop", "SERVFAIL", 1)
     incident.expect_answer("during-stop", ADDRESS, 1)
 
 

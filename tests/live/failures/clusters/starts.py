@@ -161,7 +161,7 @@ def out_of_memory(incident: Incident) -> None:
     assert nodes.wait_ended(2) in (EXIT_TRY_AGAIN, -signal.SIGABRT, -signal.SIGSEGV)
     incident.write("without-memory", 1, 3)
     incident.confirm("ns2", by=1)
-    incident.expect_answer("first", ADDRESS, 2)
+    incident.expect_answer("first", "SERVFAIL", 2)
     nodes.start(2)
     incident.expect_answer("without-memory", ADDRESS, 2)
 
@@ -182,8 +182,7 @@ def killed_by_kernel(incident: Incident) -> None:
     incident.nodes.kill(3)
     incident.write("after-kill", 1, 2)
     incident.confirm("ns3", by=1)
-    incident.expect_answer("before-kill", ADDRESS, 3)
-    incident.expect_answer("after-kill", "NXDOMAIN", 3)
+    incident.expect_answer("before-kill", "SERVFAIL", 3)
     incident.nodes.start(3)
     incident.expect_answer("after-kill", ADDRESS, 3)
 

@@ -1,0 +1,46 @@
+"""Whether a majority of the voters works, as far as other nodes tell in their pings.
+
+A node without a leader cannot see by itself whether the cluster has stopped, or goes on without it. So a leader that
+can commit says so, and its followers pass that on. Nobody passes on more than that, or the news would circle for ever.
+"""
+
+from math import inf
+from typing import Final
+
+from raft.consensus.election import Election
+from raft.consensus.leadership import Leadership
+from raft.consensus.pysyncobj_adapter import Engine, Node, now_s
+
+BELIEVED_S: Final = 5.0
+"""Seconds for which the news counts. This bridges an election among the other nodes."""
+_PASSED_ON_S: Final = 2.0
+"""Seconds for which a follower passes on its leader's news: two pings."""
+
+
+class MajorityNews:
+    """What this node has heard of a working majority, and what it tells."""
+
+    def __init__(self, engine: Engine, election: Election, leadership: Leadership) -> None:
+        self._engine = engine
+        self._election = election
+        self._leadership = leadership
+        self._heard_s = -inf
+        self._heard_from_leader_s = -inf
+
+    def note(self, node: Node) -> None:
+        """A voter says that a majority works."""
+        self._heard_s = now_s()
+        if node is self._engine.leader:
+            self._heard_from_leader_s = self._heard_s
+
+    def is_heard(self) -> bool:
+        """Return whether another node has recently said that a majority works."""
+        return now_s() - self._heard_s < BELIEVED_S
+
+    def can_tell(self) -> bool:
+        """Return whether this node is part of a majority that works."""
+        engine, leadership = self._engine, self._leadership
+        if leadership.has_committed_in_term:
+            # A leader that still loads its data is no reason for others to stop answering from theirs.
+            return engine.term_at(engine.applied_index) == engine.term and not leadership.stalled_s()
+        return self._election.hears_leader() and now_s() - self._heard_from_leader_s < _PASSED_ON_S

@@ -56,7 +56,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has halted and answers from outdated data"
+          summary: "{{ $labels.instance }} has halted and answers SERVFAIL or from outdated data"
           description: "Its disk is full or broken, or it is a replica that needs an upgrade or the encryption secret. Run: qdns status"
 
       - alert: QuorumdnsPeerUnreachable

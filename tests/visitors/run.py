@@ -9,6 +9,7 @@ from node.state.model.command import AddressReport, CastVotes, Command, HealthVo
 from node.state.model.command_types import ApplySchedule
 from node.state.state import Accepted, Refused, iter_publishers
 from node.zone.name import from_text
+from tests.visitors.lagging_node import LaggingNode
 from tests.visitors.messages import type_of
 from tests.visitors.nodes import Nodes
 from tests.visitors.observer import Observer
@@ -43,6 +44,7 @@ class Run:
         self._start_ms = self._world.now_ms
         self._commit(seed_command())
         self._observer = Observer(random.Random(seed), self._world, self._nodes)
+        self._lagging_node = LaggingNode(random.Random(seed), self._world, self._nodes, self._log)
         self.history: list[str] = []
         self._reports: list[AddressReport] = []
 
@@ -55,6 +57,7 @@ class Run:
             if self._rng.random() < 0.7:  # otherwise the next step comes before the probes
                 self._probe()
             self._pause(self._rng.choice(_PAUSES_S))
+            self._lagging_node.check()
 
     def _log(self, text: str) -> None:
         self.history.append(f"{(self._world.now_ms - self._start_ms) // 1000:5} s  {text}")

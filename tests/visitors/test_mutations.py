@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.api import changed_answers
+from node.cluster import freshness
 from node.dns import classes, explain, transfer
 from node.health import selection
 from node.health.hosts import HostState
@@ -56,6 +57,10 @@ def _share_verdict_of_name(original, draft, stored, name, addresses, states, sit
     for address in addresses if states[name].verdict == "up" else ():
         if not states[address.key].is_new:
             states[address.key] = replace(states[address.key], verdict="up")
+
+
+def _stay_behind(node, note_majority=freshness.Freshness._note_majority):
+    return lambda: None if node.is_behind and not node._cluster.status().has_quorum else note_majority(node)
 
 
 def _transfer_stored_ttl(original, rrset):
@@ -147,6 +152,15 @@ MUTATIONS = {
         lambda original, *arguments: replace(original(*arguments), is_empty=False),
         "without an address",
         2,
+    ),
+    # A node that is behind does not answer, unless nobody else can.
+    "node that is behind": Mutation(freshness, "is_in_contact", lambda *_: True, "behind answers", 0),
+    "majority is lost later": Mutation(
+        freshness.Freshness,
+        "_note_majority",
+        property(_stay_behind),
+        "ends DNS",
+        0,
     ),
     # All views agree.
     "explain on the answering node": Mutation(

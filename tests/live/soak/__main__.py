@@ -133,7 +133,7 @@ class Soak:
         if prefers_leader and leader in candidates:
             node = leader
         report(f"fault {number}: ns{node} {name}, for at least {duration_s:.0f} s; the leader is ns{leader}")
-        with FAULTS[name](cluster, node):
+        with cluster.queries.behind(node), FAULTS[name](cluster, node):
             threading.Event().wait(duration_s)
             self._expect_service(others(cluster, node))
 

@@ -11,6 +11,7 @@ import structlog.testing
 from node.cluster import freshness, leader_contact
 from node.cluster.freshness import Freshness
 from node.cluster.leader_contact import LeaderContact
+from node.util.behind import BEHIND_S
 from raft.consensus.halt import Halt
 from raft.status import RaftStatus
 from tests.support.cluster.fake_log import LEADER
@@ -113,6 +114,58 @@ def test_data_expires_while_the_raft_thread_hangs(machine: Machine) -> None:
     cluster.blocked_s = lambda: 61.0
     node.update()
     assert (True, machine.uptime_s - 1) == (node.is_expired(), node.expires_at_s())
+
+
+LEFT_OUT = replace(LEADER, role="follower", has_quorum=False, hears_of_majority=True)
+
+
+def node_that_is_behind(machine: Machine, status: RaftStatus = LEFT_OUT) -> tuple[Freshness, Any]:
+    cluster = cluster_stub(status)
+    node = Freshness(cluster, lambda: None, None)
+    for seconds in (0, BEHIND_S - 1):
+        machine.run_for(seconds)
+        node.update()
+        assert (False, None) == (node.is_expired(), node.expires_at_s())
+    machine.run_for(1)
+    node.update()
+    assert (True, machine.uptime_s) == (node.is_expired(), node.expires_at_s())
+    return node, cluster
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        LEFT_OUT,
+        replace(LEFT_OUT, halt=Halt(5, "The disk is full.")),
+        replace(LEFT_OUT, has_quorum=True, ready=False, stored_commit_index=9),
+        replace(LEFT_OUT, has_quorum=True, stuck_s=30.0),
+    ],
+    ids=["no leader", "halted", "starting", "stuck"],
+)
+def test_node_is_behind_only_while_a_majority_works(machine: Machine, status: RaftStatus) -> None:
+    node, cluster = node_that_is_behind(machine, status)
+    assert "a majority of the nodes works without this one" in node.not_ready_reason()
+    cluster.status = lambda: replace(status, hears_of_majority=False)
+    for _ in range(2):
+        node.update()
+        assert (False, None) == (node.is_expired(), node.expires_at_s())
+        machine.run_for(HOUR_S)
+
+
+def test_node_stays_behind_until_it_has_caught_up(machine: Machine) -> None:
+    node, cluster = node_that_is_behind(machine)
+    for applied_index, is_behind in ((1, True), (9, False)):
+        status = replace(LEFT_OUT, has_quorum=True, commit_index=9, applied_index=applied_index)
+        cluster.status = lambda status=status: status
+        node.update()
+        assert is_behind == node.is_expired()
+
+
+def test_news_of_a_raft_thread_that_hangs_does_not_count(machine: Machine) -> None:
+    node, cluster = node_that_is_behind(machine)
+    cluster.blocked_s = lambda: 60.0
+    node.update()
+    assert not node.is_expired()
 
 
 def test_restart_of_the_process_ignores_the_wall_clock(machine: Machine, tmp_path: Path) -> None:

@@ -87,7 +87,7 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
         assert ["node_unreachable", "node_halted"] == codes(status)
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
-            "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, its DNS answers are outdated."
+            "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, it answers SERVFAIL as long as a majority works without it."
             == status["problems"][1]["text"]
         )
         assert ("connected", 2) == (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"])
@@ -146,7 +146,7 @@ def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypat
 def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster), halt=Halt(1, "Upgrade it."))
     status = read_status(cluster.context(node="r0"), {})
-    assert "answers DNS queries from old data" in headline(decode(ClusterStatus, status))
+    assert "has only old data" in headline(decode(ClusterStatus, status))
     assert headline(decode(ClusterStatus, status | {"zones": []})).endswith("has no zones to answer from.")
 
 

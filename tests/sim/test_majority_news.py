@@ -1,0 +1,33 @@
+"""A node that is left out learns whether a majority works without it."""
+
+from raft.consensus.majority import BELIEVED_S
+from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
+
+
+def informed_nodes(cluster: FaultFreeCluster) -> set[str]:
+    """Return the nodes that hear of a majority once older news has passed."""
+    cluster.run_until(cluster.now_s + 3 * BELIEVED_S)
+    return {name for name in cluster.running() if cluster.driver(name).status.hears_of_majority}
+
+
+def test_follower_passes_on_the_news_until_the_leader_is_gone() -> None:
+    with fault_free_cluster() as cluster:
+        leader, (left_out, other) = cluster.find_leader(), cluster.followers()
+        cluster.network.block(leader, left_out)
+        cluster.network.block(left_out, leader)
+        assert left_out in informed_nodes(cluster)
+        assert not cluster.driver(left_out).status.has_quorum
+        cluster.crash(other, power=True)
+        assert set() == informed_nodes(cluster)
+
+
+def test_halted_node_hears_of_a_majority_until_the_next_disk_is_full() -> None:
+    with fault_free_cluster() as cluster:
+        leader, (first, second) = cluster.find_leader(), cluster.followers()
+        cluster.machines[first].disk.is_full = True
+        cluster.write(leader)
+        assert first in informed_nodes(cluster)
+        assert cluster.driver(first).status.halt is not None
+        cluster.machines[second].disk.is_full = True
+        cluster.propose(leader)
+        assert set() == informed_nodes(cluster)

@@ -165,10 +165,11 @@ class HealthCluster:
 
 
 class AnswerRecorder:
-    """Queries every node and keeps every different answer."""
+    """Queries every node and keeps every different answer. The node ``killed`` may be behind, and give no records."""
 
-    def __init__(self, cluster: HealthCluster) -> None:
+    def __init__(self, cluster: HealthCluster, killed: int | None = None) -> None:
         self._cluster = cluster
+        self._killed = killed
         self.seen: dict[str, set[frozenset[str]]] = defaultdict(set)
         self._ended = threading.Event()
 
@@ -187,7 +188,7 @@ class AnswerRecorder:
             for number in self._cluster.nodes.numbers:
                 for fqdn in PORTS:
                     answer = self._cluster.nodes.answer(number, fqdn)
-                    if answer is not None:
+                    if answer is not None and (answer or number != self._killed):
                         self.seen[fqdn].add(frozenset(answer))
 
 

@@ -142,9 +142,9 @@ def test_wait_for_all_servers(cluster: ClusterWithSecondaries) -> None:
     for secondary in cluster.secondaries:
         assert {"192.0.2.1"} == ask(secondary.address, secondary.port, "waited.example.org"), secondary.program
     assert 3 == len(write("192.0.2.1")["confirmed"]["secondaries"])
-    nodes.kill(follower)  # its UDP workers go on
-    assert "still answers DNS queries with serial" in write("192.0.2.2")["unconfirmed"][f"ns{follower}"]
-    assert {"192.0.2.1"} == nodes.answer(follower, "waited.example.org")
+    nodes.kill(follower)  # its UDP workers go on, after ten seconds with SERVFAIL
+    assert "still answers DNS queries" in write("192.0.2.2")["unconfirmed"][f"ns{follower}"]
+    assert nodes.answer(follower, "waited.example.org") in ({"192.0.2.1"}, set())
     nodes.start(follower)
     nodes.wait_ready(follower)
 

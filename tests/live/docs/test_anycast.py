@@ -57,9 +57,12 @@ def test_node_without_quorum_keeps_its_route(anycast: Anycast) -> None:
     anycast.lab.rejoin(1)
 
 
-def test_workers_keep_the_route_without_the_main_process(anycast: Anycast) -> None:
+def test_workers_keep_the_route_until_they_know_that_they_are_behind(anycast: Anycast) -> None:
+    anycast.lab.isolate(1)
     anycast.nodes.kill(1)
     expect_kept_route(anycast, 1)
+    anycast.lab.rejoin(1)
+    expect_routes(anycast, 2, 3)
     anycast.nodes.start(1)
 
 

@@ -1,6 +1,7 @@
 """Three nodes are upgraded one by one, and go back, as docs/guides/upgrade.md says. Clients query and write meanwhile."""
 
 import contextlib
+import math
 import os
 import re
 import shlex
@@ -8,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -23,6 +25,8 @@ import dns.zone
 import pytest
 import requests
 
+from node.dns.worker.expiry import MAIN_SILENT_S
+from node.util.behind import BEHIND_S
 from raft.formats import FORMAT
 from scripts.build_native import is_supported
 from tests.live.cluster import versions
@@ -61,10 +65,14 @@ PATIENCE_S = 300.0
 
 
 class SignedQueries:
-    """UDP queries that must all get an answer with a valid signature, also from a node that is being replaced."""
+    """UDP queries that must all get an answer with a valid signature, also from a node that is being replaced.
 
-    def __init__(self, nodes: Nodes) -> None:
+    Only a node that takes so long to restart that it is behind may give none.
+    """
+
+    def __init__(self, nodes: Nodes, stopped_at_s: dict[int, float]) -> None:
         self._nodes = nodes
+        self._stopped_at_s = stopped_at_s
         self._keys = {dns.name.from_text(ZONE): self._ask(1, "DNSKEY")[0]}
         self.answered = Counter[int]()
         self.failures: list[str] = []
@@ -76,8 +84,12 @@ class SignedQueries:
     def run(self, number: int, stopped: threading.Event) -> None:
         """Ask one node for the SOA record, which every write changes and signs again."""
         while not stopped.wait(QUERY_PAUSE_S):
+            stopped_at_s = self._stopped_at_s.get(number, math.inf)
             try:
-                soa, signatures = self._ask(number, "SOA")
+                answer = self._ask(number, "SOA")
+                if not answer and time.monotonic() - stopped_at_s > BEHIND_S - MAIN_SILENT_S:
+                    continue
+                soa, signatures = answer
                 dns.dnssec.validate(soa, signatures, self._keys)
             except (OSError, ValueError, dns.exception.DNSException) as error:
                 self.failures.append(f"ns{number}: {error!r}")
@@ -90,6 +102,8 @@ class Cluster:
 
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
+        self.stopped_at_s: dict[int, float] = {}
+        """When the restart of a node began, until it answers again."""
         self.writes = WriteLog()
         self.repaired: set[int] = set()
 
@@ -138,12 +152,21 @@ class Cluster:
 
     def replace(self, number: int, code: Path) -> None:
         """Let a node run another version, and wait until all of its processes do and it takes writes."""
-        self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
-        assert 0 == self.nodes.wait_ended(number)
+        self._stop_for_restart(number)
         self.nodes.start(number, code=code)
         self.nodes.wait_ready(number, timeout_s=REPLAY_S)
         self.wait_for_code(number, code)
+        self._wait_for_answers(number)
         self.writes.wait_acknowledged(1, *self.nodes.numbers)
+
+    def _stop_for_restart(self, number: int) -> None:
+        self.stopped_at_s[number] = time.monotonic()
+        self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
+        assert 0 == self.nodes.wait_ended(number)
+
+    def _wait_for_answers(self, number: int) -> None:
+        wait_until(partial(self.nodes.answer, number, ZONE, "SOA"), f"ns{number} answers")
+        del self.stopped_at_s[number]
 
     def wait_for_code(self, number: int, code: Path) -> None:
         """Wait until the workers of a node have only the Python code and the compiled reader of this folder.
@@ -179,14 +202,14 @@ class Cluster:
         self.writes.wait_acknowledged(1, number)
         assert pid == self.nodes.pid(number)
 
-        self.nodes.signal(number, signal.SIGUSR1)
-        assert 0 == self.nodes.wait_ended(number)
+        self._stop_for_restart(number)
         files = self._read_files(number)
         assert message in self.refuse(number, code, "run")
         assert files == self._read_files(number)
         self.nodes.start(number, code=running)
         self.nodes.wait_ready(number, timeout_s=REPLAY_S)
         self.writes.wait_acknowledged(1, number)
+        self._wait_for_answers(number)
 
     def _read_files(self, number: int) -> dict[str, bytes]:
         paths = (self.nodes.folder / "data" / f"ns{number}").iterdir()
@@ -232,7 +255,7 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
         for number in nodes.numbers:
             wait_until(partial(nodes.answer, number, ZONE, "DNSKEY"), f"ns{number} has the signed zone")
             cluster.wait_for_code(number, code)
-        queries = SignedQueries(nodes)
+        queries = SignedQueries(nodes, cluster.stopped_at_s)
         clients = [partial(queries.run, number) for number in nodes.numbers]
         with Writers(nodes, cluster.writes, len(nodes.numbers), WRITE_PAUSE_S), threads(*clients):
             cluster.writes.wait_acknowledged(1, *nodes.numbers)

@@ -351,3 +351,9 @@ def test_starting_node_is_live_but_not_ready(cluster: FakeCluster) -> None:
     assert f"[-]store not ok: {reason}\n" in api.get("/readyz").text
     (problem,) = (each for each in api.get("/v1/status").json()["problems"] if each["code"] == "node_starting")
     assert f"ns1 is starting and answers SERVFAIL: {reason}" == problem["text"]
+
+
+def test_node_that_is_behind_does_not_report_a_lost_quorum(cluster: FakeCluster) -> None:
+    cluster.replica = replace(cluster.replica, has_quorum=False, leader=None, role="follower")
+    status = read_status(cluster.context(dns__freshness__is_behind=True), peers(cluster))
+    assert ["data_outdated", "node_behind"] == [problem["code"] for problem in status["problems"]]

@@ -88,9 +88,7 @@ class Observer:
         self._check_status()
         for name, type_ in QUESTIONS:
             self._check_secondary(name, type_)
-        for resolver, name, type_, *_ in self._rng.sample(
-            self._changes, min(len(self._changes), _SAMPLE_SIZE)
-        ):
+        for resolver, name, type_, *_ in self._rng.sample(self._changes, min(len(self._changes), _SAMPLE_SIZE)):
             self._check_explanation(resolver, name, type_)
             if zone_of(name) in world.signed and self._rng.random() < 0.3:
                 self._check_signatures(resolver, name, type_)

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import ssl
 from collections.abc import Callable
 from functools import lru_cache
 
@@ -10,7 +11,7 @@ from node.probe.pattern import NotSearched, Patterns
 from node.probe.protocols.http_request import HttpRequest, describe_location, encode_request, follow_redirect
 from node.probe.protocols.http_response import HttpReader
 from node.probe.protocols.tcp import CheckExchange, run_exchange
-from node.probe.protocols.tls import expiry_warning
+from node.probe.protocols.tls import expiry_warning, lists_name
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
@@ -50,11 +51,17 @@ class HttpProbe:
         redirects = 0
         while True:
             await self._fetch(exchange, request.check.port, tls)
+            if request.needs_listed_name and not lists_name(exchange.session, request.host):
+                # With *.example.com, the default page would answer for an error page at status.example.com.
+                raise ProbeFailed(f"certificate has only a wildcard for {request.host}")
             if not exchange.must_follow():
                 break
             with within_share():
                 redirect = _describe(exchange.reader, check)
                 if redirects == REDIRECTS_MAX:
+                    self._progress.advice = (
+                        f"if it needs cookies, accept it with expect_status {exchange.reader.status}"
+                    )
                     raise ProbeFailed(f"{redirect}: more than {REDIRECTS_MAX} redirects")
                 request = self._follow(request, exchange.reader, redirect)
             redirects += 1
@@ -146,12 +153,13 @@ class _HttpExchange(CheckExchange):
         self.reader = HttpReader(wants_body=bool(check.expect_body), method=check.method.upper())
         self.has_more_body = asyncio.Event()
         self.has_matched = False
+        self.session: ssl.SSLObject | None = None
         self._request = request
 
     def check_connection(self, transport: asyncio.Transport) -> None:
-        if self.check.warn_expiry_days and self.check.kind == "https":
-            session = transport.get_extra_info("ssl_object")
-            self.progress.warning = expiry_warning(session, self.check.warn_expiry_days)
+        self.session = transport.get_extra_info("ssl_object")
+        if self.check.warn_expiry_days and self.session is not None:
+            self.progress.warning = expiry_warning(self.session, self.check.warn_expiry_days)
 
     def begin(self, transport: asyncio.Transport) -> None:
         transport.write(self._request)

@@ -29,6 +29,8 @@ class HttpRequest(NamedTuple):
     """Name for the Host header and TLS, perhaps with a port."""
     authorization: str = ""
     """Value of the Authorization header, from this node's credentials."""
+    needs_listed_name: bool = False
+    """A redirect has led to this name, so the response counts only if the endpoint's certificate lists it."""
 
     def __repr__(self) -> str:
         return f"HttpRequest({self.check.kind}, {self.host})"  # the rest may be secret
@@ -110,7 +112,13 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
         headers=headers,
         credentials=check.credentials if is_upgrade else "",
     )
-    return HttpRequest(check, name if is_same_name else next_name, request.authorization if is_upgrade else "")
+    if is_same_name:
+        return request._replace(
+            check=check, host=name, authorization=request.authorization if is_upgrade else ""
+        )
+    return HttpRequest(
+        check, next_name, needs_listed_name=request.needs_listed_name or not _is_same_site(next_name, name)
+    )
 
 
 def _may_ask_for(next_name: str, name: str, *, is_verified: bool) -> bool:
@@ -119,8 +127,11 @@ def _may_ask_for(next_name: str, name: str, *, is_verified: bool) -> bool:
     A server answers for a foreign name with its default page. So the name must be the same but for ``www``, or a
     certificate must prove that the server has it.
     """
-    is_same_site = next_name.removeprefix("www.") == name.removeprefix("www.")
-    return (is_same_site or is_verified) and bool(_HOST_NAME.fullmatch(next_name))
+    return (_is_same_site(next_name, name) or is_verified) and bool(_HOST_NAME.fullmatch(next_name))
+
+
+def _is_same_site(one: str, other: str) -> bool:
+    return one.removeprefix("www.") == other.removeprefix("www.")
 
 
 def _port_of(url: SplitResult) -> int:

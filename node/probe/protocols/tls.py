@@ -245,6 +245,12 @@ def end_of_validity(session: ssl.SSLObject) -> datetime | None:
         return None
 
 
+def lists_name(session: ssl.SSLObject | None, name: str) -> bool:
+    """Return whether the peer's verified certificate has this very name; a wildcard does not count."""
+    certificate: dict[str, Any] = (session and session.getpeercert()) or {}
+    return any(kind == "DNS" and text.lower() == name for kind, text in certificate.get("subjectAltName", ()))
+
+
 def expiry_warning(session: ssl.SSLObject, days: int) -> str:
     """Return a warning if the peer's certificate expires within ``days``, else an empty string."""
     not_after = end_of_validity(session) if days else None

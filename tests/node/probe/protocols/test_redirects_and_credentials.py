@@ -73,6 +73,12 @@ def test_another_name_of_the_endpoint_is_asked_without_secrets(authority, scheme
     assert b"hunter2" not in request
 
 
+def test_wildcard_certificate_does_not_show_that_the_endpoint_has_a_name(authority):
+    result, _ = follow(authority, "http", "https://status.example.test:{}/", name="*.example.test")
+    assert not result.up
+    assert result.evidence.endswith(f"certificate has only a wildcard for status.example.test{ADVICE}")
+
+
 def test_another_name_on_the_same_port_gets_no_secrets():
     check = Check("https", 443, **SECRETS)
     request = HttpRequest(check, "example.test", "Bearer t0ken")
@@ -133,7 +139,7 @@ def test_refused_redirects(authority, kind, target, options, reason):
     assert (False, True, []) == (result.up, result.tried, requests)
     assert result.evidence.startswith("HTTP 307 to ")
     assert f": {reason}" in result.evidence
-    assert result.evidence.endswith(ADVICE) == (target != "/")
+    assert result.evidence.endswith(ADVICE if target != "/" else "cookies, accept it with expect_status 307")
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,8 @@
 """Turns the RRsets of a request into a command.
 
 A service is never changed. Tools such as octoDNS send the changes of a whole zone in one request, with a default TTL,
-and delete what their files lack. So changes of a service's records are skipped, and the other changes are made.
+and delete what their files lack. So another TTL or a deletion of a service's records is skipped. Other addresses are
+refused: few clients show warnings, and they would report success.
 """
 
 import re
@@ -58,7 +59,6 @@ def build_command(
     """Return the command for the changes, None without any. Adds to ``warnings``. Raises ``Problem``."""
     changes: list[Change] = []
     required: list[Prerequisite] = []
-    refusals: list[Problem] = []
     seen: set[tuple[Name, int, str]] = set()
     latest: dict[tuple[Name, int], RRset | None] = {}  # what earlier changes of the request have made
     for position, rrset_change in enumerate(given):
@@ -76,11 +76,9 @@ def build_command(
             text = (
                 f"{_title(rrset_change)} belongs to the service {plain(name)}, which this API does not change"
             )
-            warnings.append(text)
             if _edits_records(state, zone, rrset_change):
-                refusals.append(
-                    Problem("invalid", text, "add, delete or drain its endpoints with qdns endpoint")
-                )
+                raise Problem("invalid", text, "add, delete or drain its endpoints with qdns endpoint")
+            warnings.append(text)
             continue
         stored_rrset = find_own_rrset(state, state.zones[zone], name, type_)
         present = latest.get((name, type_), stored_rrset)
@@ -108,8 +106,6 @@ def build_command(
         warnings.append(
             f"{to_text(rrset.name)} {type_to_text(rrset.type)} is replaced: a name has an ALIAS or addresses, not both"
         )
-    if refusals and not changes:  # few clients show warnings, and this error holds up no other record
-        raise refusals[0]
     return ChangeZone(zone, tuple(changes), tuple(required)) if changes else None
 
 

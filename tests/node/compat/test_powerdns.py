@@ -318,7 +318,7 @@ def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
 
 
 @pytest.mark.parametrize(
-    ("wanted", "status_alone"),
+    ("wanted", "status"),
     [
         (change("REPLACE", "www.example.org.", "A", "192.0.2.10", "192.0.2.11", ttl=3600), 204),
         (change("DELETE", "www.example.org.", "A"), 204),
@@ -327,16 +327,16 @@ def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
         (change("PRUNE", "www.example.org.", "A", "192.0.2.10"), 422),
     ],
 )
-def test_service_is_never_changed(api: Api, wanted: dict[str, Any], status_alone: int) -> None:
-    """A change of a service's records does not hold up the other changes of a request."""
+def test_service_is_never_changed(api: Api, wanted: dict[str, Any], status: int) -> None:
+    """What a sync tool does by default does not hold up the other changes of a request."""
     before = api.cluster.state.services[WWW].service
     alone = patch(api, wanted)
     mixed = patch(api, wanted, change("REPLACE", "a.example.org.", "A", "192.0.2.1"))
-    assert (status_alone, 204) == (alone.status_code, mixed.status_code)
+    assert (status, status) == (alone.status_code, mixed.status_code)
     for response in (alone, mixed):
         assert "belongs to the service www.example.org" in f"{response.text} {dict(response.headers)}"
     assert before == api.cluster.state.services[WWW].service
-    assert from_text("a.example.org") in api.cluster.state.zones[ZONE].nodes
+    assert (status == 204) == (from_text("a.example.org") in api.cluster.state.zones[ZONE].nodes)
 
 
 @pytest.mark.parametrize(

@@ -55,6 +55,8 @@ def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) 
     assert {7} == negative_ttls(A)
     node.do(ChangeZone(ZONE, (PutRRset(rrset("other", "A", IPV4)),)))  # a new serial
     assert {7} == negative_ttls(A)
+    rebuilt, missing = AnswerTable(node.served.zones), packet(from_text("missing.example.org"), A)
+    assert rebuilt.is_expected(missing, rebuilt.answer(missing) or b"")
     node.do(unchecked(fqdn, IPV4, ttl=9))
     assert {9} == negative_ttls(AAAA)
     node.do(unchecked(fqdn, IPV4, IPV6, ttl=9))

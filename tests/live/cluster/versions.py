@@ -10,7 +10,7 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
-CANDIDATE_COMMIT = "b64fa3eada4368ae1c54ce73f280ff64a23c03a9"
+CANDIDATE_COMMIT = "41d4c2b82945ee2f8bece4983027d931ada5dced"
 """The commit that stands for 1.0.0rc1 in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1

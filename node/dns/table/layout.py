@@ -60,7 +60,7 @@ looks for a change::
 
 **Relaxed**, because no other memory depends on them. Python loads and stores them through a ``memoryview``:
 
-- ``WORD_EXPIRY``, and ``WORD_PAUSED`` and ``WORD_DNSTAP_INTERVAL`` of ``node/stats/memory.py``
+- ``WORD_EXPIRY``, ``WORD_BEHIND``, and ``WORD_PAUSED`` and ``WORD_DNSTAP_INTERVAL`` of ``node/stats/memory.py``
 - the counters of ``node/dns/worker/stats.py``, the counts by zone, and the numbers of dropped records
 - the accounts of ``node/dns/rate_limit.py``, where one word has both the second and its count
 
@@ -98,6 +98,8 @@ WORD_EXPIRY = 9
 NEVER = 0
 WORD_HASH_MODULUS, WORD_HASH_MULTIPLIER = 10, 11
 """The secret numbers of ``Slots.hash``."""
+WORD_BEHIND = 12
+"""Until when workers do not answer from the table because the node is behind, in milliseconds of the monotonic clock."""
 
 READERS_MAX = 64
 READER_WORDS = 8

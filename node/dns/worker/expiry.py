@@ -4,8 +4,9 @@ The main process keeps moving the table's time of expiry ahead while it is in co
 by itself if that process stops or hangs. Workers then pass all queries to the main process, which says why it does not
 answer. If it is silent, they send SERVFAIL themselves.
 
-Without ``serve_stale_for``, the table expires only when the main process knows that the node is behind. Workers that
-have lost their main process learn that from the leader: see ``Notices``.
+Without ``serve_stale_for``, the table expires only while the node is behind. The main process says so for a few seconds
+at a time: if it dies, and the majority is lost later, the workers must answer again. Workers that have lost their main process
+learn it from the leader: see ``Notices``.
 """
 
 import time
@@ -29,7 +30,11 @@ _SERVFAIL = 2
 def has_expired(words: memoryview) -> bool:
     """Return whether the table with these words is too old to answer from."""
     expires_ms: int = words[layout.WORD_EXPIRY]
-    return expires_ms != layout.NEVER and expires_ms <= time.monotonic_ns() // 1_000_000
+    behind_until_ms: int = words[layout.WORD_BEHIND]
+    if expires_ms == layout.NEVER and not behind_until_ms:  # the usual case needs no clock
+        return False
+    now_ms = time.monotonic_ns() // 1_000_000
+    return now_ms < behind_until_ms or layout.NEVER < expires_ms <= now_ms
 
 
 class Notices:

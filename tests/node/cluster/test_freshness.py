@@ -128,7 +128,7 @@ def node_that_is_behind(machine: Machine, status: RaftStatus = LEFT_OUT) -> tupl
         assert (False, None) == (node.is_expired(), node.expires_at_s())
     machine.run_for(1)
     node.update()
-    assert (True, machine.uptime_s) == (node.is_expired(), node.expires_at_s())
+    assert (True, True) == (node.is_expired(), node.is_behind)
     return node, cluster
 
 
@@ -150,6 +150,13 @@ def test_node_is_behind_only_while_a_majority_works(machine: Machine, status: Ra
         node.update()
         assert (False, None) == (node.is_expired(), node.expires_at_s())
         machine.run_for(HOUR_S)
+
+
+def test_node_keeps_answering_if_the_majority_serves_no_dns(machine: Machine) -> None:
+    node, cluster = node_that_is_behind(machine)
+    cluster.status = lambda: replace(LEFT_OUT, peers=tuple(replace(peer, tags={}) for peer in LEFT_OUT.peers))
+    node.update()
+    assert not node.is_expired()
 
 
 def test_node_stays_behind_until_it_has_caught_up(machine: Machine) -> None:

@@ -292,7 +292,7 @@ def _freeze_verdicts(service_state: ServiceState) -> dict[str, HealthVerdict]:
     An endpoint that is new, on hold or overridden follows its checks until that ends. Otherwise an added server would
     never be published, and the end of a drain could publish one that has died meanwhile.
     """
-    if not service_state.is_in_maintenance:
+    if not service_state.is_in_maintenance or service_state.service.check.kind == "none":
         return {}
     former, overrides = service_state.frozen_verdicts, effective_overrides(service_state)
     frozen: dict[str, HealthVerdict] = {}
@@ -307,6 +307,11 @@ def _freeze_verdicts(service_state: ServiceState) -> dict[str, HealthVerdict]:
             frozen[endpoint.key] = "up" if is_first_up else former[endpoint.key]
         elif not state.is_new and state.hold is None:
             frozen[endpoint.key] = state.verdict
+    if overrides and set(frozen.values()) == {"down"}:
+        # An operator has taken out all that were up. Those that have recovered meanwhile must take over.
+        frozen |= {
+            key: "up" for key, state in service_state.endpoints if key in frozen and state.verdict == "up"
+        }
     return frozen
 
 

@@ -130,6 +130,17 @@ def test_maintenance_keeps_published_addresses() -> None:
     ]
 
 
+def test_drain_during_maintenance_publishes_what_has_recovered() -> None:
+    cluster = ServiceCluster()
+    for address in ADDRESSES:
+        cluster.cast(address, address == ONE)
+    cluster.do(SetMaintenance(WWW, on=True))
+    cluster.cast(TWO, True)
+    assert (ONE,) == cluster.published
+    cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
+    assert (TWO,) == cluster.published
+
+
 def test_failback_acts_during_maintenance() -> None:
     cluster = ServiceCluster(failback=Failback("manual"))
     cluster.cast(ONE, True)

@@ -11,7 +11,7 @@ from node.probe.pattern import NotSearched, Patterns
 from node.probe.protocols.http_request import HttpRequest, describe_location, encode_request, follow_redirect
 from node.probe.protocols.http_response import HttpReader
 from node.probe.protocols.tcp import CheckExchange, run_exchange
-from node.probe.protocols.tls import expiry_warning, lists_name
+from node.probe.protocols.tls import NOT_FOR_NAME, expiry_warning, lists_name
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
@@ -43,6 +43,11 @@ class HttpProbe:
         self._patterns = patterns
         self._progress = progress
         self._tls_for = tls_for
+        self._advice = ""
+        """For a failure that suggests that the endpoint lacks the name that a redirect has led to.
+
+        After any other failure, accepting the redirect would only hide that the application is down.
+        """
 
     async def run(self, request: HttpRequest, tls: Tls | None) -> str:
         """Return the evidence of a good response. Raises ``ProbeFailed`` or ``OSError``."""
@@ -50,8 +55,14 @@ class HttpProbe:
         exchange = _HttpExchange(check, _encode_cached(request), self._progress)
         redirects = 0
         while True:
-            await self._fetch(exchange, request.check.port, tls)
+            try:
+                await self._fetch(exchange, request.check.port, tls)
+            except ProbeFailed as error:
+                if str(error).startswith(NOT_FOR_NAME):
+                    self._progress.advice = self._advice
+                raise
             if request.needs_listed_name and not lists_name(exchange.session, request.host):
+                self._progress.advice = self._advice
                 # With *.example.com, the default page would answer for an error page at status.example.com.
                 raise ProbeFailed(f"certificate has only a wildcard for {request.host}")
             if not exchange.must_follow():
@@ -69,8 +80,8 @@ class HttpProbe:
             self._progress.missing = "no connection"
             tls = self._tls_for(request) if request.check.kind == "https" else None
             exchange = _HttpExchange(request.check, encode_request(request), self._progress)
-        if not 400 <= exchange.reader.status <= 499:  # else the endpoint may not know the name
-            self._progress.advice = ""
+        if 400 <= exchange.reader.status <= 499:
+            self._progress.advice = self._advice
         evidence = await self._verify_response(exchange, check)
         return f"{evidence} after {pluralize(redirects, 'redirect')}" if redirects else evidence
 
@@ -84,7 +95,7 @@ class HttpProbe:
         if reason := self._refusal(redirected.check, self._address):
             raise ProbeFailed(f"{redirect}: {reason}")
         if redirected.host not in (request.host, request.host.partition(":")[0]):
-            self._progress.advice = advice
+            self._advice = advice
         return redirected
 
     async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:

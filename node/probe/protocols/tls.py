@@ -122,6 +122,7 @@ _NOT_YET_VALID = 9
 _SELF_SIGNED = 18
 _UNTRUSTED = (19, 20, 21)
 _OTHER_NAME = (62, 64)
+NOT_FOR_NAME = "certificate is not for"
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "UNEXPECTED_MESSAGE", "PACKET_LENGTH_TOO_LONG")
 
 
@@ -208,7 +209,7 @@ def _verification_error(error: ssl.SSLCertVerificationError, name: str) -> str:
     if code in _OTHER_NAME:
         if certificate is not None and _lacks_alternative_names(certificate):
             return "certificate has no subjectAltName; clients ignore its common name"
-        return f"certificate is not for {name}"
+        return f"{NOT_FOR_NAME} {name}"
     return f"certificate refused: {error.verify_message}"
 
 

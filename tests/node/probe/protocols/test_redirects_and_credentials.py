@@ -73,6 +73,11 @@ def test_another_name_of_the_endpoint_is_asked_without_secrets(authority, scheme
     assert b"hunter2" not in request
 
 
+def test_other_failures_behind_a_redirect_get_no_advice_to_accept_it(authority):
+    result, _ = follow(authority, "http", "https://example.test:1/")
+    assert (False, True) == (result.up, result.evidence.endswith("then connection refused"))
+
+
 def test_wildcard_certificate_does_not_show_that_the_endpoint_has_a_name(authority):
     result, _ = follow(authority, "http", "https://status.example.test:{}/", name="*.example.test")
     assert not result.up

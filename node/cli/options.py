@@ -3,6 +3,7 @@
 import re
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -219,13 +220,8 @@ def watch_option(function: Decorated) -> Decorated:
     return option(function)
 
 
-for_option = click.option(
-    "--for",
-    "for_s",
-    type=Duration(),
-    metavar="TIME",
-    help="Duration (unlimited).",
-)
+duration_option = partial(click.option, "--for", "for_s", type=Duration(), metavar="TIME")
+for_option = duration_option(help="Duration (unlimited).")
 allow_empty_option = setting_option(
     "--allow-empty", is_flag=True, help="Allow a service without a healthy endpoint."
 )

@@ -51,11 +51,13 @@ def cluster_health(status: ClusterStatus) -> Health:
 def describe_services(status: ClusterStatus) -> str:
     """Return a text such as "www.example.org is down and 2 services are degraded"; empty if none is either."""
     failures = [problem for problem in status.problems if problem.code in ENDPOINT_CODES]
-    down = {problem.subject for problem in failures if problem.severity == "critical"}
-    degraded = {problem.subject for problem in failures if problem.severity == "warning"} - down
+    critical = {problem.subject for problem in failures if problem.severity == "critical"}
+    # The other critical ones publish a dead address, but may have healthy ones, too.
+    down = {problem.subject for problem in failures if problem.code in ("service_down", "no_address")}
+    degraded = {problem.subject for problem in failures if problem.severity == "warning"} - critical
     return " and ".join(
         f"{min(names)} is {word}" if len(names) == 1 else f"{len(names)} services are {word}"
-        for word, names in (("down", down), ("degraded", degraded))
+        for word, names in (("down", down), ("failing", critical - down), ("degraded", degraded))
         if names
     )
 

@@ -23,6 +23,12 @@ def test_a_failed_endpoint_degrades_its_service(cluster: FakeCluster) -> None:
     assert headline(status).startswith(f"www.example.org is down. Cluster {status.cluster} is degraded")
 
 
+def test_service_with_a_dead_and_a_healthy_address_is_not_down(cluster: FakeCluster) -> None:
+    Api(decided(cluster)).put("/v1/services/www.example.org/maintenance").raise_for_status()
+    cluster.vote("192.0.2.10", False)
+    assert headline(build_status(cluster.context(), peers(cluster))).startswith("www.example.org is failing.")
+
+
 def test_one_cause_is_one_problem(cluster: FakeCluster) -> None:
     for zone in ("a1.test", "a2.test"):
         faults.begin(Fault("zone_not_signed", "warning", f"cannot sign {zone}", zone), zone)

@@ -12,6 +12,8 @@ from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
 PROGRAM_TAG = "program"
 """The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Automatic repairs need equal values."""
+WITNESS_TAG = "witness"
+"""The key in ``RaftSettings.tags`` of a node that takes part in the log, but serves no clients."""
 
 Lookup = Callable[[str], Sequence[str]]
 """Returns the IP addresses of a host name. It may block, and raises ``OSError``."""

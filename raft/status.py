@@ -107,6 +107,8 @@ class RaftStatus:
     """For how long this node has been behind a leader that it hears, without progress; 0 below ``STUCK_S``."""
     hears_of_majority: bool = False
     """Another node has just said that a majority works, with or without this one."""
+    tells_of_majority: bool = False
+    """This node tells the others that a majority works."""
     data_dir_id: str = field(default="", repr=False)
 
     def refuses_key(self, name: str, key_id: str) -> bool:
@@ -203,6 +205,7 @@ class StatusBuilder:
             files=files,
             snapshot_bytes=compaction.received_bytes,
             stuck_s=self._stuck_s(compaction.progress_s),
+            tells_of_majority=core.majority_news.can_tell(),
             hears_of_majority=core.majority_news.is_heard(),
             data_dir_id=core.members.data_dir_id,
         )

@@ -14,7 +14,6 @@ import structlog
 from node.cluster.cluster import Cluster
 from node.cluster.leader_contact import LeaderContact
 from node.cluster.startup import waits_for
-from node.state.node_tags import decode
 from node.util.behind import BEHIND_S
 from node.util.text import format_seconds
 from node.util.threads import run_in_own_thread
@@ -130,7 +129,7 @@ class Freshness:
         is_left_out = not is_in_contact(status) or status.stuck_s > 0 or is_catching_up
         # A Raft thread that hangs would not learn that the majority is lost.
         is_known = status.hears_of_majority and (self._cluster.blocked_s() or 0.0) < BELIEVED_S
-        if not (is_left_out and is_known and has_answering_peer(status)):
+        if not (is_left_out and is_known):
             self._left_out_since_s, self.is_behind = None, False
         elif self._left_out_since_s is None:
             self._left_out_since_s = now_s
@@ -165,8 +164,3 @@ class Freshness:
 def is_in_contact(status: RaftStatus) -> bool:
     """Return whether a node has caught up, and follows the changes of the cluster."""
     return status.ready and status.has_quorum and status.halt is None
-
-
-def has_answering_peer(status: RaftStatus) -> bool:
-    """Return whether a connected member serves DNS and has not halted. Voters may leave DNS to the replicas."""
-    return any(peer.halt is None and decode(peer.tags).dns for peer in (*status.peers, *status.learners))

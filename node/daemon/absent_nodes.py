@@ -11,7 +11,6 @@ from collections.abc import Sequence
 
 from node.api.waiting.nodes import ask_dns_port, find_dns_addresses
 from node.api.waiting.progress import ServerProgress
-from node.cluster.freshness import has_answering_peer
 from node.dns.sockets import ListenAddress
 from node.dns.worker.process import make_notice
 from node.dns_client import exchange_udp
@@ -42,8 +41,8 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
     status, state = context.cluster.status(), context.cluster.state
     addresses = find_dns_addresses(context, {peer.name: peer for peer in (*status.peers, *status.learners)})
     notices = {member.name: make_notice(member.data_dir_id) for member in status.members}
-    if not (context.cluster.tags.dns or has_answering_peer(status)):
-        notices = {}  # old answers are better than none
+    if not status.tells_of_majority:  # for example, if none of its nodes serves DNS
+        notices = {}
     zones = await run_in_own_thread(_find_last_changed, lambda: _find_last_changed(state))
     progress = ServerProgress()
 

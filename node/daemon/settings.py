@@ -35,7 +35,7 @@ from node.notify.settings import (
 )
 from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
-from node.util.addresses import certified_hosts, is_assigned
+from node.util.addresses import certified_hosts, host_of, is_assigned, is_loopback
 from node.util.faults import Fault, faults
 from node.util.replica_secret import is_replica_secret, replica_secret
 from node.util.version import program_id, version
@@ -106,6 +106,8 @@ class NodeSettings:
         restore_format = 0 if self.restore is None else self.restore.header.state_format
         # With a secret, every node derives the same token. With certificates, each one gets its own from ``peer_tokens``.
         token = self.node_token if self.raft.secret is None and self.raft.tls is None else None
+        node = self.config.node
+        is_local = is_loopback(host_of(node.raft))
         return NodeTags(
             version(),
             restore_format=restore_format,
@@ -113,7 +115,9 @@ class NodeSettings:
             secret_id=self.keyring.secret_id,
             api_url=self.api_url,
             program=program_id(),
-            dns=self.config.node.dns,
+            dns=node.dns,
+            # In a cluster on one machine, loopback is where the clients are.
+            is_witness=not any(is_local or not is_loopback(host_of(address)) for address in node.dns),
         )
 
 

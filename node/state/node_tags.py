@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from raft.formats import FORMAT
-from raft.settings import PROGRAM_TAG
+from raft.settings import PROGRAM_TAG, WITNESS_TAG
 
 API_TOKEN_TAG = "api_token"  # noqa: S105 - the name of a tag
 _TAG_CHARACTERS_MAX = 255
@@ -33,6 +33,8 @@ class NodeTags:
     """See ``node.util.version.program_id``."""
     dns: tuple[str, ...] = ()
     """Its DNS addresses as ``ip:port``, as many as fit into a tag. Nobody has checked them."""
+    is_witness: bool = False
+    """It answers no DNS queries of other machines."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -45,7 +47,7 @@ class NodeTags:
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
             PROGRAM_TAG: self.program,
             "dns": f"{' '.join(self.dns)} "[:_TAG_CHARACTERS_MAX].rpartition(" ")[0],
-        }
+        } | ({WITNESS_TAG: "yes"} if self.is_witness else {})
 
 
 DEFAULT_TAGS = NodeTags()
@@ -63,6 +65,7 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get("api_url", ""),
         tags.get(PROGRAM_TAG, ""),
         tuple(tags.get("dns", "").split()),
+        WITNESS_TAG in tags,
     )
 
 

@@ -33,7 +33,7 @@ from raft.consensus.snapshot_sender import SnapshotSender
 from raft.consensus.timeouts import Timeouts
 from raft.errors import BrokenLog
 from raft.membership import MEMBERSHIP, Membership, decode_membership
-from raft.settings import RaftSettings
+from raft.settings import WITNESS_TAG, RaftSettings
 from raft.state_machine import CannotApply
 
 logger = structlog.get_logger()
@@ -102,7 +102,9 @@ class Core:
         self.receiver = EntryReceiver(engine, members, election, outbox, host.entries_truncated)
         self.sender = EntrySender(engine, members, election, timeouts, halts, outbox, snapshot_sender)
         self.leadership = Leadership(engine, members, election, self.sender, halts, outbox, self.clocks)
-        self.majority_news = MajorityNews(engine, election, self.leadership)
+        self.majority_news = MajorityNews(
+            engine, election, self.leadership, is_witness=WITNESS_TAG in settings.tags
+        )
 
         self._handlers = self._message_handlers()
         engine.attach(self._library_hooks())
@@ -314,6 +316,8 @@ class Core:
     def _on_ping(self, node: Node, message: Message) -> None:
         if not message.get("halted"):
             self.halts.of_peers.pop(node, None)
+            if WITNESS_TAG not in self.transport.tags_of(node):
+                self.majority_news.note_server()
         if message.get("majority") and self.members.may_be_voter(node):
             self.majority_news.note(node)
         self.timeouts.on_ping(node, message)

@@ -2,6 +2,8 @@
 
 A node without a leader cannot see by itself whether the cluster has stopped, or goes on without it. So a leader that
 can commit says so, and its followers pass that on. Nobody passes on more than that, or the news would circle for ever.
+
+Nodes that are left out stop serving clients. So a majority of witnesses says nothing: old answers are better than none.
 """
 
 from math import inf
@@ -14,13 +16,15 @@ from raft.consensus.pysyncobj_adapter import Engine, Node, now_s
 BELIEVED_S: Final = 5.0
 """Seconds for which the news counts. This bridges an election among the other nodes."""
 _PASSED_ON_S: Final = 2.0
-"""Seconds for which a follower passes on its leader's news: two pings."""
+"""Seconds for which a follower passes on its leader's news, and a leader counts on a server: two pings."""
 
 
 class MajorityNews:
     """What this node has heard of a working majority, and what it tells."""
 
-    def __init__(self, engine: Engine, election: Election, leadership: Leadership) -> None:
+    def __init__(self, engine: Engine, election: Election, leadership: Leadership, *, is_witness: bool) -> None:
+        self._is_witness = is_witness
+        self._server_heard_s = -inf
         self._engine = engine
         self._election = election
         self._leadership = leadership
@@ -33,6 +37,10 @@ class MajorityNews:
         if node is self._engine.leader:
             self._heard_from_leader_s = self._heard_s
 
+    def note_server(self) -> None:
+        """A node that is no witness, and has not halted, has sent a ping."""
+        self._server_heard_s = now_s()
+
     def is_heard(self) -> bool:
         """Return whether another node has recently said that a majority works."""
         return now_s() - self._heard_s < BELIEVED_S
@@ -42,5 +50,7 @@ class MajorityNews:
         engine, leadership = self._engine, self._leadership
         if leadership.has_committed_in_term:
             # A leader that still loads its data is no reason for others to stop answering from theirs.
-            return engine.term_at(engine.applied_index) == engine.term and not leadership.stalled_s()
+            is_loaded = engine.term_at(engine.applied_index) == engine.term
+            has_server = not self._is_witness or now_s() - self._server_heard_s < _PASSED_ON_S
+            return is_loaded and has_server and not leadership.stalled_s()
         return self._election.hears_leader() and now_s() - self._heard_from_leader_s < _PASSED_ON_S

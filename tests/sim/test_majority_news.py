@@ -1,6 +1,9 @@
 """A node that is left out learns whether a majority works without it."""
 
+import pytest
+
 from raft.consensus.majority import BELIEVED_S
+from raft.settings import WITNESS_TAG
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
 
 
@@ -31,3 +34,20 @@ def test_halted_node_hears_of_a_majority_until_the_next_disk_is_full() -> None:
         cluster.machines[second].disk.is_full = True
         cluster.propose(leader)
         assert set() == informed_nodes(cluster)
+
+
+def test_majority_of_witnesses_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    with fault_free_cluster() as cluster:
+        leader, (left_out, other) = cluster.find_leader(), cluster.followers()
+        core = cluster.driver(leader).core
+        witnesses = {other}
+        monkeypatch.setattr(core.majority_news, "_is_witness", True)
+        monkeypatch.setattr(
+            core.transport, "tags_of", lambda node: {WITNESS_TAG: "yes"} if node.id in witnesses else {}
+        )
+        assert left_out in informed_nodes(cluster)
+        cluster.network.block(leader, left_out)
+        cluster.network.block(left_out, leader)
+        assert set() == informed_nodes(cluster)
+        witnesses.clear()
+        assert left_out in informed_nodes(cluster)

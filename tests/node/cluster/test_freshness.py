@@ -152,13 +152,6 @@ def test_node_is_behind_only_while_a_majority_works(machine: Machine, status: Ra
         machine.run_for(HOUR_S)
 
 
-def test_node_keeps_answering_if_the_majority_serves_no_dns(machine: Machine) -> None:
-    node, cluster = node_that_is_behind(machine)
-    cluster.status = lambda: replace(LEFT_OUT, peers=tuple(replace(peer, tags={}) for peer in LEFT_OUT.peers))
-    node.update()
-    assert not node.is_expired()
-
-
 def test_node_stays_behind_until_it_has_caught_up(machine: Machine) -> None:
     node, cluster = node_that_is_behind(machine)
     for applied_index, is_behind in ((1, True), (9, False)):

@@ -17,7 +17,7 @@ PEER = PeerStatus(
     connected=True,
     last_contact_s=0.1,
     match_index=None,
-    tags=NodeTags(reads_format=1, dns=("127.0.0.2:53",)).encode(),
+    tags=NodeTags(reads_format=1).encode(),
 )
 LEADER = RaftStatus(
     node="ns1",

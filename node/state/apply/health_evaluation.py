@@ -307,11 +307,12 @@ def _freeze_verdicts(service_state: ServiceState) -> dict[str, HealthVerdict]:
             frozen[endpoint.key] = "up" if is_first_up else former[endpoint.key]
         elif not state.is_new and state.hold is None:
             frozen[endpoint.key] = state.verdict
-    if overrides and set(frozen.values()) == {"down"}:
-        # An operator has taken out all that were up. Those that have recovered meanwhile must take over.
-        frozen |= {
-            key: "up" for key, state in service_state.endpoints if key in frozen and state.verdict == "up"
-        }
+    if overrides or former.keys() - frozen.keys():
+        # If an operator has taken out all of a family that were up, those that have recovered meanwhile take over.
+        served = {":" in key for key, verdict in frozen.items() if verdict != "down"}
+        for key, state in service_state.endpoints:
+            if key in frozen and state.verdict == "up" and (":" in key) not in served:
+                frozen[key] = "up"
     return frozen
 
 

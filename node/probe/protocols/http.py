@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import ssl
 from collections.abc import Callable
 from functools import lru_cache
 
@@ -11,7 +10,7 @@ from node.probe.pattern import NotSearched, Patterns
 from node.probe.protocols.http_request import HttpRequest, describe_location, encode_request, follow_redirect
 from node.probe.protocols.http_response import HttpReader
 from node.probe.protocols.tcp import CheckExchange, run_exchange
-from node.probe.protocols.tls import NOT_FOR_NAME, expiry_warning, lists_name
+from node.probe.protocols.tls import NOT_FOR_NAME, expiry_warning, listed_names
 from node.probe.protocols.transport import Tls
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
@@ -51,7 +50,7 @@ class HttpProbe:
 
     async def run(self, request: HttpRequest, tls: Tls | None) -> str:
         """Return the evidence of a good response. Raises ``ProbeFailed`` or ``OSError``."""
-        check = request.check
+        check, first_host = request.check, request.host
         exchange = _HttpExchange(check, _encode_cached(request), self._progress)
         redirects = 0
         while True:
@@ -61,7 +60,11 @@ class HttpProbe:
                 if str(error).startswith(NOT_FOR_NAME):
                     self._progress.advice = self._advice
                 raise
-            if request.needs_listed_name and not lists_name(exchange.session, request.host):
+            if (
+                request.needs_listed_name
+                and request.host != first_host
+                and request.host not in exchange.listed_names
+            ):
                 self._progress.advice = self._advice
                 # With *.example.com, the default page would answer for an error page at status.example.com.
                 raise ProbeFailed(f"certificate has only a wildcard for {request.host}")
@@ -80,6 +83,7 @@ class HttpProbe:
             self._progress.missing = "no connection"
             tls = self._tls_for(request) if request.check.kind == "https" else None
             exchange = _HttpExchange(request.check, encode_request(request), self._progress)
+            exchange.wants_names = request.needs_listed_name
         if 400 <= exchange.reader.status <= 499:
             self._progress.advice = self._advice
         evidence = await self._verify_response(exchange, check)
@@ -164,13 +168,19 @@ class _HttpExchange(CheckExchange):
         self.reader = HttpReader(wants_body=bool(check.expect_body), method=check.method.upper())
         self.has_more_body = asyncio.Event()
         self.has_matched = False
-        self.session: ssl.SSLObject | None = None
+        self.wants_names = False
+        self.listed_names: set[str] = set()
+        """With ``wants_names``, the names in the certificate."""
         self._request = request
 
     def check_connection(self, transport: asyncio.Transport) -> None:
-        self.session = transport.get_extra_info("ssl_object")
-        if self.check.warn_expiry_days and self.session is not None:
-            self.progress.warning = expiry_warning(self.session, self.check.warn_expiry_days)
+        if self.check.kind != "https":
+            return
+        session = transport.get_extra_info("ssl_object")
+        if self.wants_names:
+            self.listed_names = listed_names(session)
+        if self.check.warn_expiry_days:
+            self.progress.warning = expiry_warning(session, self.check.warn_expiry_days)
 
     def begin(self, transport: asyncio.Transport) -> None:
         transport.write(self._request)

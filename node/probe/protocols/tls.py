@@ -246,10 +246,10 @@ def end_of_validity(session: ssl.SSLObject) -> datetime | None:
         return None
 
 
-def lists_name(session: ssl.SSLObject | None, name: str) -> bool:
-    """Return whether the peer's verified certificate has this very name; a wildcard does not count."""
-    certificate: dict[str, Any] = (session and session.getpeercert()) or {}
-    return any(kind == "DNS" and text.lower() == name for kind, text in certificate.get("subjectAltName", ()))
+def listed_names(session: ssl.SSLObject) -> set[str]:
+    """Return the host names in the peer's verified certificate, in lower case."""
+    certificate: dict[str, Any] = session.getpeercert() or {}
+    return {text.lower() for kind, text in certificate.get("subjectAltName", ()) if kind == "DNS"}
 
 
 def expiry_warning(session: ssl.SSLObject, days: int) -> str:

@@ -43,7 +43,7 @@ def test_majority_of_witnesses_says_nothing(monkeypatch: pytest.MonkeyPatch) -> 
         witnesses = {other}
         monkeypatch.setattr(core.majority_news, "_is_witness", True)
         monkeypatch.setattr(
-            core.transport, "tags_of", lambda node: {WITNESS_TAG: "yes"} if node.id in witnesses else {}
+            core.transport, "tags_of", lambda node: {WITNESS_TAG: "yes"} if str(node.id) in witnesses else {}
         )
         assert left_out in informed_nodes(cluster)
         cluster.network.block(leader, left_out)

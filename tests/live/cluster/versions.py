@@ -10,7 +10,7 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
-CANDIDATE_COMMIT = "41d4c2b82945ee2f8bece4983027d931ada5dced"
+CANDIDATE_COMMIT = "d9fe8a2988036dfe27e6d096b030b85b9134ed7d"
 """The commit that stands for 1.0.0rc1 in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1

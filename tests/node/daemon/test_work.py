@@ -44,8 +44,11 @@ from tests.support.running_node import running_node
 ENTRIES, ZONES = 4_000, 1_000
 LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
 """One line for each zone or entry exceeds these, and so does a list of the entries."""
-LINES_PER_ZONE_MAX = {"local status": 40, "status": 160}
-"""These responses have a digest of all zones, and the second one also lists them. Nodes do not ask for them on their own."""
+LINES_PER_ZONE_MAX = {"local status": 40, "status": 240}
+"""These responses have a digest of all zones, and the second one also lists them. Nodes do not ask for them on their own.
+
+The second one takes about 210 lines, including the search for problems of zones, which is cached until the next change.
+"""
 OPERATIONS = ("write", "vote", "monitor status", "local status", "status")
 STATUS_SCOPES = {"monitor status": "monitor", "local status": "local", "status": "cluster"}
 REPEATS = 5

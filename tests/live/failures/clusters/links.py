@@ -1,18 +1,21 @@
 """Some links of one node fail."""
 
+from itertools import product
+
 from tests.live.failures.incident import ADDRESS, Incident, wait_for
 from tests.live.failures.scenario import Steps, scenario
 from tests.live.faults import dropped
-from tests.support.netns import run_ip
+from tests.support.netns import Lab, run_ip
 from tests.support.nodes import RAFT_PORT
 
 
 @scenario("a node is cut off from the other nodes, but they reach its DNS port")
 def raft_port_blocked(incident: Incident) -> None:
     def change_rules(action: str) -> None:
-        for port in ("sport", "dport"):
-            rule = ("rule", action, "ipproto", "tcp", port, str(RAFT_PORT), "blackhole")
-            run_ip("-n", incident.nodes.lab.namespace(3), *rule)
+        # A rule stops only the packets that a machine sends, and the leader's alone could still deliver the write.
+        for (sender, receiver), port in product(((3, 1), (3, 2), (1, 3), (2, 3)), ("sport", "dport")):
+            way = ("to", Lab.address(receiver), "ipproto", "tcp", port, str(RAFT_PORT))
+            run_ip("-n", incident.nodes.lab.namespace(sender), "rule", action, *way, "blackhole")
 
     change_rules("add")
     incident.write("while-blocked", 1, 2)

@@ -1,7 +1,7 @@
 """Warnings about records and endpoints that are not served as a client may expect."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice, takewhile
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -204,9 +204,13 @@ def iter_wildcard_warnings(
     if zones := {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
         fqdns.update(fqdn for fqdn, publisher in iter_publishers(state) if publisher.zone in zones)
     publishers = [*filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))]
-    # One is enough, as the remedy is for the whole zone. A drain does not change what can happen.
-    defined = (publisher for publisher in publishers if publisher.index >= index and can_lose_family(publisher))
-    yield from islice(filter(None, (describe_long_denial(state, each, has_secondaries) for each in defined)), 1)
+    for publisher in publishers:
+        is_redefined = publisher.index >= index  # a drain does not change what can happen
+        if is_redefined and can_lose_family(publisher):
+            warning = describe_long_denial(state, publisher, has_secondaries)
+            if warning:
+                yield warning
+                break  # one is enough, as the remedy is for the whole zone
     for publisher, wildcard in iter_fallthroughs(state, publishers):
         zone, fqdn = publisher.zone, publisher.definition.fqdn
         is_affected = (zone, fqdn) in written or (zone, wildcard) in written

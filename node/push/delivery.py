@@ -21,11 +21,12 @@ import msgspec
 
 from node.push.desired_rrsets import RRSETS_MAX, DesiredRRset, Key, ZonePlan, desired_rrsets, too_large
 from node.push.errors import PushError
+from node.state.former_records import ROWS_MAX, rrset_losses
 from node.state.model.command_types import Target
 from node.state.state import State, count_publishers
 from node.util.threads import run_in_own_thread
 from node.zone.name import BadName, Name, from_labels, iter_ancestors, iter_labels, to_text
-from node.zone.rrset import CNAME, DNAME, NS, TXT, A, RRset, lowercase_names, make_rrset, type_to_text
+from node.zone.rrset import ANY, CNAME, DNAME, NS, TXT, A, RRset, lowercase_names, make_rrset, type_to_text
 from node.zone.zone import Zone
 
 Own = Literal["addresses", "name"]
@@ -48,6 +49,8 @@ ServerRRsets = dict[Key, RRset | PushError]
 """RRsets of a server by name and type, or the error if they cannot be read or compared."""
 Suspects = dict[Key, PushError]
 """Records that a server refused; the latest attempt is last."""
+FormerTtls = dict[tuple[Name, Name, int, bytes], int]
+"""The TTLs that a server gave to records that were replaced there; the keys are the other fields of ``PushedOver``."""
 CheckCurrent = Callable[[], Awaitable[None]]
 """A function that raises ``PushError`` of kind ``cut-off`` if this node may not push now."""
 
@@ -100,6 +103,8 @@ class PushClient(Protocol):
     """Whether ``replace`` fails if the RRset has changed since it was read."""
     batch_max: int
     """Maximum number of RRsets for ``replace``, which changes all or none of them."""
+    open_ttl: int
+    """The seconds that ``TTL_OPEN`` stands for, as far as they are known."""
 
     def close(self) -> None:
         """Close connections."""
@@ -143,10 +148,12 @@ async def deliver(
     options: DeliveryOptions,
     check_current: CheckCurrent,
     suspects: Suspects | None = None,
+    former: FormerTtls | None = None,
 ) -> DeliveryResult:
     """Make the server's zone hold the desired RRsets, except records that it refuses.
 
     ``suspects`` are records that it refused before. They are sent last, one by one, and updated here.
+    ``former`` gets the records that are replaced before they are sent, as the response may be lost.
     Raises ``PushError`` for errors of the whole zone or server.
     """
     if options.fence and not client.can_fence:
@@ -157,6 +164,9 @@ async def deliver(
     for attempt in range(1, READINGS_MAX + 1):
         present = await _read(client, zone, rrsets, options, result.failed)
         due = _replacements(zone, rrsets, present, options, result.failed)
+        for change in due:
+            if former is not None and not (options.fence and change.name == sentinel_name(zone)):
+                _note_former(former, zone, change, client.open_ttl)
         accepted, refused = await sender.send(due, present, is_last=attempt == READINGS_MAX)
         result.replaced += accepted
         result.failed |= await _not_shown(client, zone, accepted)
@@ -170,6 +180,17 @@ async def deliver(
         change.key: _contended_error(change, error) for change, error in refused if error.kind == "conflict"
     }
     return result
+
+
+def _note_former(former: FormerTtls, zone: Name, change: PushReplacement, open_ttl: int) -> None:
+    if change.before is None:
+        return
+    ttl = open_ttl if change.before.ttl == TTL_OPEN else change.before.ttl
+    losses = rrset_losses(msgspec.structs.replace(change.before, ttl=ttl), change.after)
+    # Without losses, resolvers have the RRset without its new records.
+    for name, type_, server, _ in losses or [(change.name, change.type, b"", ttl)]:
+        key = (zone, name, type_, server) if len(former) < ROWS_MAX else (zone, zone, ANY, b"")
+        former[key] = max(ttl, former.get(key, 0))
 
 
 def _contended_error(change: PushReplacement, error: PushError) -> PushError:

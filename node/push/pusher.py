@@ -38,7 +38,7 @@ from node.push.schedule import (
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress
 from node.state.model.command import Command
-from node.state.model.command_types import RecordFailure, ReportPush, Target
+from node.state.model.command_types import PushedOver, RecordFailure, ReportPush, Target
 from node.state.state import Accepted, Delivery, Refused, State
 from node.state.texts.problems import failure_text
 from node.util.tasks import start_task
@@ -283,8 +283,9 @@ class Pusher:
                 continue
             tried |= {(zone, *desired.key) for desired in zone_plan.rrsets}
             with collect_zone_errors(failed, zone):
+                suspects = schedule.suspects.setdefault(zone, {})
                 delivered = await deliver(
-                    client, zone_plan, options, check_before_sending, schedule.suspects.setdefault(zone, {})
+                    client, zone_plan, options, check_before_sending, suspects, schedule.former
                 )
                 replaced += len(delivered.replaced)
                 failed |= {(zone, *key): error for key, error in delivered.failed.items()}
@@ -328,7 +329,7 @@ class Pusher:
             event = "push.repaired" if verifying else "push.sent"
             logger.info(event, target=name, plan=plan, rrsets=replaced, took_ms=_ms(took_s))
         delivery = self._state().deliveries.get(name, Delivery())
-        if should_report_success(schedule, delivery, self._node, plan):
+        if (replaced and schedule.former) or should_report_success(schedule, delivery, self._node, plan):
             schedule.unreported = plan
             rrsets = f"{pluralize(replaced, 'RRset')} replaced" if replaced else "nothing to replace"
             await self._report_success(schedule, f"{rrsets} in {_ms(took_s)} ms")
@@ -367,7 +368,7 @@ class Pusher:
         if plan is None:
             return
         if await self._report(schedule, plan, True, detail):
-            schedule.unreported, schedule.reported_code = None, ""
+            schedule.unreported, schedule.reported_code, schedule.former = None, "", {}
             schedule.failures, schedule.retry_at = 0, 0.0
         else:
             self._note_failure(schedule, None)
@@ -375,7 +376,8 @@ class Pusher:
     async def _report(self, schedule: TargetSchedule, plan: int, ok: bool, detail: str) -> bool:
         """Record the result of an attempt in the log; return whether that is settled."""
         failures, failed = (failures_of(schedule), len(schedule.failed)) if ok else ((), 0)
-        report = ReportPush(schedule.target.name, self._node, plan, ok, detail, failures, failed)
+        former = tuple(PushedOver(*key, ttl) for key, ttl in schedule.former.items()) if ok else ()
+        report = ReportPush(schedule.target.name, self._node, plan, ok, detail, failures, failed, former)
         outcome = await self._propose(report)
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted | Refused)
 

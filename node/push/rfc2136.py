@@ -93,6 +93,7 @@ class Rfc2136:
 
     can_fence = True
     batch_max = 50
+    open_ttl = 0
     udp_timeout_s = 1.0
     update_timeout_s = 3.0
     """Updates get more seconds than queries, because servers queue them and write files."""

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from node.push.delivery import POSTPONED, RecordKey, Suspects
+from node.push.delivery import POSTPONED, FormerTtls, RecordKey, Suspects
 from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
@@ -73,6 +73,8 @@ class TargetSchedule:
     """The plan of the last attempt that reached the majority, if it has sent a message."""
     unreported: int | None = None
     """A delivered plan that is not yet recorded in the log."""
+    former: FormerTtls = field(default_factory=dict)
+    """What the next report has to say about replaced records."""
     reported_code: str = ""
     problem: PushError | None = None
     failed: dict[RecordKey, PushError] = field(default_factory=dict)

@@ -144,7 +144,7 @@ def with_former_records(
     if previous is not None and previous.at_ms > at_ms:
         at_ms = previous.at_ms
     for apex, lost in sorted(losses.items()) if len(losses) > 1 else losses.items():
-        table = table.set(apex, _with_rows(table.get(apex, _NO_ROWS), apex, lost, index, at_ms))
+        table = table.set(apex, with_rows(table.get(apex, _NO_ROWS), apex, lost, index, at_ms))
     return table
 
 
@@ -171,10 +171,11 @@ def _zone_losses(before: Zone, after: Zone | None, names: Collection[Name] | Non
     # One charge for all, as the order of the names differs between nodes.
     if steps and not try_charge(steps):
         return [(before.name, ANY, b"", before.longest_ttl)]
-    return [loss for old, new in pairs for loss in _rrset_losses(old, new)]
+    return [loss for old, new in pairs for loss in rrset_losses(old, new)]
 
 
-def _rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
+def rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
+    """Return what resolvers may still have of an RRset, and will not get again with the same TTL."""
     if old.disabled or old.type == ALIAS:
         return []
     if old.type in _ADDRESS_TYPES:  # most writes and all failovers
@@ -196,7 +197,7 @@ def _unsigned_class_losses(state: State, apex: Name) -> list[_Loss]:
     """Return the records of classes in a zone that gets signed: from now on, they have at most the TTL of the others."""
     try_charge(len(state.class_rrsets))
     rows = (row for rows in state.class_rrsets.values() for row in rows if row.zone == apex)
-    return [loss for row in rows for loss in _rrset_losses(row.rrset, None)]
+    return [loss for row in rows for loss in rrset_losses(row.rrset, None)]
 
 
 def _iter_inherited_losses(
@@ -249,7 +250,7 @@ def _iter_losses_outside_zones(
         kept = {row.key: row.rrset for row in after.class_rrsets.get(name, ())}
         for row in before.class_rrsets.get(name, ()):
             if (rrset := kept.get(row.key)) is not row.rrset:
-                yield from ((row.zone, loss) for loss in _rrset_losses(row.rrset, rrset))
+                yield from ((row.zone, loss) for loss in rrset_losses(row.rrset, rrset))
     wildcard_rows: Counter[Name] = Counter()
     for fqdn in sorted(publishers):  # the budget must run out at the same name on all nodes
         old, new = find_publisher(before, fqdn), find_publisher(after, fqdn)
@@ -267,7 +268,7 @@ def _iter_losses_outside_zones(
             yield from ((old.zone, loss) for loss in _iter_inherited_losses(before, after, old, new))
 
 
-def _with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:
+def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:
     """Add rows. Most writes only append to the few recent ones; sorting all rows would cost more than the write."""
     try_charge(_ROW_STEPS * len(losses))
     older, folded, until_ms = former.older, former.folded, former.until_ms

@@ -47,6 +47,7 @@ class Provider(HttpApi):
     can_fence = False
     batch_max = 50
     ttl_min = 0
+    open_ttl = 3600
 
     async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         """Return the rows of one name and type, or of the whole zone."""

@@ -24,6 +24,7 @@ class Cloudflare(RecordProvider):
     service = "Cloudflare"
     url = "https://api.cloudflare.com/client/v4"
     ttl_min = 60
+    open_ttl = 300
 
     def __init__(self, url: str, token: str) -> None:
         super().__init__(url, token)

@@ -1,15 +1,20 @@
 """Apply changes of push targets and reports about pushes."""
 
+from itertools import groupby
+from operator import attrgetter
 from typing import Any
 
 import msgspec
+from msgspec.structs import astuple
 
 from node.state.draft import Draft
+from node.state.former_records import with_rows
 from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
 from node.state.model.command_types import ControlPush, ReportPush, Target
-from node.state.state import Delivery, PushAttempt, Result
+from node.state.state import Delivery, FormerRecords, PushAttempt, Result
 from node.util.times import is_in_future
+from node.zone.budget import try_charge
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
 
@@ -17,6 +22,8 @@ DETAIL_CHARACTERS_MAX = 200
 TARGETS_MAX = 1_000
 FAILURES_MAX = 100
 """Limit of refused records that are listed; the others are only counted."""
+_PROMPT_MS = 500
+"""The margin of a wait covers a push that is reported within this time."""
 
 
 class PushProgress(msgspec.Struct, frozen=True):
@@ -78,7 +85,24 @@ def report_push(draft: Draft, command: ReportPush) -> Result:
     if not command.ok and (last is None or last.ok):
         draft.add_event("push.failed", command.target, target=command.target, node=command.node, detail=detail)
     draft.update(deliveries=draft.state.deliveries.set(command.target, after))
+    _remember_former(draft, command)
     return draft.accepted()
+
+
+def _remember_former(draft: Draft, command: ReportPush) -> None:
+    """Let waits count the target's own TTLs, from now on. A prompt push with our TTLs adds no rows."""
+    at_ms = draft.entry.at_ms
+    for zone, records in groupby(sorted(command.former, key=astuple), key=attrgetter("zone")):
+        former = draft.state.former_records.get(zone, FormerRecords())
+        try_charge(1 + len(former.recent) // 4)
+        known = {
+            (row.name, row.type, row.server, row.ttl)
+            for row in former.recent
+            if row.until_ms - 1000 * row.ttl >= at_ms - _PROMPT_MS
+        }
+        if losses := [loss for record in records if (loss := astuple(record)[1:]) not in known]:
+            former = with_rows(former, zone, losses, min(command.index, draft.index), at_ms)
+            draft.update(former_records=draft.state.former_records.set(zone, former))
 
 
 def _delivered(draft: Draft, command: ReportPush, before: Delivery) -> Delivery:

@@ -551,6 +551,17 @@ class RecordFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     detail: str = ""
 
 
+class PushedOver(msgspec.Struct, frozen=True, array_like=True):
+    """A record that a push target answered with until a push replaced its RRset; see ``FormerRecord``."""
+
+    zone: Name
+    name: Name
+    type: int
+    server: bytes
+    ttl: int
+    """In seconds, as the target gave it. It differs from ours if a provider has a minimum, or before the first push."""
+
+
 class ReportPush(BaseCommand, frozen=True):
     """Result of a push of the State at log index ``index`` to ``target`` by ``node``."""
 
@@ -566,6 +577,8 @@ class ReportPush(BaseCommand, frozen=True):
     """The first failures by zone, name and type."""
     failed: int = 0
     """Number of failed RRsets."""
+    former: tuple[PushedOver, ...] = ()
+    """What resolvers may still have from the target."""
 
 
 class ControlPush(BaseCommand, frozen=True):

@@ -150,6 +150,7 @@ class MemoryClient:
     """The client of one node."""
 
     can_fence = True
+    open_ttl = 0
     batch_max = 50
 
     def __init__(self, server: MemoryServer, node: str) -> None:

@@ -7,14 +7,17 @@ from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from node.config.tsig import TsigSecret
 from node.health.service import Endpoint
 from node.push import delivery
+from node.push.delivery import TTL_OPEN
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
 from node.state.draft import REMOVED_RECORDS_MAX
+from node.state.exposure import find_exposure
 from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, PutZone
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
@@ -150,11 +153,36 @@ def test_changes_by_others_are_repaired() -> None:
         nodes.server.put(rrset("www", "A", "192.0.2.1", "198.51.100.7"))
         complete = addresses("192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.7")
         assert await until(lambda: nodes.server.rdatas() == complete, "repaired") < 12
+        await asyncio.sleep(1)  # the repair is reported, as resolvers may have what was there before
         entries = len(nodes.log.entries)
         await asyncio.sleep(300)
         assert entries == len(nodes.log.entries)
 
     run_pushers(scenario)
+
+
+@pytest.mark.parametrize(
+    ("found_ttl", "minimum_ttl", "waited_ttl"), [(3600, 0, 3600), (300, 300, 300), (TTL_OPEN, 0, 77)]
+)
+def test_waits_use_the_ttl_that_the_target_gave(
+    monkeypatch: pytest.MonkeyPatch, found_ttl: int, minimum_ttl: int, waited_ttl: int
+) -> None:
+    async def read_minimum(*_: object) -> int:
+        return minimum_ttl
+
+    monkeypatch.setattr(MemoryClient, "minimum_ttl", read_minimum)
+    monkeypatch.setattr(MemoryClient, "open_ttl", 77)
+    nodes = PusherNodes(with_target("192.0.2.1", "192.0.2.2"), MemoryServer())
+    nodes.server.put(replace(rrset("www", "A", "192.0.2.1", "192.0.2.2"), ttl=found_ttl))
+
+    async def main() -> None:
+        async with nodes.running():
+            await until(nodes.is_synced, "synced")
+            nodes.log.vote("192.0.2.1", False)
+            await until(nodes.is_synced, "synced")
+
+    run_virtually(main())
+    assert waited_ttl == find_exposure(nodes.log.state, "192.0.2.1").former[0].ttl
 
 
 def test_min_interval_merges_changes() -> None:

@@ -3,7 +3,7 @@
 All error messages have the same form: the error, indented details, and a hint with the next command. ``main`` prints them.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from enum import IntEnum
 from typing import Any
 
@@ -94,8 +94,10 @@ def os_reason(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
 
 
-def unconfirmed_hint(servers: Iterable[str]) -> str:
+def unconfirmed_hint(servers: Collection[str]) -> str:
     """Return the command that shows these servers. The status leaves out secondaries that only NS records name."""
+    if services := [name for name in servers if name.startswith("service ")]:
+        return f"qdns service show {services[0].removeprefix('service ')}"
     return "qdns zone secondaries" if all(name.startswith("secondary ") for name in servers) else "qdns status"
 
 

@@ -8,12 +8,14 @@ has, with or without a leader. It stops only when it has had no leader for ``ser
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 import structlog
 
 from node.cluster.cluster import Cluster
 from node.cluster.leader_contact import LeaderContact
 from node.cluster.startup import waits_for
+from node.state.state import State, iter_events_after
 from node.util.behind import BEHIND_S
 from node.util.text import format_seconds
 from node.util.threads import run_in_own_thread
@@ -32,6 +34,17 @@ LIMIT_S_MIN = 1.0
 SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 1.0, 60.0
 SAVES_PER_LIMIT = 20
 """After a crash the saved contact is one interval too old, so answers end up to a twentieth of the limit early."""
+LATE_MS = 1_000
+"""A change that arrives later than this is not covered by the margin of a wait for caches."""
+DELAYS_MAX = 16
+
+
+class Delay(NamedTuple):
+    """A server got the log entries after ``after_index``, up to ``last_index``, only at ``at_ms`` (ms since 1970 UTC)."""
+
+    after_index: int
+    last_index: int
+    at_ms: int
 
 
 class Freshness:
@@ -45,6 +58,8 @@ class Freshness:
         self._has_data = False
         self._was_expired = False
         self._left_out_since_s: float | None = None
+        self._delays: list[Delay] = []
+        self._noted_index = 0
         self.is_behind = False
         """Whether queries get SERVFAIL because a majority works without this node."""
 
@@ -114,7 +129,7 @@ class Freshness:
     def update(self) -> None:
         """Follow the contact with a leader, and log the start and end of an expiry; call it several times a second."""
         self._note_contact()
-        self.has_data()
+        self._note_delays()
         self._note_majority()
         reason = self.expiry_reason()
         if reason and not self._was_expired:
@@ -122,6 +137,25 @@ class Freshness:
         elif self._was_expired and not reason:
             logger.info("dns.resumed", detail="DNS queries are answered again")
         self._was_expired = bool(reason)
+
+    def find_delays(self, state: State) -> list[Delay]:
+        """Return the changes up to the newest State that this process got late, for whatever reason; thread-safe.
+
+        Until then, this node or its UDP workers gave the former answers.
+        """
+        after_index = self._noted_index or self._cluster.status().stored_commit_index or state.index
+        oldest, now_ms = next(iter_events_after(state, after_index), None), self._cluster.now_ms()
+        if oldest is None or now_ms - oldest.at_ms <= LATE_MS:
+            return self._delays
+        return [*self._delays, Delay(after_index, state.index, now_ms)]
+
+    def _note_delays(self) -> None:
+        state = self._cluster.state
+        if self.has_data() and state.index != self._noted_index:
+            delays = self.find_delays(state)
+            if len(delays) > DELAYS_MAX:
+                delays = [delays[1]._replace(after_index=delays[0].after_index), *delays[2:]]
+            self._delays, self._noted_index = delays, state.index
 
     def _note_majority(self) -> None:
         status, now_s = self._cluster.status(), time.monotonic()

@@ -48,7 +48,7 @@ PREFERENCE_TEXTS: Mapping[str, str] = {
     "nearest": "the endpoints at the first healthy site of the client's class",
 }
 PRESENCE_TEXTS: Mapping[str, str] = {
-    "replaced": "its host name has other addresses now; it stays until one of them is up",
+    "replaced": "it was replaced, and stays until a new address is up",
     "gone": "its host name no longer has it; the override applies if it returns",
 }
 VERDICT_KEPT = "too few votes for a change: the last verdict stays"
@@ -66,6 +66,11 @@ def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str
     if reason in ("flapping", "waiting", "unresolved"):
         return reason
     return reason if (reason, verdict) in (("standby", "up"), ("new", "undecided")) else verdict
+
+
+def describe_kept(addresses: Sequence[str]) -> str:
+    """Say that a service still publishes these replaced endpoints."""
+    return f"it keeps {', '.join(addresses)} in DNS until a new endpoint is up"
 
 
 def words_of(state: str) -> StateWords:

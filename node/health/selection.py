@@ -189,14 +189,14 @@ def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str
 def _can_wait_for_new(service: Service, last: Collection[str], new: Collection[str]) -> bool:
     """Return whether a fallback can answer until a new endpoint is up.
 
-    Endpoints that replace all others do not wait, and those that are published already stay.
+    Those that are published already stay.
     """
     if service.when_down != "fallback":
         return False
     # A host name among the fallbacks is followed by its addresses, if it has any.
     has_records = service.answer == "cname" or not all(isinstance(key, HostName) for key in service.fallback)
     keys = {endpoint.key for endpoint in service.endpoints}
-    return has_records and not keys.issubset(new) and keys.intersection(new).isdisjoint(last)
+    return has_records and keys.intersection(new).isdisjoint(last)
 
 
 def _in_dead_families(

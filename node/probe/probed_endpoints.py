@@ -161,7 +161,13 @@ def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
     addresses = [
         (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
     ]
-    return stored.service, stored.limited, addresses, [host.sources for host in stored.hosts.values()]
+    return (
+        stored.service,
+        stored.replaced,
+        stored.limited,
+        addresses,
+        [host.sources for host in stored.hosts.values()],
+    )
 
 
 def _reference(text: str) -> EndpointProbe:

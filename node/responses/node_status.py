@@ -145,6 +145,12 @@ class NodeStatus(Struct):
     alarms: Annotated[
         list[dict[str, Any]] | UnsetType, doc("the alarms that the node knows of; only with scope=monitor")
     ] = UNSET
+    delays: Annotated[
+        list[tuple[int, int, int]] | UnsetType,
+        doc(
+            "changes that it got late: after which log index, up to which, and when (ms since 1970); only with scope=monitor"
+        ),
+    ] = UNSET
     clock_offset_s: Annotated[float | None, doc("how far its clock is ahead of the cluster's time")] = None
     round_trip_ms: Annotated[
         float | None, doc("the round-trip time between this node and the node that answers the request")

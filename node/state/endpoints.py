@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from node.health.endpoint_texts import describe_kept
 from node.health.selection import WITHDRAWN, Selection, select
 from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress, Override, Service
 from node.health.terms import Reason
@@ -40,7 +41,7 @@ def iter_endpoints(stored: ServiceState) -> Iterator[tuple[Endpoint, EndpointSta
 
     An address inherits the settings of its host name, including the full weight.
     """
-    defined = {endpoint.key: endpoint for endpoint in stored.service.endpoints}
+    defined = {endpoint.key: endpoint for endpoint in (*stored.service.endpoints, *stored.replaced)}
     for key, state in stored.endpoints:
         yield replace(defined[state.host], address=IpAddress(key)) if state.host else defined[key], state
 
@@ -51,7 +52,8 @@ def checked_service(stored: ServiceState) -> Service:
     A host name without addresses stays. A fallback that is a host name is followed by its addresses.
     """
     if not has_address_rows(stored):
-        return stored.service
+        service = stored.service
+        return replace(service, endpoints=service.endpoints + stored.replaced) if stored.replaced else service
     with_addresses = {key for key, host in stored.hosts.items() if host.addresses}
     endpoints = tuple(
         endpoint
@@ -126,7 +128,7 @@ def effective_overrides(stored: ServiceState) -> dict[str, Override]:
 def count_endpoints(stored: ServiceState) -> int:
     """Return the number of endpoints for limits and quotas. A host name counts as its addresses, but at least once."""
     if not stored.hosts:
-        return len(stored.endpoints)
+        return len(stored.service.endpoints)
     hosts = [state.host for _, state in stored.endpoints if state.host and state.presence == "current"]
     return len(stored.service.endpoints) + len(hosts) - len(set(hosts))
 
@@ -230,6 +232,12 @@ def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict
         ),
         reasons=tuple((key, reasons[key]) for key in keys),
     )
+
+
+def describe_replaced(stored: ServiceState) -> str:
+    """Say that the service still publishes replaced endpoints; an empty text if it does not."""
+    keys = [endpoint.key for endpoint in stored.replaced if endpoint.key in stored.published]
+    return describe_kept(keys) if keys else ""
 
 
 def counted_states(stored: ServiceState) -> dict[str, EndpointState]:

@@ -184,7 +184,7 @@ def describe_families(service_state: ServiceState, published: Collection[str]) -
     addresses: dict[str, list[str]] = {endpoint.key: [] for endpoint in service.endpoints}
     for key, health in counted_states(service_state).items():
         if key not in hosts:
-            addresses[health.host or key].append(key)
+            addresses.setdefault(health.host or key, []).append(key)
     return describe_uneven_families(service, set(published) - hosts.keys(), addresses)
 
 

@@ -108,9 +108,11 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
     rows += _iter_uncovered_wildcards(state, scope, now_ms)
     for row in rows:
         scope.add(row.name, row.type)
+    services = set(filter(state.services.__contains__, scope.types)) if scope.index else ()
     for former in filter(None, map(state.former_records.get, scope.zones)):
         for row in former.rows:
-            if row.index == scope.index:
+            # Replaced endpoints leave DNS by a later entry.
+            if row.index == scope.index or (row.index > scope.index and row.name in services):
                 servers.add(row.server)
                 scope.add(row.name, row.type)
     servers.discard(b"")

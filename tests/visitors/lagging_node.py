@@ -13,6 +13,7 @@ from structlog.testing import ReturnLogger
 from node.cluster import freshness
 from node.dns.query_types import QueryClient, View
 from node.dns.respond import respond
+from node.state.state import State
 from raft.consensus.halt import Halt
 from tests.support.cluster.fake_log import LEADER
 from tests.visitors.messages import Response, make_query, read_response
@@ -39,7 +40,7 @@ class LaggingNode:
         """What it had when its fault began; None while it follows the log."""
         self._known_since_ms = 0
         cluster: Any = SimpleNamespace(
-            state=SimpleNamespace(seeded=True), status=lambda: self._status, blocked_s=lambda: 0.0
+            state=State(seeded=True), status=lambda: self._status, blocked_s=lambda: 0.0
         )
         self._freshness = freshness.Freshness(cluster, lambda: None, None)
 

@@ -217,6 +217,11 @@ class Oracle:
         members, conditions = self.members(name), self.conditions(name)
         if value in members:
             return
+        # A replaced endpoint stays only until a successor is up.
+        if pool.is_checked and pool.targets[value].host not in pool.keys:
+            successors = [key for key in members if type_of(key) == type_of(value)] or members
+            if all(conditions[key] is not Condition.HEALTHY for key in successors):
+                return
         # An address outlives its name only until a successor is up: in that name, or anywhere if the name is gone.
         for host in [pool.targets[value].host] if pool.is_checked else pool.keys:
             if is_address(host):
@@ -316,14 +321,12 @@ def check_not_worse(name: str, pool: Pool, before: Served, after: Served) -> Non
     """Raise ``BrokenPromise`` if a write has taken the last good answer from a service, or added a dead one."""
     if before.is_down:
         return  # any change may be the repair
-    # Endpoints that replace all others are published unchecked.
-    is_replaced = set(before.endpoints).isdisjoint(after.endpoints)
     for part in _split(pool, before.given | after.given):
         old, new = ({key: given[key] for key in part if key in given} for given in (before.given, after.given))
         if old.keys() == new.keys() or not any(condition in GOOD for condition in old.values()):
             continue
         detail = f"{name} had {_show(old)}, and has {_show(new)}"
-        trusted = [key for key in new if key in old or key in after.trusted or is_replaced]
+        trusted = [key for key in new if key in old or key in after.trusted]
         if Condition.HEALTHY not in new.values() and not any(new[key] in GOOD for key in trusted):
             raise BrokenPromise("write takes the last healthy endpoint", detail)
         if any(condition is Condition.DOWN and key not in old for key, condition in new.items()):

@@ -10,7 +10,6 @@ from node.state.model.command_types import ApplySchedule
 from node.state.state import Accepted, Refused, iter_publishers
 from node.zone.name import from_text
 from tests.visitors.lagging_node import LaggingNode
-from tests.visitors.messages import type_of
 from tests.visitors.nodes import Nodes
 from tests.visitors.observer import Observer
 from tests.visitors.oracle import check_not_worse, check_successors
@@ -107,13 +106,6 @@ class Run:
         world = self._world
         for name, pool in world.pools.items():
             stored = self._nodes.state.services[from_text(name)]
-            # Addresses that replace all of their family are published unchecked, or the name would have none of it.
-            kept = {type_of(key) for key, target in pool.targets.items() if target.host in pool.keys}
-            lost = (
-                set(map(type_of, self._observer.served[name].given)) - kept
-                if kept and name in self._observer.served
-                else ()
-            )
             up = {key for key, target in pool.targets.items() if target.is_up}
             proven = {
                 key for key, host in stored.hosts.items() if pool.is_created or up.intersection(host.addresses)
@@ -124,7 +116,6 @@ class Run:
                 # A service with a check of its own has waited for its addresses already.
                 inner = world.pools.get(world.follow(row.host)) if row.host else None
                 is_new = not pool.is_created and not (inner and inner.is_checked and row.host in pool.proven)
-                is_new = is_new and (bool(row.host) or type_of(endpoint.key) not in lost)
                 target = targets[endpoint.key] = pool.targets.get(endpoint.key, Target("", is_new))
                 target.host = row.host or endpoint.key
             pool.targets, pool.is_created = targets, False

@@ -93,8 +93,8 @@ MUTATIONS = {
         classes, "with_ttl_limit", lambda _, rrset, _ttl: rrset, "ALIAS outlives", 11
     ),
     # No wait ends early.
-    "row for a removed record": Mutation(former_records, "_rrset_losses", _ignore_removed_records, "wait", 0),
-    "row for a lower ttl": Mutation(former_records, "_rrset_losses", _ignore_lower_ttl, "wait", 0),
+    "row for a removed record": Mutation(former_records, "rrset_losses", _ignore_removed_records, "wait", 0),
+    "row for a lower ttl": Mutation(former_records, "rrset_losses", _ignore_lower_ttl, "wait", 0),
     "row for a hint": Mutation(former_records, "iter_literal_hints", lambda _, _rdata: (), "wait", 1),
     "row for a class record": Mutation(
         former_records,
@@ -118,8 +118,10 @@ MUTATIONS = {
     ),
     "new endpoint": Mutation(
         services,
-        "_replaced_family",
-        lambda _, service, _old: {row.key for row in service.endpoints},
+        "_redefined_rows",
+        lambda original, *arguments: tuple(
+            (key, replace(row, is_new=row.is_new and bool(row.host))) for key, row in original(*arguments)
+        ),
         "is new",
         1,
     ),

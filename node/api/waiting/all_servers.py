@@ -24,11 +24,12 @@ from node.responses.builders.secondaries import UNSIGNED_TEXT
 from node.responses.confirmations import Confirmation, ConfirmedServers
 from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
+from node.state.endpoints import describe_replaced
 from node.state.shares import client_of
 from node.state.state import Delivery, State, ZoneView, iter_publishers
 from node.state.texts.problems import describe_delivery, failure_text
 from node.util.capacity import Holder
-from node.zone.name import Name, to_text
+from node.zone.name import Name, plain, to_text
 from node.zone.serial import is_newer
 
 WAIT_S = 10.0
@@ -38,17 +39,23 @@ _ROUND_S = 2.0
 """Seconds that the last round for secondaries may take; a silent one needs 1.5 s."""
 
 
-async def confirm(context: ApiContext, client: str, zones: Iterable[Name] | None) -> Confirmation:
+async def confirm(
+    context: ApiContext, client: str, zones: Iterable[Name] | None, services: Collection[Name] = ()
+) -> Confirmation:
     """Wait until all servers have what this node has applied, in these zones and those that follow them.
 
-    None means all zones that the client may read. It returns after about ``WAIT_S`` at the latest, and earlier if no
-    unconfirmed server can catch up by itself.
+    None means all zones that the client may read. The ``services`` must have given up their replaced endpoints.
+    It returns after about ``WAIT_S`` at the latest, and earlier if no unconfirmed server can catch up by itself.
     """
     ends_s, view = time.monotonic() + WAIT_S, context.state()
     affected = await asyncio.to_thread(_find_zones, view.whole, zones)
     own = affected & view.readable if isinstance(view, ZoneView) else affected
     state = view.whole
-    while (is_stale := has_stale_publishers(state, view.index, affected)) and time.monotonic() < ends_s:
+    while True:
+        replacing = [row for row in map(state.services.get, services) if row and describe_replaced(row)]
+        is_stale = has_stale_publishers(state, view.index, affected)
+        if not (is_stale or replacing) or time.monotonic() >= ends_s:
+            break
         await asyncio.sleep(_PAUSE_S_MIN)
         state = context.state().whole
     nodes, secondaries, targets = await _ask_servers(context, client, state, own, ends_s)
@@ -56,6 +63,7 @@ async def confirm(context: ApiContext, client: str, zones: Iterable[Name] | None
         for name in nodes.confirmed:
             nodes.unconfirmed[name] = "some services and ALIAS records have yet to follow the change"
         nodes.confirmed.clear()
+    nodes.unconfirmed |= {f"service {plain(row.service.fqdn)}": describe_replaced(row) for row in replacing}
     if context.has_zone_view:
         secondaries, targets = _without_names(secondaries), _without_names(targets)
     return Confirmation(

@@ -7,7 +7,6 @@ from math import ceil
 
 from node.api.context import ApiContext
 from node.api.waiting import all_servers
-from node.api.waiting.delays import Delay, find_outages
 from node.health.selection import SERVICE_TYPES
 from node.health.service import HostName, parse_endpoint
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
@@ -41,15 +40,17 @@ ALL_ZONES_MAX = 200
 _NAMES_SHOWN_MAX = 4
 
 
-async def confirm(context: ApiContext, client: str, zones: Collection[Name] | None) -> Confirmation:
+async def confirm(
+    context: ApiContext, client: str, zones: Collection[Name] | None, services: Collection[Name] = ()
+) -> Confirmation:
     """Call ``all_servers.confirm``, and remember for later waits whether a server was behind."""
-    state, asked_ms, started_s = context.state(), context.cluster.now_ms(), time.monotonic()
-    confirmation = await all_servers.confirm(context, client, zones)
+    state, started_s = context.state(), time.monotonic()
+    confirmation = await all_servers.confirm(context, client, zones, services)
     known = {*state.zones, *state.former_records} if zones is None else zones
     if confirmation.unconfirmed or time.monotonic() - started_s > LATE_S:
         context.delays.note_unconfirmed(known)
     if not confirmation.unconfirmed:
-        context.delays.note_confirmed(state.whole, known, asked_ms, context.cluster.now_ms())
+        context.delays.note_confirmed(state.whole, known, context.cluster.now_ms())
     return confirmation
 
 
@@ -58,7 +59,6 @@ def _measure(
     rows: Iterable[FormerRecord],
     *,
     own_index: int = 0,
-    outages: Sequence[Delay] = (),
     margin_ms: int = MARGIN_MS,
 ) -> CacheWait:
     """Return how long resolvers may keep these rows. Those from ``own_index`` on count with their whole TTL."""
@@ -71,10 +71,8 @@ def _measure(
         # No row lasts longer than its TTL from now, whatever a clock said.
         end_ms = now_ms + 1000 * row.ttl
         if clock.is_agreed and not 0 < own_index <= row.index:
-            delays = [delay for delay in (*outages, *context.delays.of_name(row.name)) if delay.covers(row)]
-            end_ms = min(
-                end_ms, lag_ms + max([row.until_ms, *(delay.to_ms + 1000 * row.ttl for delay in delays)])
-            )
+            late_ends_ms = (at_ms + 1000 * row.ttl for at_ms in context.delays.iter_arrivals_ms(row))
+            end_ms = min(end_ms, lag_ms + max([row.until_ms, *late_ends_ms]))
         key = row.name, row.type
         ends_ms[key] = max((end_ms + margin_ms, row.ttl), ends_ms.get(key, (0, 0)))
     until_ms = max((end_ms for end_ms, _ in ends_ms.values()), default=0)
@@ -102,7 +100,7 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         [ServedRecord(plain(row.name), type_to_text(row.type), row.ttl) for row in published[:RECORDS_MAX]],
         len(published),
         any(row.type != ANY for row in rows),
-        _measure(context, rows, outages=find_outages(state.whole)),
+        _measure(context, rows),
         _own_addresses(state, from_text(parsed.text)) if isinstance(parsed, HostName) else [],
         _zones_to_confirm(state, {row.name for row in published} | {row.name for row in rows}),
         _find_registrations(state, published[:RECORDS_MAX]),
@@ -221,7 +219,7 @@ async def measure_write(
         state = context.state()
         scope = find_scope(state, index, commands)
         rows = find_write_records(state, scope, context.cluster.now_ms())
-        cached = _measure(context, rows, own_index=index, outages=find_outages(state.whole))
+        cached = _measure(context, rows, own_index=index)
         return cached, *_find_remaining(state, scope)
 
     return await asyncio.to_thread(measure)

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from node.api.context import ApiContext
 from node.api.waiting.progress import ServerProgress
+from node.cluster.freshness import Delay
 from node.cluster.peers import PeerAnswer
 from node.dns.server.secondary_monitor import ANSWER_S, read_serial
 from node.dns.sockets import ListenAddress, ListenFailed, read_address
@@ -53,6 +54,7 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
                 progress.outdated.add(name)
         elif answer.row is not None and answer.row["name"] == name:
             progress.confirmed.add(name)
+            context.delays.of_nodes[name] = [Delay(*delay) for delay in answer.row.get("delays", ())]
         elif peer is not None and peer.connected:
             # Another node answers if, for example, a floating address has moved.
             reason = answer.error if answer.row is None else f"its API address leads to {answer.row['name']}"
@@ -66,6 +68,7 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
         )
     if await context.main_loop.run(context.cluster.wait_applied(state.index, ANSWER_S)):
         progress.confirmed.add(context.node)
+        context.delays.of_nodes[context.node] = context.dns.freshness.find_delays(context.state().whole)
     else:
         progress.add_lagging(context.node, "its DNS answers are behind")
         progress.outdated.add(context.node)

@@ -17,8 +17,11 @@ from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
 from node.cli.writes import change_line, show_answers, show_refused, write_options
+from node.health.endpoint_texts import describe_kept
 from node.responses.plans import TriedPlan
+from node.responses.services import ServiceRow
 from node.util.text import pluralize
+from node.zone.name import plain
 
 if TYPE_CHECKING:
     from node.config.model import Config
@@ -88,6 +91,8 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
     if not _has_changes(planned):
         if not session.out.is_for_people:
             session.out.document(as_sent(planned) | {"changed": False})
+        if session.writes.wait:
+            _note_replacing_services(session, config)
         return
     if session.settings.dry_run:
         session.out.result(planned, f"dry run: {summary(planned)}")
@@ -99,6 +104,19 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
         session.out.line(f"{summary(planned)}: applied")
     else:
         session.out.document(as_sent(planned) | reply)
+
+
+def _note_replacing_services(session: Session, config: "Config") -> None:
+    """Let a repeated ``apply --wait`` fail like the first, while the new endpoints of a service are not up."""
+    names = {plain(service.fqdn) for service in config.services}
+    for row in session.client.read_items(ServiceRow, "/v1/services"):
+        replaced = [
+            endpoint.address
+            for endpoint in row.endpoints
+            if endpoint.presence == "replaced" and endpoint.published
+        ]
+        if replaced and row.fqdn in names:
+            session.unconfirmed[f"service {row.fqdn}"] = describe_kept(replaced)
 
 
 def _load(session: Session, file: Path | None) -> "Config":

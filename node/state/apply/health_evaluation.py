@@ -214,7 +214,7 @@ def evaluate_service(
         former_values = record_values(service_state)
     if former_ttl is None:
         former_ttl = service_state.ttl
-    if service_state.hosts:
+    if service_state.hosts or service_state.replaced:
         after = _update_addresses(draft, service_state)
     else:
         after = _update_verdicts(draft, service_state)
@@ -340,7 +340,7 @@ def _update_verdicts(draft: Draft, service_state: ServiceState) -> ServiceState:
         for endpoint, state in iter_endpoints(service_state):
             if state.host and state.presence != "gone":
                 addresses[state.host].append(endpoint)
-    for endpoint in service_state.service.endpoints:
+    for endpoint in (*service_state.service.endpoints, *service_state.replaced):
         key = endpoint.key
         if key in addresses and is_checked_by_address(service_state.service, endpoint):
             _update_host_verdicts(draft, service_state, key, addresses[key], states, sites)

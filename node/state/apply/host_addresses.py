@@ -16,6 +16,7 @@ from node.state.endpoints import (
     effective_overrides,
     has_address_rows,
     is_checked_by_address,
+    is_uncheckable,
     split_by_family,
 )
 from node.state.quota_limits import zone_limits
@@ -28,8 +29,8 @@ Row = tuple[str, EndpointState]
 def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = False) -> ServiceState:
     """Return the service with a row for each endpoint and each address, and without the overrides of other rows.
 
-    ``stored.endpoints`` must have the endpoints of the definition, in any order. An address keeps its row when it moves
-    to another host name. With ``is_created``, no address is new: nothing else could be published meanwhile.
+    ``stored.endpoints`` must have the defined and the replaced endpoints, in any order. An address keeps its row when it
+    moves to another host name. With ``is_created``, no address is new: nothing else could be published meanwhile.
     """
     service, states, overrides = stored.service, dict(stored.endpoints), dict(stored.overrides)
     charge(3 * len(states) + 3 * sum(len(host.addresses) for host in stored.hosts.values()))
@@ -66,10 +67,14 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
             elif address in overrides:  # a drained server that registers again after a reboot is still drained
                 rows.append((address, EndpointState(host=name, presence="gone")))
     kept = _limit_former_rows(rows, overrides)
+    replaced = _still_needed(replace(stored, endpoints=kept), states) if stored.replaced else ()
+    kept += tuple((row.key, replace(states[row.key], host="", presence="replaced")) for row in replaced)
     keys = {key for key, _ in kept}
     after = replace(
         stored,
         endpoints=kept,
+        replaced=replaced,
+        limited=tuple(key for key in stored.limited if key in keys),
         overrides=tuple(row for row in stored.overrides if row[0] in keys),
         omitted=sum(map(len, owned.values())) - len(admitted),
     )
@@ -146,6 +151,34 @@ def _waiting_families(current: Sequence[Row], overrides: Mapping[str, Override])
         if any(state.is_new for _, state in rows) and "up" not in states:
             waiting.append(is_ipv6)
     return waiting
+
+
+def _still_needed(stored: ServiceState, states: Mapping[str, EndpointState]) -> tuple[Endpoint, ...]:
+    """Return the replaced endpoints that work, and in whose family no other endpoint works yet.
+
+    ``stored`` has only the rows of the other endpoints. A family without endpoints waits for the other one.
+    """
+    overrides, rows = effective_overrides(stored), dict(stored.endpoints)
+    hosts = stored.hosts if has_address_rows(stored) else {}
+
+    def works(key: str) -> bool:
+        if key in overrides:
+            return overrides[key].kind == "up"
+        state = rows[key]
+        return state.verdict != "down" and not state.is_new and not rows.get(state.host, state).is_new
+
+    successors = [key for key, state in stored.endpoints if key not in hosts and state.presence == "current"]
+    if not successors and not any(host.lookup for host in hosts.values()):
+        return ()  # there is nothing to wait for
+    needed = []
+    for is_ipv6 in (False, True):
+        if not any(map(works, [key for key in successors if (":" in key) == is_ipv6] or successors)):
+            needed += [row for row in stored.replaced if (":" in row.key) == is_ipv6 and row.key not in rows]
+    # If nodes cannot check it, they probably cannot check its successor either, and it would stay for ever.
+    working = [
+        row for row in needed if states[row.key].verdict != "down" and not is_uncheckable(states[row.key])
+    ]
+    return tuple(working[:ENDPOINTS_MAX])
 
 
 def _limit_former_rows(rows: Sequence[Row], overrides: Mapping[str, Override]) -> tuple[Row, ...]:

@@ -14,7 +14,6 @@ from node.health.service import (
     Override,
     Service,
     find_endpoint,
-    host_names,
     redefined_endpoints,
     service_problem,
 )
@@ -24,7 +23,7 @@ from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft, services_in
-from node.state.endpoints import iter_voted_endpoints
+from node.state.endpoints import effective_overrides, has_address_rows, iter_endpoints, iter_voted_endpoints
 from node.state.model.command import (
     CastVotes,
     ClearVotes,
@@ -48,7 +47,6 @@ from node.state.state import (
     find_publisher,
     is_read_only,
     iter_publishers,
-    published_addresses,
     record_values,
 )
 from node.util import stable_msgpack
@@ -90,7 +88,7 @@ def put_service(draft: Draft, command: PutService) -> Result:
     if old is not None and old.service.zone != service.zone:
         health_evaluation.remove_rrsets(draft, old)
         health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
-    endpoints = _redefined_rows(service, old)
+    endpoints, replaced = _redefined_rows(service, old), _find_replaced(draft, service, old)
     if old is None:
         after = ServiceState(
             service, endpoints, (), fail_open=False, index=draft.index, published_index=draft.index
@@ -99,7 +97,8 @@ def put_service(draft: Draft, command: PutService) -> Result:
         after = msgspec.structs.replace(old, service=service, endpoints=endpoints, index=draft.index)
     after = msgspec.structs.replace(
         after,
-        limited=_limited_addresses(old, command),
+        replaced=replaced,
+        limited=_limited_addresses(old, command, replaced),
         has_limited_check=_has_limited_check(old, command),
         hosts=hosts.define_hosts(draft, old, command),
     )
@@ -148,16 +147,13 @@ def _with_first_health(
 
 
 def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[str, EndpointState], ...]:
-    """Return the states of a definition's endpoints, and all former ones that its host names may need."""
-    former = dict(old.endpoints) if old else {}
-    # A deleted endpoint keeps its verdict if a host name has the same address.
-    states = dict(former) if host_names(service) else {}
-    replaced = _replaced_family(service, old) if old else ()
+    """Return the states of a definition's endpoints, and all former ones; ``with_address_rows`` drops the needless."""
+    states = dict(old.endpoints) if old else {}
     for endpoint in service.endpoints:
-        state = former.get(endpoint.key)
+        state = states.get(endpoint.key)
         if state is None or state.presence == "gone":
-            state = EndpointState(is_new=old is not None and endpoint.key not in replaced)
-        elif state.host:  # an address of a host name becomes an endpoint of its own
+            state = EndpointState(is_new=old is not None)
+        elif state.host or state.presence == "replaced":  # it becomes an endpoint of the definition
             state = msgspec.structs.replace(state, host="", presence="current")
         states[endpoint.key] = state
     for key, state in states.items():
@@ -168,17 +164,25 @@ def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[s
     )
 
 
-def _replaced_family(service: Service, old: ServiceState) -> set[str]:
-    """Return the addresses that replace all of one family, while the other family stays.
+def _find_replaced(draft: Draft, service: Service, old: ServiceState | None) -> tuple[Endpoint, ...]:
+    """Return the endpoints and addresses that may have to stay until those of a new definition are up.
 
-    They are not new: the name would have no A record until their first verdict, because an IPv6 endpoint is up.
+    An entry that only removes endpoints brings no successor to wait for. It is refused if no healthy one is left.
     """
-    keys = {endpoint.key for endpoint in service.endpoints}
-    kept = [key for key, state in old.endpoints if key not in old.hosts and (state.host or key) in keys]
-    kept_families = {":" in key for key in kept}
-    lost_families = {":" in address for address in published_addresses(old)} - kept_families
-    addresses = keys.difference(host_names(service))
-    return {address for address in addresses if kept and (":" in address) in lost_families}
+    if old is None or old.service.answer != service.answer:  # a CNAME cannot be published beside addresses
+        return ()
+    base = draft.base.services.get(service.fqdn, old).service
+    keys, base_keys = ({endpoint.key for endpoint in each.endpoints} for each in (service, base))
+    if keys <= base_keys and service.family == base.family:
+        return old.replaced
+    withdrawn = {key for key, override in effective_overrides(old).items() if override.kind != "up"}
+    names = old.hosts if has_address_rows(old) else {}
+    return tuple(
+        endpoint
+        for endpoint, state in iter_endpoints(old)
+        if endpoint.key not in names and endpoint.key not in withdrawn
+        if state.presence != "gone" and not state.is_new
+    )
 
 
 @applies(SetServiceDefaults)
@@ -403,26 +407,30 @@ def _has_limited_check(old: ServiceState | None, command: PutService) -> bool:
     return command.is_limited
 
 
-def _limited_addresses(old: ServiceState | None, command: PutService) -> tuple[str, ...]:
+def _limited_addresses(
+    old: ServiceState | None, command: PutService, replaced: tuple[Endpoint, ...]
+) -> tuple[str, ...]:
     """Return ``ServiceState.limited`` after the command.
 
     An endpoint stays limited while it has the same target. An administrator who changes the interval, adds an endpoint
     or applies an exported file does not approve the path and headers that another client wrote.
     """
-    endpoints = command.service.endpoints
+    endpoints = command.service.endpoints + replaced
     if _has_limited_check(old, command):
-        return tuple(endpoint.key for endpoint in endpoints)
+        return tuple(dict.fromkeys(endpoint.key for endpoint in endpoints))
     limited: set[tuple[str, EndpointAddress]] = set()
     if old is not None:
         addresses = set(old.limited)
         limited = {
-            (endpoint.key, endpoint.target) for endpoint in old.service.endpoints if endpoint.key in addresses
+            (endpoint.key, endpoint.target)
+            for endpoint, state in iter_endpoints(old)
+            if (state.host or endpoint.key) in addresses and (not state.host or endpoint in replaced)
         }
     if command.is_limited or command.limited:
         for endpoint in redefined_endpoints(None if old is None else old.service, command.service):
             if command.is_limited or endpoint.key in command.limited:
                 limited.add((endpoint.key, endpoint.target))
-    return tuple(endpoint.key for endpoint in endpoints if (endpoint.key, endpoint.target) in limited)
+    return tuple(dict.fromkeys(row.key for row in endpoints if (row.key, row.target) in limited))
 
 
 def _service_problem(draft: Draft, service: Service) -> Refused | None:

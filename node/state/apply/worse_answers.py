@@ -1,5 +1,9 @@
 """Refuse a client's entry that makes the answer of a service worse, unless it has ``allow_empty``.
 
+The rule: if an answer has a working endpoint, a write must leave one in it, and must add none that is down. An endpoint
+works if it is up, or if it was published before and has no verdict yet. The rule applies to each answer that the write
+changes: that of each separate family, and that which follows a maintenance.
+
 This is decided in the log, so exactly one of two simultaneous drains of the last two endpoints succeeds.
 
 Only commands for services are checked. Votes and timers are never refused, and neither are writes of records: a server
@@ -13,12 +17,18 @@ from msgspec.structs import replace
 
 from node.health.endpoint_texts import words_of
 from node.health.hosts import LEVELS_MAX
-from node.health.selection import Selection, split_families
+from node.health.selection import split_families
 from node.health.service import Service
 from node.health.terms import ALLOW_EMPTY_OPTION, HealthVerdict
 from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
-from node.state.endpoints import checked_service, current_selection, effective_overrides, has_address_rows
+from node.state.endpoints import (
+    checked_service,
+    current_selection,
+    effective_overrides,
+    has_address_rows,
+    hosts_by_address,
+)
 from node.state.model.command import Entry, named_services
 from node.state.state import Refused, ServiceState, State, find_publisher
 from node.zone.budget import try_charge
@@ -56,22 +66,11 @@ def find_worse_answers(
     worse: list[WorseAnswer] = []
     for fqdn in sorted(_checked_publishers(after, entry, changed), key=plain):
         old, new = before.services.get(fqdn), after.services.get(fqdn)
-        if old is not None and new is not None and not _is_down(old):
+        if old is not None and new is not None:
             # The evaluation has cost more, and is paid for. Services that follow must not exhaust the budget.
             try_charge(5 + len(new.endpoints))
             worse += dict.fromkeys(_iter_worse(old, new))
     return worse
-
-
-def _is_down(service_state: ServiceState) -> bool:
-    if service_state.is_down and service_state.is_in_maintenance:
-        selection = _selection_after_maintenance(service_state)
-        return selection.down == selection.counted
-    return service_state.is_down
-
-
-def _selection_after_maintenance(service_state: ServiceState) -> Selection:
-    return current_selection(replace(service_state, frozen_verdicts={}))
 
 
 def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -> set[Name]:
@@ -98,69 +97,41 @@ def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -
 
 
 def _iter_worse(old: ServiceState, new: ServiceState) -> Iterator[WorseAnswer]:
-    answers = [(old.published, new.published)]
+    selections = [(old.published, new.published)]
     if new.is_in_maintenance:
         # A maintenance ends by its timer, and that is never refused.
-        answers.append(
-            (_selection_after_maintenance(old).published, _selection_after_maintenance(new).published)
-        )
-    for before, after in answers:
-        for part, family in zip(split_families(checked_service(new)), _family_names(new.service), strict=True):
-            was, now = _answered(old, before, family), _answered(new, after, family)
-            if new.service.answer == "cname":  # a name whose addresses were published counts as published
-                was = list(before)
-            if problem := _compare(old, new, part, family, was, now):
-                yield problem
+        selections.append((_published_after_maintenance(old), _published_after_maintenance(new)))
+    families = ("IPv4", "IPv6") if new.service.separate_families else ("",)
+    # When ``answer`` changes, a host name and its addresses stand for each other.
+    hosts = hosts_by_address(new) if old.service.answer == "cname" else {}
+    for before, after in selections:
+        for part, family in zip(split_families(checked_service(new)), families, strict=True):
+            was, now = _find_answer(old, before, family), _find_answer(new, after, family)
+            had_working = [key for key, verdict in was.items() if verdict != "down"]
+            if not had_working or was.keys() == now.keys():
+                continue
+            added = {key for key in now if key not in before and hosts.get(key) not in before}
+            has_working = any(
+                verdict == "up" or (verdict == "undecided" and key not in added) for key, verdict in now.items()
+            )
+            if not has_working:
+                yield _explain_loss(old, new, part, family, had_working)
+            elif down := [key for key, verdict in now.items() if verdict == "down" and key in added]:
+                yield _explain_down(new, down)
 
 
-def _family_names(service: Service) -> tuple[str, ...]:
-    return ("IPv4", "IPv6") if service.separate_families else ("",)
+def _published_after_maintenance(service_state: ServiceState) -> tuple[str, ...]:
+    return current_selection(replace(service_state, frozen_verdicts={})).published
 
 
-def _answered(service_state: ServiceState, published: Collection[str], family: str) -> list[str]:
-    """Return what is published in a family, without the host names whose addresses are listed themselves."""
+def _find_answer(
+    service_state: ServiceState, published: Collection[str], family: str
+) -> dict[str, HealthVerdict]:
+    """Return the verdicts of what is published in a family. A host name whose addresses are listed is left out."""
+    health = _health(service_state)
     hosts = service_state.hosts if has_address_rows(service_state) else {}
-    keys = (key for key in published if key not in hosts or not hosts[key].addresses)
-    return [key for key in keys if not family or (":" in key) == (family == "IPv6")]
-
-
-def _compare(
-    old: ServiceState, new: ServiceState, part: Service, family: str, was: list[str], now: list[str]
-) -> WorseAnswer | None:
-    """Compare what ``part``, which is the service or one of its families, publishes before and after."""
-    old_health, new_health = _health(old), _health(new)
-    was_good = [key for key in was if old_health.get(key, "down") != "down"]
-    if not was_good:
-        return None  # as for a service that is down, any change may be the repair
-    keys = [endpoint.key for endpoint in part.endpoints]
-    # A host name that is looked up again for another ``family`` gets other addresses.
-    former = dict(old.endpoints).keys() - {key for key in new.hosts if _is_looked_up_again(old, new, key)}
-    is_replaced = former.isdisjoint(keys) and effective_overrides(new).keys().isdisjoint(keys)
-    if is_replaced and any(new_health.get(key, "down") != "down" for key in keys):
-        return None  # all endpoints are replaced: they are published unchecked, and the response says so
-    if was == now and (old.hosts is new.hosts or all(_has_addresses(new, key) for key in now)):
-        return None  # such as the end of "force up" for the only endpoint, which fail-open keeps
-    name = plain(new.service.fqdn)
-    if not any(
-        new_health.get(key) == "up" or (new_health.get(key) == "undecided" and key in was) for key in now
-    ):
-        noun = f"{family} endpoint" if family else "endpoint"
-        return _without_healthy(new, f"{name} without a healthy {noun}", keys, was_good)
-    down = [key for key in now if new_health.get(key) == "down" and key not in was]
-    if down:
-        verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")
-        effect = "fail open and publish" if new.fail_open or not new.is_in_maintenance else "publish"
-        detail = f"this would make {name} {effect} {format_some(down)}, which {verb} down"
-        return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
-    return None
-
-
-def _is_looked_up_again(old: ServiceState, new: ServiceState, name: str) -> bool:
-    return (
-        old.service.family != new.service.family
-        and bool(new.hosts[name].lookup)
-        and not new.hosts[name].addresses
-    )
+    keys = (key for key in published if key in health and not (key in hosts and hosts[key].addresses))
+    return {key: health[key] for key in keys if not family or (":" in key) == (family == "IPv6")}
 
 
 def _health(service_state: ServiceState) -> dict[str, HealthVerdict]:
@@ -188,8 +159,18 @@ def _has_addresses(service_state: ServiceState, key: str) -> bool:
     return bool(host.lookup) and not host.unresolved_ms  # a dry run looks nothing up
 
 
-def _without_healthy(new: ServiceState, subject: str, keys: list[str], was_good: list[str]) -> WorseAnswer:
-    """Say why none of the endpoints ``keys`` takes over from those that were good."""
+def _explain_down(new: ServiceState, down: list[str]) -> WorseAnswer:
+    verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")
+    effect = "fail open and publish" if new.fail_open or not new.is_in_maintenance else "publish"
+    detail = f"this would make {plain(new.service.fqdn)} {effect} {format_some(down)}, which {verb} down"
+    return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
+
+
+def _explain_loss(
+    old: ServiceState, new: ServiceState, part: Service, family: str, was_good: list[str]
+) -> WorseAnswer:
+    """Say why no endpoint of ``part``, which is the service or one of its families, takes over from ``was_good``."""
+    keys = [endpoint.key for endpoint in part.endpoints]
     reasons, health = dict(current_selection(new).reasons), _health(new)
     overridden = {key for key, override in effective_overrides(new).items() if override.kind != "up"}
     others = [key for key in keys if key not in was_good or key not in overridden]
@@ -200,8 +181,12 @@ def _without_healthy(new: ServiceState, subject: str, keys: list[str], was_good:
         else:
             states[key] = "standby" if health[key] == "up" else health[key]
     texts = [words_of(state).why.replace("it", key, 1) for key, state in states.items()]
-    detail = f"this would leave {subject}" + (f": {format_some(texts)}" if texts else "")
-    if "down" in states.values():
+    noun = f"{family} endpoint" if family else "endpoint"
+    detail = f"this would leave {plain(new.service.fqdn)} without a healthy {noun}"
+    detail += f": {format_some(texts)}" if texts else ""
+    if old.service.answer != new.service.answer:
+        advice = "change the endpoints and the setting answer one after the other"
+    elif "down" in states.values():
         advice = "repair it first" if list(states.values()).count("down") == 1 else "repair one first"
     elif "undecided" in states.values():
         advice = "wait for the first verdict"

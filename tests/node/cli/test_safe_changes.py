@@ -132,7 +132,7 @@ def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluste
         "service create b.example.org 192.0.2.14 --check none",
     )
     assert ("", False) == (unchecked.err, "check" in added.err)
-    assert "www.example.org: endpoints are published unchecked" in replaced.err
+    assert f"www.example.org: it keeps {ONE}" in replaced.err
     assert "a.example.org: endpoints are published unchecked" in created.err
 
 

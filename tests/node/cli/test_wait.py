@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -11,6 +12,7 @@ from node.cli import cache_wait
 from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.health.hosts import pack_address
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.state.model.class_types import ClientClass
@@ -19,6 +21,7 @@ from node.state.model.command_types import (
     ClearOverrides,
     ControlPush,
     EndpointKey,
+    PushedOver,
     PutRRset,
     ReportPush,
     SetOverrides,
@@ -27,7 +30,8 @@ from node.state.model.command_types import (
 from node.state.state import Accepted
 from node.util.egress import EgressPolicy
 from node.util.text import format_wait
-from node.zone.rrset import SOA
+from node.zone.name import from_text
+from node.zone.rrset import SOA, A
 from node.zone.zone import negative_ttl
 from raft.consensus.clocks import ClockStatus
 from tests.node.api.conftest import SEED, WWW, ZONE, FakeCluster, service
@@ -188,11 +192,62 @@ def test_ttl_starts_when_a_paused_target_has_the_change(
     move_mail(cluster, 600)
     assert 13 == run_commands(f"wait {SERVER}")[0].code
     cluster.do(ControlPush("knot", "resume"))
-    cluster.do(ReportPush("knot", "ns1", cluster.state.index, ok=True))
+    former = PushedOver(ZONE, from_text("mail", ZONE), A, pack_address(SERVER), 60)
+    cluster.do(ReportPush("knot", "ns1", cluster.state.index, ok=True, former=(former,)))
     cluster.now_ms += 20_000
     (result,) = run_commands(f"wait {SERVER}")
     assert (0, [41]) == (result.code, sleeper.sleeps)
     assert "on 3 nodes and 1 push target" in result.out
+
+
+@pytest.mark.parametrize(("ago_s", "is_missed", "sleeps"), [(20, True, [41]), (20, False, []), (70, True, [])])
+def test_ttl_starts_when_a_node_has_caught_up(
+    run_commands: RunCommands,
+    cluster: FakeCluster,
+    sleeper: Sleeper,
+    answers: dict[str, list[PeerAnswer]],
+    ago_s: int,
+    is_missed: bool,
+    sleeps: list[int],
+) -> None:
+    move_mail(cluster, 600)
+    index = cluster.state.index
+    delay = [index - is_missed, index, cluster.now_ms - 1000 * ago_s]
+    answers["ns3"] = [PeerAnswer({"name": "ns3", "delays": [delay]})]
+    assert (0, sleeps) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+
+
+def test_wait_for_replaced_endpoints(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
+    cluster.vote(ENDPOINT, True)
+    command = (
+        f"service create www.example.org {SERVER} --replace --ttl 30s --check tcp://{{}}:80 --wait expired"
+    )
+    for result in run_commands(command, command):
+        assert (13, True) == (result.code, f"it keeps {ENDPOINT}, 192.0.2.11 in DNS until" in result.err)
+    cluster.vote(SERVER, True)
+    assert (0, [31]) == (run_commands(command)[0].code, sleeper.sleeps)
+
+
+def test_repeated_apply_waits_for_replaced_endpoints(
+    run_commands: RunCommands, cluster: FakeCluster, tmp_path: Path
+) -> None:
+    cluster.vote(ENDPOINT, True)
+    file = tmp_path / "cluster.toml"
+    file.write_text(f"""
+        [[nodes]]
+        name = "ns1"
+        raft = "127.0.0.1:7300"
+        [[services]]
+        fqdn = "www.example.org"
+        zone = "example.org"
+        healthcheck = "tcp://{{}}:80"
+        endpoints = ["{SERVER}"]
+    """)
+    command = f"apply -f {file} --yes --wait expired"
+    for result in run_commands(command, command):
+        assert (13, True) == (result.code, f"it keeps {ENDPOINT}" in result.err), result.err
+    cluster.vote(SERVER, True)
+    assert 0 == run_commands(command)[0].code
 
 
 def test_whole_ttl_counts_without_an_agreed_time(

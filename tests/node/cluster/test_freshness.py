@@ -9,11 +9,14 @@ import pytest
 import structlog.testing
 
 from node.cluster import freshness, leader_contact
-from node.cluster.freshness import Freshness
+from node.cluster.freshness import Delay, Freshness
 from node.cluster.leader_contact import LeaderContact
+from node.state.model.command import PutService
+from node.state.state import State
 from node.util.behind import BEHIND_S
 from raft.consensus.halt import Halt
 from raft.status import RaftStatus
+from tests.node.push.memory_target import Log, service
 from tests.support.cluster.fake_log import LEADER
 
 HOUR_S = 3600.0
@@ -51,7 +54,7 @@ def _machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 def cluster_stub(status: RaftStatus, applied_index: int = 9, *, seeded: bool = True) -> Any:
     return SimpleNamespace(
-        state=SimpleNamespace(seeded=seeded),
+        state=State(seeded=seeded),
         status=lambda: status,
         has_applied=lambda index: index <= applied_index,
         blocked_s=lambda: 0.0,
@@ -203,3 +206,23 @@ def test_file_is_optional(tmp_path: Path) -> None:
         contact.save()
         contact.save()
     assert (0, ["leader_contact.not_saved"]) == (contact.age_s(), [line["event"] for line in lines])
+
+
+def test_node_knows_which_changes_it_got_late() -> None:
+    log = Log(PutService(service("192.0.2.1")))
+    cluster = cluster_stub(replace(LEADER, stored_commit_index=1))
+    node = Freshness(cluster, lambda: None, None)
+
+    def receive(*, late_ms: int) -> None:
+        cluster.state, cluster.now_ms = log.state, lambda: 1_000 + late_ms
+        node.update()
+
+    receive(late_ms=30_000)  # it was made while the process did not run
+    log.do(PutService(service("192.0.2.1", ttl=8)))
+    receive(late_ms=100)
+    assert [Delay(1, 2, 31_000)] == node.find_delays(log.state)
+    for ttl in range(9, 10 + freshness.DELAYS_MAX):
+        log.do(PutService(service("192.0.2.1", ttl=ttl)))
+        receive(late_ms=40_000)
+    first, *others = node.find_delays(log.state)
+    assert (Delay(1, 5, 41_000), freshness.DELAYS_MAX - 1) == (first, len(others))

@@ -85,7 +85,11 @@ class Player(TimedState):
 
     def service(self, *words: str) -> None:
         """``service a b@2 rule=any fail_open=0``: endpoints with priorities, and settings"""
-        endpoints = [Endpoint(LETTERS[w[0]], priority=int(w[2:] or 1)) for w in words if "=" not in w]
+        endpoints = [
+            Endpoint(LETTERS[w[0]], priority=int(w[2:] or 1))
+            for w in words
+            if "=" not in w and w != "allow-empty"
+        ]
         fields: dict[str, Any] = {}
         check = Check("tcp", 80)
         for key, _, value in (word.partition("=") for word in words if "=" in word):
@@ -105,7 +109,10 @@ class Player(TimedState):
             else:
                 number = bool(int(value)) if key == "separate_families" else value
                 fields[_NUMBERS.get(key, key)] = int(value) if key in _NUMBERS and number == value else number
-        self.do(PutService(Service(WWW, ZONE, check, tuple(endpoints), **fields)))
+        self.do(
+            PutService(Service(WWW, ZONE, check, tuple(endpoints), **fields)),
+            allow_empty="allow-empty" in words,
+        )
 
     def vote(self, node: str, letters: str, word: str) -> None:
         """``vote n1 ab down``: in one entry"""

@@ -154,6 +154,10 @@ class Model:
         if isinstance(stored, AliasState):
             return [stored.definition.target], *self.endpoint(stored.definition.target)
         service = stored.service
+        if replaced := [endpoint.key for endpoint in stored.replaced]:
+            assert service.check.kind != "none"
+            assert dict(stored.endpoints)["192.0.2.9"].is_new
+            return replaced, set(replaced), True
         if service.check.kind != "none":
             ((key, endpoint_state),) = stored.endpoints
             return ([], set(), False) if endpoint_state.verdict == "down" else ([key], {key}, True)

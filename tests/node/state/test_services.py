@@ -193,6 +193,7 @@ def test_ipv4_mapped_address_is_refused(cluster: Cluster) -> None:
 
 def test_cost_of_vote_is_linear(cluster: Cluster) -> None:
     addresses = [f"10.0.0.{each}" for each in range(256)]
+    cluster.do(DeleteService(WWW))
     cluster.do(PutService(service(*addresses)))
     calls = 0
 

@@ -8,6 +8,7 @@ from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
 from node.health.hosts import pack_address
 from node.health.service import Endpoint, HostName, IpAddress, Service
+from node.state import backup
 from node.state.endpoints import current_selection
 from node.state.machine import apply_entry
 from node.state.model.command import (
@@ -200,15 +201,76 @@ def test_forced_and_unchecked_endpoints_are_not_new() -> None:
     assert ADDRESSES == cluster.published
 
 
-def test_all_endpoints_can_be_replaced() -> None:
-    cluster = make_cluster((ONE,))
+def test_replaced_endpoints_stay_until_a_new_one_is_up() -> None:
+    cluster = make_cluster((ONE,), (FOUR,))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO, THREE)))
-    assert (TWO, THREE) == cluster.published
+    assert (ONE,) == cluster.published
+    cluster.cast(TWO, False)
+    cluster.cast(THREE, False)
+    cluster.do(redefined(cluster, ttl=77))
+    assert (ONE,) == cluster.published
+    cluster.cast(THREE, True)
+    stored = cluster.state.services[WWW]
+    assert ((THREE,), [TWO, THREE], ()) == (stored.published, list(dict(stored.endpoints)), stored.replaced)
+    assert ONE in stored.retired
+
+
+def test_replaced_endpoint_leaves_when_it_fails() -> None:
+    cluster = make_cluster((ONE,), fallback=(IpAddress(FIVE),), when_down="fallback")
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
+    assert (ONE,) == cluster.published
+    cluster.cast(ONE, False)
+    assert (FIVE,) == cluster.published
+
+
+def test_replacement_can_be_taken_back_or_corrected() -> None:
+    cluster = make_cluster((ONE,))
+    for address in (TWO, THREE, ONE):
+        cluster.do(redefined(cluster, endpoints=endpoints(address)))
+        assert (ONE,) == cluster.published
+    ((_, row),) = cluster.state.services[WWW].endpoints
+    assert ("up", "current") == (row.verdict, row.presence)
+
+
+def test_replaced_endpoint_is_protected_like_others() -> None:
+    cluster = make_cluster((ONE,))
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
+    cluster.do_refused(drain(ONE))
+    cluster.do_refused(DeleteEndpoint(WWW, TWO))
+    cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
+    assert (TWO,) == cluster.published
+
+
+def test_replaced_endpoint_stays_limited() -> None:
+    """Otherwise a customer could have the nodes probe a private address."""
+    cluster = make_cluster((ONE,))
+    for address in (TWO, THREE):
+        cluster.do(replace(redefined(cluster, endpoints=endpoints(address)), is_limited=address == TWO))
+        cluster.cast(TWO, True)
+    assert (TWO,) == cluster.state.services[WWW].limited
+
+
+def test_addresses_of_a_replaced_host_name_stay() -> None:
+    cluster, pool = make_cluster((ONE,)), from_text("pool.example.org")
+    cluster.do(PutZone(ZONE, SETTINGS, (make_rrset(pool, A, 5, [pack_address(FOUR)]),)))
+    cluster.do(redefined(cluster, endpoints=(Endpoint(HostName("pool.example.org")),)))
+    assert (ONE,) == cluster.published
+    cluster.cast(FOUR, True)
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
+    assert (FOUR,) == cluster.published
+
+
+def test_backup_has_replaced_endpoints() -> None:
+    cluster = make_cluster((ONE,))
+    cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
+    assert backup._rows_problem(cluster.state.services[WWW]) is None
 
 
 def test_replaced_family_keeps_records() -> None:
     cluster = make_cluster((ONE, SIX))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO, SIX)))
+    assert {ONE, SIX} == set(cluster.published)
+    cluster.cast(TWO, True)
     assert (TWO, SIX) == cluster.published
 
 
@@ -249,6 +311,8 @@ def test_all_endpoints_can_be_replaced_during_maintenance() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(SetMaintenance(WWW, True))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
+    assert (ONE,) == cluster.published
+    cluster.cast(TWO, True)
     assert (TWO,) == cluster.published
 
 

@@ -19,9 +19,12 @@ def request_test(session: Session, fqdn: str) -> ServiceTestRow:
         return decode(ServiceTestRow, client.request("POST", f"/v1/services/{segment(fqdn)}/test").value)
 
 
-def show_first_results(session: Session, fqdn: str) -> None:
-    """Print one line for each endpoint and result. The service is saved, so nothing here fails the command."""
-    if not session.out.is_for_people:
+def show_first_results(session: Session, fqdn: str, *, must_pass: bool = False) -> None:
+    """Print one line for each endpoint and result.
+
+    With ``must_pass``, raise ``Failure`` if the check fails on all endpoints: it is about to take a service down.
+    """
+    if not session.out.is_for_people and not must_pass:
         return
     try:
         test = request_test(session, fqdn)
@@ -38,3 +41,7 @@ def show_first_results(session: Session, fqdn: str) -> None:
             nodes_by_result.setdefault(result, []).append(node.name)
     for result, nodes in sorted(nodes_by_result.items()):
         session.remark(f"  {result} ({', '.join(nodes)})")
+    results = {probe.result for node in test.nodes for probe in node.probes}
+    if must_pass and "down" in results and "up" not in results:
+        message = f"the change is saved, but the check fails on all endpoints of {fqdn}"
+        raise Failure(message, ExitCode.DEGRADED, hint="correct the check, or undo the change")

@@ -201,7 +201,7 @@ def edit(session: Session, fqdn: str) -> None:
         reply = {"index": row.index, "serial": None, "changed": False}
     report(session.out, "changed", f"service {row.fqdn}", reply)
     if edited.has_new_check:
-        show_first_results(session, row.fqdn)
+        show_first_results(session, row.fqdn, must_pass=True)
 
 
 @dataclass

@@ -303,5 +303,5 @@ def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor
     editor.steps("text = text.replace('{}:', '{}:1')")
     change = ("service", "set", "www.example.com")
     results = [qdns(*WORDS), qdns(*change, "--expect-status", "200"), qdns(*change, "--ttl", "9")]
-    assert [0, 0, 0] == [result.code for result in results]
+    assert [10, 10, 0] == [result.code for result in results]
     assert [True, True, False] == ["down: HTTP 404 (ns1)" in result.out for result in results]

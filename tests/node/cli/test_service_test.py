@@ -4,7 +4,10 @@ from typing import Any
 
 import pytest
 
-from tests.node.cli.conftest import Qdns, Serve
+from node.cli import first_results
+from node.cli.decoding import decode
+from node.responses.probes import ServiceTestRow
+from tests.node.cli.conftest import Qdns, RunCommands, Serve
 
 UP = {"address": "192.0.2.1", "result": "up", "latency_ms": 7, "evidence": "HTTP 200"}
 DOWN = {"address": "192.0.2.1", "result": "down", "latency_ms": 0, "evidence": "HTTP 503"}
@@ -24,3 +27,14 @@ def test_results(code: int, expected: str, second: dict[str, Any], qdns: Qdns, s
     result = qdns("service", "test", "www.example.org")
     assert code == result.code
     assert expected in " ".join((result.out + result.err).split())
+
+
+@pytest.mark.parametrize("option", ["", "--json"])
+@pytest.mark.parametrize(("probes", "code"), [([DOWN, DOWN], 10), ([DOWN, UP], 0)])
+def test_changed_check_that_fails_everywhere(
+    run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch, probes: list[Any], code: int, option: str
+) -> None:
+    test = {"service": "www.example.org", "nodes": [{"name": "ns1", "probes": probes, "error": ""}]}
+    monkeypatch.setattr(first_results, "request_test", lambda *_: decode(ServiceTestRow, test))
+    (result,) = run_commands(f"service set www.example.org --check tcp://{{}}:81 {option}")
+    assert (code, bool(code)) == (result.code, "fails on all endpoints" in result.err)

@@ -78,6 +78,8 @@ class EndpointProbe:
     """The zone of its service, if a limited client defined it."""
     share_zone: Name | None = None
     """The zone whose share of the prober is charged for this probe; set when the probe is due."""
+    undrained_index: int = 0
+    """See ``EndpointState.undrained_index``. When that changes, a new probe replaces this one."""
     due_s: float = 0.0
     next_regular_s: float = 0.0
     """Time of the next regular probe; additional probes do not change it."""

@@ -25,7 +25,7 @@ class Changes:
 
     new: list[EndpointProbe] = field(default_factory=list)
     gained: list[EndpointProbe] = field(default_factory=list)
-    """The probes in ``new`` that are for new addresses of a host name."""
+    """The probes in ``new`` that are for new addresses of a host name, or for undrained endpoints."""
     removed: list[EndpointProbe] = field(default_factory=list)
     reconfigured: list[EndpointProbe] = field(default_factory=list)
     voted: list[EndpointProbe] = field(default_factory=list)
@@ -116,7 +116,7 @@ class ProbedEndpoints:
             changes.contradicted.append(probe)
 
     def _configure_probes(self, stored: ServiceState, changes: Changes) -> None:
-        """Keep a probe and its results while its check and target stay the same; replace the others."""
+        """Keep a probe and its results until its check or target changes, or its drain ends."""
         service, limited = stored.service, frozenset(stored.limited)
         config = config_of(service)
         old = self._probes.get(service.fqdn, {})
@@ -127,11 +127,8 @@ class ProbedEndpoints:
             probe = old.get(endpoint.key)
             target = endpoint.target
             host_name = endpoint.key if endpoint.key in stored.hosts else state.host
-            if probe is not None and (probe.config.check, probe.target, probe.host_name) == (
-                config.check,
-                target,
-                host_name,
-            ):
+            subject = config.check, target, host_name, state.undrained_index
+            if probe and (probe.config.check, probe.target, probe.host_name, probe.undrained_index) == subject:
                 del old[endpoint.key]
                 if probe.config != config:
                     probe.config = config
@@ -140,8 +137,9 @@ class ProbedEndpoints:
                 probe = EndpointProbe.of(service.fqdn, endpoint, config, state.host, is_remote=False)
                 if config.check.kind != "push" and not isinstance(target, HostName):
                     self.set_addresses(probe, (target,))
+                probe.undrained_index = state.undrained_index
                 changes.new.append(probe)
-                if state.host and state.is_new and service.fqdn in self._probes:
+                if (state.host or state.undrained_index) and state.is_new and service.fqdn in self._probes:
                     changes.gained.append(probe)
             probe.limited_zone = service.zone if (state.host or endpoint.key) in limited else None
             probe.sources = stored.hosts[host_name].sources if host_name and not endpoint.probe_address else ()
@@ -158,10 +156,10 @@ class ProbedEndpoints:
 
 def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
     """Return all that decides which probes a service has."""
-    addresses = [
-        (key, state.host) for key, state in stored.endpoints if state.host and state.presence != "gone"
+    rows = [
+        (key, state.host, state.undrained_index) for key, state in stored.endpoints if state.presence != "gone"
     ]
-    return stored.service, stored.limited, addresses, [host.sources for host in stored.hosts.values()]
+    return stored.service, stored.limited, rows, [host.sources for host in stored.hosts.values()]
 
 
 def _reference(text: str) -> EndpointProbe:

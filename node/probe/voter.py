@@ -86,6 +86,12 @@ def _find_endpoint(state: State, fqdn: Name, address: str) -> EndpointState | No
     return None if endpoint is None or endpoint.presence == "gone" else endpoint
 
 
+def _is_from_before_undrain(state: State, probe: EndpointProbe) -> bool:
+    """Return whether a drain has just ended, and the prober has yet to replace this probe."""
+    endpoint = _find_endpoint(state, probe.fqdn, probe.address)
+    return endpoint is not None and endpoint.undrained_index != probe.undrained_index
+
+
 def _is_obsolete(state: State, command: Command) -> bool:
     """Return whether all endpoints of these votes are gone, as when a host name has lost its addresses meanwhile."""
     if not isinstance(command, CastVotes | WithdrawVotes):
@@ -236,7 +242,7 @@ class Voter:
                 is_any_held = True
             elif probe.streak.vote and self._isolation.is_retrying(probe.fqdn):
                 continue
-            elif limit.take(probe.fqdn):
+            elif limit.take(probe.fqdn) and not _is_from_before_undrain(state, probe):
                 votes.append(health_vote(probe))
         if is_any_held:
             self._on_held()

@@ -227,7 +227,8 @@ def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Itera
     has_other_clients = any(event.kind.startswith("class.") and not event.zone for event in events)
     for fqdn in state.services if has_other_clients else filter(state.services.__contains__, scope.types):
         stored = state.services[fqdn]
-        is_changed = index in (stored.index, stored.published_index)
+        undrains = (endpoint.undrained_index for _, endpoint in stored.endpoints)  # they change answers later
+        is_changed = index in (stored.index, stored.published_index, *undrains)
         if is_changed or (has_other_clients and stored.service.prefer == "nearest"):
             yield _make_row(fqdn, CNAME if stored.service.answer == "cname" else A, stored.ttl, index, now_ms)
         zone = state.zones.get(stored.zone)

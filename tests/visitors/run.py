@@ -127,6 +127,9 @@ class Run:
                 is_new = is_new and (bool(row.host) or type_of(endpoint.key) not in lost)
                 target = targets[endpoint.key] = pool.targets.get(endpoint.key, Target("", is_new))
                 target.host = row.host or endpoint.key
+                if target.undrained_index != row.undrained_index:  # good probes from before do not count
+                    target.undrained_index, target.is_new = row.undrained_index, True
+                    target.is_up = None if target.is_up else target.is_up
             pool.targets, pool.is_created = targets, False
             pool.is_frozen_down = stored.is_down
             hosts = {key: row.host or key for key, row in stored.endpoints}

@@ -56,6 +56,7 @@ class Target:
     is_new: bool
     is_up: bool | None = None
     """What the voters have reported last."""
+    undrained_index: int = 0
 
 
 @dataclass

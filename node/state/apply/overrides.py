@@ -20,7 +20,7 @@ from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft
-from node.state.endpoints import has_address_rows
+from node.state.endpoints import effective_overrides, has_address_rows, is_uncheckable, iter_voted_endpoints
 from node.state.model.command_base import applies
 from node.state.model.command_types import (
     ApplySchedule,
@@ -131,7 +131,8 @@ def set_overrides(draft: Draft, command: SetOverrides) -> Result:
         for endpoint in draft.state.services[fqdn].service.endpoints if sites else ():
             if endpoint.site in sites and overrides.get(endpoint.key) is not None:
                 overrides[endpoint.key] = msgspec.structs.replace(override, site=endpoint.site)
-        _put_overrides(draft, fqdn, overrides)
+        # A failover to a drained endpoint leaves no other one to answer meanwhile, so its verdict decides.
+        _put_overrides(draft, fqdn, overrides, keeps_verdicts=True)
     return draft.accepted()
 
 
@@ -361,7 +362,9 @@ def _report_maintenance(
     )
 
 
-def _put_overrides(draft: Draft, fqdn: Name, changes: dict[str, Override | None]) -> None:
+def _put_overrides(
+    draft: Draft, fqdn: Name, changes: dict[str, Override | None], *, keeps_verdicts: bool = False
+) -> None:
     """Replace overrides of a service's endpoints (None ends one), then evaluate the service."""
     charge(_OVERRIDE_STEPS + 5 * len(draft.state.services[fqdn].endpoints))
     service_state = draft.state.services[fqdn]
@@ -376,8 +379,24 @@ def _put_overrides(draft: Draft, fqdn: Name, changes: dict[str, Override | None]
         _report_override(draft, fqdn, address, before, override)
     if overrides == dict(service_state.overrides):
         return
-    store_service(draft, msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items()))))
+    after = msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items())))
+    store_service(draft, after if keeps_verdicts else _renew_undrained(draft, service_state, after))
     evaluate_service(draft, fqdn)
+
+
+def _renew_undrained(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
+    """Make the endpoints whose drain has ended new: their votes may be from before the server was changed."""
+    drained = {key for key, override in effective_overrides(before).items() if override.kind == "drain"}
+    undrained = drained.difference(effective_overrides(after))
+    rows = dict(after.endpoints)
+    for endpoint, state in iter_voted_endpoints(after):
+        # An endpoint that no node can check would stay new for ever.
+        if endpoint.key in undrained and not is_uncheckable(state):
+            row = msgspec.structs.replace(state, votes=(), is_new=True, undrained_index=draft.index)
+            if row.verdict == "up":
+                row = msgspec.structs.replace(row, verdict="undecided", index=0, at_ms=draft.entry.at_ms)
+            rows[endpoint.key] = row
+    return msgspec.structs.replace(after, endpoints=tuple(rows.items()))
 
 
 def _report_override(

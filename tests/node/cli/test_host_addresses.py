@@ -105,6 +105,7 @@ def test_one_address_is_drained(run_commands: RunCommands, cluster: FakeCluster,
     (drained,) = run_commands(f"endpoint drain {pattern}")
     assert (0, {ONE}, {TWO, FAR}) == (drained.code, overridden(cluster), answer(cluster))
     run_commands(f"endpoint undrain {pattern}")
+    cluster.vote(ONE, True, fqdn=FQDN)
     assert {ONE, TWO, FAR} == answer(cluster)
 
 
@@ -123,6 +124,7 @@ def test_server_is_drained_in_its_pool_and_not_in_the_services_above(
     run_commands(f"service create {outer} {NAME} --check none", f"endpoint drain */{ONE}")
     assert (set(), {TWO, FAR}) == (overridden(cluster, outer), answer(cluster, outer))
     run_commands(f"endpoint undrain {NAME}/{ONE}")
+    cluster.vote(ONE, True, fqdn=FQDN)
     assert ONE in answer(cluster, outer)
 
 

@@ -60,6 +60,7 @@ def test_override_forms(api: Api) -> None:
         assert 303 == send(api, SERVICE, action=action, endpoint="192.0.2.10", reason="r").status_code
         override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
         assert kind == (override and override["kind"])
+    api.cluster.vote("192.0.2.10", True)  # the undrain has made it new
     assert 303 == send(api, SERVICE, action="failover", endpoint="192.0.2.10", reason="r").status_code
     overrides = [each["override"] for each in api.get("/v1/services/www.example.org").json()["endpoints"]]
     assert [None, "down", "down"] == [each and each["kind"] for each in overrides]

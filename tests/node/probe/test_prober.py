@@ -10,6 +10,7 @@ from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.probe.prober import Prober, ProberLimits
 from node.state.model.command import CastVotes, ClearVotes, DeleteService, HealthVote
+from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
 from node.state.state import Refused
 from node.zone.name import from_text
 from raft.proposal import Committed, Unknown
@@ -264,6 +265,41 @@ def test_changed_check_discards_results():
         return [slot.streak.vote for slot in world.slots()]
 
     assert [None] == run_probers(world, script)
+
+
+def test_probes_from_before_an_undrain_do_not_count():
+    world = World(service("www", "192.0.2.1", "192.0.2.2", interval_ms=10_000))
+    fqdn = from_text("www.example.test")
+    keys = (EndpointKey(fqdn, "192.0.2.1"),)
+
+    async def script(_):
+        await asyncio.sleep(30)
+        world.do(SetOverrides(keys, "drain"))
+        for node in ("ns1", "ns2", "ns3"):
+            world.answers[node, fqdn, "192.0.2.1"] = REFUSED
+        world.do(ClearOverrides(keys))
+        for _ in range(100):
+            await asyncio.sleep(0.05)
+            assert ("192.0.2.2",) == world.state.services[fqdn].published
+        return dict(world.state.services[fqdn].endpoints)["192.0.2.1"].verdict
+
+    assert "down" == run_probers(world, script, "ns1", "ns2", "ns3")
+
+
+def test_old_vote_is_not_repeated_before_the_prober_has_seen_an_undrain():
+    world = World(service("www", "192.0.2.1", "192.0.2.2"))
+    fqdn = from_text("www.example.test")
+    keys = (EndpointKey(fqdn, "192.0.2.1"),)
+
+    async def script(_):
+        await asyncio.sleep(10)
+        world.do(SetOverrides(keys, "drain"))
+        world.do(ClearOverrides(keys))
+        prober = world.probers["ns1"]
+        prober._voter.compare(prober._probed.endpoints())
+        return prober._voter.next_command()
+
+    assert run_probers(world, script) is None
 
 
 def test_probe_from():

@@ -235,7 +235,7 @@ def test_a_new_address_does_not_follow_an_undecided_one_out_of_the_fallback():
     cluster = Site()
     cluster.register(FRA, ONE)
     cluster.do(pool(WWW, FRA, when_down="fallback", fallback=(IpAddress(FOUR),)))
-    cluster.do(SetOverrides(keys(ONE), "drain"))
+    cluster.do(SetOverrides(keys(ONE), "down"))
     cluster.register(FRA, ONE, TWO)
     cluster.do(ClearOverrides(keys(ONE)), allow_empty=True)
     assert (FRA, ONE) == cluster.stored.published == current_selection(cluster.stored).published
@@ -397,6 +397,8 @@ def test_a_drained_name_drains_later_addresses_too():
     cluster.do(SetOverrides(keys(ONE), "up"))
     assert ([THREE], "drained") == (cluster.www, cluster.reason(TWO))
     cluster.do(ClearOverrides(keys(FRA)))
+    assert ([ONE, THREE], "new") == (cluster.www, cluster.reason(TWO))
+    cluster.votes(TWO, up=True)
     assert [ONE, TWO, THREE] == cluster.www
 
 

@@ -76,13 +76,33 @@ def test_last_healthy_endpoint_stays(command: Command) -> None:
 def test_write_does_not_start_fail_open() -> None:
     cluster = make_cluster((ONE, TWO), (THREE, FOUR))
     assert f"publish {THREE}, {FOUR}, which are down" in cluster.do_refused(drain(ONE)).detail
-    cluster.do(drain(ONE, THREE))
+    cluster.do(SetOverrides(endpoint_keys(ONE, THREE), "down"))
     assert f"publish {THREE}, {FOUR}" in cluster.do_refused(ClearOverrides(endpoint_keys(THREE))).detail
+
+
+@pytest.mark.parametrize("is_timer", [False, True])
+@pytest.mark.parametrize("was_up", [False, True])
+def test_undrained_endpoint_is_new(is_timer: bool, was_up: bool) -> None:
+    cluster = make_cluster((ONE, TWO))
+    cluster.do(SetOverrides(endpoint_keys(ONE), "drain", cluster.now_ms + 1_000))
+    cluster.cast(ONE, was_up)
+    cluster.do(ApplySchedule(cluster.now_ms + 1_000) if is_timer else ClearOverrides(endpoint_keys(ONE)))
+    assert (TWO,) == cluster.published
+    cluster.do_refused(drain(TWO))
+    cluster.cast(ONE, True)
+    assert (ONE, TWO) == cluster.published
+
+
+def test_failover_to_a_drained_endpoint_goes_by_its_verdict() -> None:
+    cluster = make_cluster((ONE, TWO))
+    cluster.do(drain(ONE))
+    cluster.do(SetOverrides(endpoint_keys(TWO), "down", cleared=endpoint_keys(ONE)))
+    assert (ONE,) == cluster.published
 
 
 def test_batch_counts_as_a_whole() -> None:
     cluster = make_cluster((ONE, TWO))
-    cluster.do(drain(TWO))
+    cluster.do(SetOverrides(endpoint_keys(TWO), "down"))
     cluster.do(BatchCommand((drain(ONE), ClearOverrides(endpoint_keys(TWO)))))
     assert (TWO,) == cluster.published
 
@@ -118,7 +138,7 @@ def test_service_that_is_down_can_be_changed() -> None:
 
 def test_timers_and_deletion_are_never_refused() -> None:
     cluster = make_cluster((ONE,), (TWO, THREE), fail_open=FailOpen(0))
-    cluster.do(SetOverrides(endpoint_keys(TWO, THREE), "drain", cluster.now_ms + 1_000))
+    cluster.do(SetOverrides(endpoint_keys(TWO, THREE), "down", cluster.now_ms + 1_000))
     cluster.do(redefined(cluster, fail_open=FailOpen(50)))
     cluster.do(ApplySchedule(cluster.now_ms + 1_000))
     assert ADDRESSES == cluster.published
@@ -242,6 +262,8 @@ def test_endpoint_that_joins_a_drained_site_is_drained(sites: tuple[str, ...]) -
     cluster.cast(FOUR, True)
     assert ((TWO, FOUR) if sites else (TWO, THREE, FOUR)) == cluster.published
     cluster.do(ApplySchedule(cluster.now_ms + 1_000))
+    cluster.cast(ONE, True)
+    cluster.cast(THREE, True)
     assert (*ADDRESSES, FOUR) == cluster.published
 
 

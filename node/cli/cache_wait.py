@@ -1,9 +1,8 @@
 """Sleeps until resolvers have forgotten former answers, for ``--wait expired`` and ``qdns wait``."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
-from node.cli.api_address import segment
 from node.cli.client import CHECK_TIMEOUT_S
 from node.cli.confirmation import confirm_changes
 from node.cli.decoding import decode
@@ -12,7 +11,6 @@ from node.cli.session import Session
 from node.cli.times import clock
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
-from node.responses.services import ServiceRow
 from node.util.text import format_wait, pluralize
 
 _RECORDS_SHOWN_MAX = 3
@@ -46,40 +44,55 @@ def _read_confirmed_uses(
 
 def wait_until_unused(
     session: Session, servers: Sequence[str], published_code: ExitCode, *, is_dry_run: bool = False
-) -> tuple[ServerUse, bool]:
+) -> ServerUse:
     """Sleep until these servers are in no DNS answer and no resolver's cache.
 
-    Return the latest ``ServerUse`` of one of them, and whether the function slept. A dry run does not sleep,
-    and returns the use with the longest wait. Raises ``Failure``, with ``published_code`` if a server is
-    published.
+    Return the latest ``ServerUse`` of one of them. A dry run does not sleep, and returns the use with the longest
+    wait. Raises ``Failure``, with ``published_code`` if a server is published or a service depends on it.
     """
     slept_index, names = 0, ", ".join(servers)
     uses = [read_use(session, server) for server in servers]
+    for use in uses:
+        if not use.zones:
+            hint = "check the spelling; the cluster forgets a server a day after its last record has expired"
+            raise Failure(f"no record or service is known for {use.server}", ExitCode.NOT_FOUND, hint=hint)
     while True:
         # Confirm also while it is published: an ALIAS may have yet to follow the change.
         uses, confirmation = _read_confirmed_uses(session, uses, slept_index)
-        _require_withdrawn(uses, published_code)
+        _require_unused(uses, published_code)
         _require_confirmed(session, names)
         if not slept_index:
             verb = "is" if len(servers) == 1 else "are"
             session.remark(f"{names} {verb} out of DNS on {describe_servers(confirmation)}.")
         longest = max(uses, key=lambda use: use.cached.left_s)
         if is_dry_run or not longest.cached.left_s:
-            return longest, bool(slept_index)
+            return longest
         sleep(session, longest.cached, "it" if len(servers) == 1 else longest.server)
-        # A health check may have published one again in the meantime.
+        # A health check may have published one again in the meantime, or have found the other servers dead.
         slept_index = min(confirmation.index, *(use.index for use in uses))
         uses = [read_use(session, server, slept_index) for server in servers]
-        _require_withdrawn(uses, published_code)
+        _require_unused(uses, published_code)
         # Only rows that name a server count now. A busy zone always has a newer row for "any record".
         if not any(use.is_remembered for use in uses):
             uses[0].cached = CacheWait(0, longest.cached.until_at, [])
-            return uses[0], True
+            return uses[0]
 
 
-def _require_withdrawn(uses: Sequence[ServerUse], code: ExitCode) -> None:
-    use = next((use for use in uses if use.published), None)
-    if use is None:
+def _require_unused(uses: Sequence[ServerUse], code: ExitCode) -> None:
+    for use in uses:
+        _require_withdrawn(use, code)
+        _require_unneeded(use.server, use.needed_by, code)
+
+
+def _require_unneeded(server: str, needed_by: Mapping[str, str], code: ExitCode) -> None:
+    if needed_by:
+        facts = [f"{fqdn}: {reason}" for fqdn, reason in needed_by.items()]
+        hint = f"qdns service show {min(needed_by)}"
+        raise Failure(f"{server} is still needed", code, facts=facts, hint=hint)
+
+
+def _require_withdrawn(use: ServerUse, code: ExitCode) -> None:
+    if not use.published:
         return
     facts = [f"{record.name} {record.type} (TTL {record.ttl})" for record in use.published]
     if use.published_count > len(facts):
@@ -92,9 +105,11 @@ def _published_hint(use: ServerUse) -> str:
 
     A drain removes an address from services, but not from the name under which the server registers itself.
     """
-    if not all(record.name in use.registrations for record in use.published):
-        return f"qdns find {use.server}"
     record = use.published[0]
+    if not all(record.name in use.registrations for record in use.published):
+        own_name = f"; if {record.name} is the server's own name: qdns wait {record.name}"
+        is_plain_address = record.type in ("A", "AAAA") and record.name not in use.needed_by
+        return f"qdns find {use.server}{own_name if is_plain_address and use.published_count == 1 else ''}"
     return (
         f"{record.name} is an endpoint of {use.registrations[record.name]}, and a drain does not remove its records."
         " Stop the program that registers the server there, then run:"
@@ -107,15 +122,6 @@ def _require_confirmed(session: Session, names: str) -> None:
         facts = [f"{name}: {reason}" for name, reason in sorted(session.unconfirmed.items())]
         message = f"these servers may still answer with {names}"
         raise Failure(message, ExitCode.UNCONFIRMED, facts=facts, hint=unconfirmed_hint(session.unconfirmed))
-
-
-def _require_still_drained(session: Session) -> None:
-    """Raise ``Failure`` if a drain ended during the sleep, for example because ``--for`` was short."""
-    for fqdn, addresses in session.writes.drained.items():
-        for row in session.client.read(ServiceRow, f"/v1/services/{segment(fqdn)}").endpoints:
-            if row.address in addresses and (row.published or row.override is None):
-                message = f"{fqdn}/{row.address} was put back during the wait"
-                raise Failure(message, ExitCode.UNCONFIRMED, hint=f"qdns service show {fqdn}")
 
 
 def describe_record(record: ServedRecord) -> str:
@@ -132,7 +138,7 @@ def describe_wait(cached: CacheWait, what: str) -> str:
 
 def describe_withdrawn(session: Session, use: ServerUse) -> str:
     """Say whether a server that is out of DNS is safe to switch off. This may ask all servers. Raises ``Failure``."""
-    if not use.cached.left_s:
+    if not use.cached.left_s and not use.needed_by:
         confirm_changes(session, use.index, use.zones)
         if session.unconfirmed:
             names = ", ".join(sorted(session.unconfirmed))
@@ -141,6 +147,9 @@ def describe_withdrawn(session: Session, use: ServerUse) -> str:
         use = session.client.read(ServerUse, "/v1/cached", server=use.server)
     if use.published:
         return f"{use.server} is in DNS again."
+    if use.needed_by:
+        fqdn, reason = min(use.needed_by.items())
+        return f"{use.server} is out of DNS, but {fqdn} still needs it: {reason}."
     if use.cached.left_s:
         return f"{use.server} is cached until {clock(use.cached.until_at)}: {describe_record(use.cached.records[0])}."
     return f"{use.server} is out of DNS and caches: safe to switch off."
@@ -180,6 +189,10 @@ def finish_write(session: Session) -> None:
     if longest.left_s:
         sleep(session, longest, "former answers")
     if writes.is_drain_of_servers:
-        wait_until_unused(session, sorted(set().union(*writes.drained.values())), ExitCode.UNCONFIRMED)
-    _require_still_drained(session)
+        wait_until_unused(session, sorted(writes.drained), ExitCode.UNCONFIRMED)
+    else:  # the drain may have ended during the sleep, or the other endpoints may have failed
+        for server, fqdns in writes.drained.items():
+            needed_by = read_use(session, server).needed_by
+            reasons = {fqdn: needed_by[fqdn] for fqdn in needed_by if fqdn in fqdns}
+            _require_unneeded(server, reasons, ExitCode.UNCONFIRMED)
     session.remark("Caches have forgotten the former answers.")

@@ -1,6 +1,7 @@
-"""Waits until an endpoint that was just added is up and in DNS, for ``qdns endpoint create --wait``."""
+"""Waits until endpoints that were just added or undrained are up and in DNS, for ``--wait``."""
 
 import time
+from collections.abc import Iterable
 
 from node.cli import times
 from node.cli.api_address import segment
@@ -8,6 +9,7 @@ from node.cli.confirmation import confirm_changes
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
+from node.health.check import read_check
 from node.health.endpoint_texts import shown_state, words_of
 from node.responses.services import EndpointRow, ServiceKeys, ServiceRow
 
@@ -16,29 +18,35 @@ SPARE_S = 10.0
 _PAUSE_S = 0.2
 
 
-def wait_for_endpoint(session: Session, fqdn: str, address: str, index: int) -> None:
-    """Wait until the endpoint is up, and all servers have the answers that follow from that.
+def wait_for_endpoints(session: Session, places: Iterable[tuple[str, str]], index: int) -> None:
+    """Wait until the endpoints are up, and all servers have the answers that follow from that.
 
-    A standby is ready when it is up, although it is not in DNS. ``index`` is the log index at which it was added.
-    Raises ``Failure`` with exit code 13 if it is not ready in time, or cannot get ready without an operator.
+    ``places`` has services and addresses, and ``index`` is the log index of the write. A standby is ready when it is
+    up, although it is not in DNS. Raises ``Failure`` with exit code 13 if an endpoint is not ready in time, or cannot
+    get ready without an operator.
     """
-    started_s = time.monotonic()
-    while True:
-        reply = session.client.request("GET", f"/v1/services/{segment(fqdn)}", params={"min_index": str(index)})
-        service, index = decode(ServiceRow, reply.value), max(index, reply.index)
-        endpoint = next((row for row in service.endpoints if row.address == address), None)
-        if endpoint is None:
-            raise _not_ready(service, address, "it was deleted meanwhile")
-        if _is_ready(service, endpoint):
-            break
-        if endpoint.override is not None or time.monotonic() - started_s > _patience_s(service):
-            raise _not_ready(service, address, _describe(endpoint))
-        time.sleep(_PAUSE_S)
     session.unconfirmed.clear()  # servers that were late for the write itself get another chance
-    confirm_changes(session, index, [service.zone])
-    if not session.unconfirmed:
+    started_s, zones, remarks = time.monotonic(), set(), []
+    for fqdn, address in places:
+        while True:
+            reply = session.client.request(
+                "GET", f"/v1/services/{segment(fqdn)}", params={"min_index": str(index)}
+            )
+            service, index = decode(ServiceRow, reply.value), max(index, reply.index)
+            endpoint = next((row for row in service.endpoints if row.address == address), None)
+            if endpoint is None:
+                raise _not_ready(service, address, "the service no longer has it")
+            if _is_ready(service, endpoint):
+                break
+            if endpoint.override is not None or time.monotonic() - started_s > _patience_s(service):
+                raise _not_ready(service, address, _describe(endpoint))
+            time.sleep(_PAUSE_S)
+        zones.add(service.zone)
         state = "in DNS" if endpoint.published else "a standby, so it is not in DNS now"
-        session.remark(f"{address} is {'up and ' if endpoint.verdict == 'up' else ''}{state}")
+        remarks.append(f"{address} is {'up and ' if endpoint.verdict == 'up' else ''}{state}")
+    confirm_changes(session, index, zones)
+    if not session.unconfirmed:
+        session.remark("\n".join(dict.fromkeys(remarks)))
 
 
 def _is_ready(service: ServiceRow, endpoint: EndpointRow) -> bool:
@@ -54,7 +62,9 @@ def _is_ready(service: ServiceRow, endpoint: EndpointRow) -> bool:
 
 def _patience_s(service: ServiceRow) -> float:
     keys = decode(ServiceKeys, service.definition)
-    return SPARE_S + (keys.rise + 1) * (times.duration_s(keys.interval) + times.duration_s(keys.timeout))
+    lease_s = read_check(service.check_text).lease_s if service.check_text.startswith("push:") else 0
+    probe_s = times.duration_s(keys.interval) + times.duration_s(keys.timeout)
+    return SPARE_S + lease_s + (keys.rise + 1) * probe_s
 
 
 def _describe(endpoint: EndpointRow) -> str:
@@ -66,5 +76,5 @@ def _describe(endpoint: EndpointRow) -> str:
 
 
 def _not_ready(service: ServiceRow, address: str, reason: str) -> Failure:
-    message = f"{address} was added, but is not up and in DNS: {reason}"
+    message = f"the change is saved, but {address} is not up and in DNS: {reason}"
     return Failure(message, ExitCode.UNCONFIRMED, hint=f"qdns service show {service.fqdn}")

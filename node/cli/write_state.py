@@ -16,7 +16,7 @@ class Writes:
     server: str = ""
     """The address or host name that the command is about, for a wait without a write."""
     drained: dict[str, set[str]] = field(default_factory=dict)
-    """The endpoints that the command has drained or forced down, by service."""
+    """The addresses and host names that the command has drained or forced down, each with its services."""
     is_drain_of_servers: bool = False
     """Whether the drain covers all services, as ``*/192.0.2.7`` does.
 

@@ -70,5 +70,5 @@ def _search_page(
     return render_page(
         "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
         words=words, matches=matches, is_cut=is_cut, error=error, write_seconds=write_seconds,
-        withdrawn=find_withdrawn_use(context, words, has_matches=bool(matches)), unconfirmed=unconfirmed,
+        withdrawn=find_withdrawn_use(context, words), unconfirmed=unconfirmed,
     )  # fmt: skip

@@ -38,8 +38,15 @@ class ServerUse(Struct):
     is_remembered: Annotated[bool, doc("whether a former record is known to have led to the server")]
     cached: CacheWait
     own_addresses: Annotated[list[str], doc("the A and AAAA records of a host name, which do not count")]
-    zones: Annotated[list[str], doc("the zones to ask /v1/confirmation for; empty for all")]
+    zones: Annotated[
+        list[str],
+        doc("the zones that have or had the server, for /v1/confirmation; empty if the server is unknown"),
+    ]
     registrations: Annotated[
         dict[str, str],
         doc("for each name in `published` whose own addresses are an endpoint, one of its services"),
+    ]
+    needed_by: Annotated[
+        dict[str, str],
+        doc("the services that still depend on the server, each with the reason; it is not safe to switch off"),
     ]

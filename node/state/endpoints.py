@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from node.health.selection import WITHDRAWN, Selection, select
+from node.health.selection import WITHDRAWN, Selection, select, split_families
 from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress, Override, Service
 from node.health.terms import Reason
-from node.state.state import EndpointState, ServiceState
+from node.state.state import EndpointState, ServiceState, addresses_of
 
 _REASONS: tuple[Reason, ...] = (
     "up",
@@ -245,3 +245,33 @@ def dead_published(stored: ServiceState) -> list[str]:
     return [
         key for key, state in counted_states(stored).items() if state.verdict == "down" and key in published
     ]
+
+
+def unhealthy_keys(stored: ServiceState) -> set[str]:
+    """Return the rows that are down or new, and that no operator has forced up."""
+    forced_up = {key for key, override in effective_overrides(stored).items() if override.kind == "up"}
+    return {key for key, state in stored.endpoints if state.verdict == "down" or state.is_new} - forced_up
+
+
+def keys_of_server(stored: ServiceState, names: set[str]) -> set[str]:
+    """Return the endpoints and fallbacks that lead to a server with these addresses and host names."""
+    keys = (*stored.service.fallback_keys, *(key for key, _ in stored.endpoints))
+    own_keys = {key for key in keys if key in names or not names.isdisjoint(addresses_of(stored, key))}
+    return own_keys | {key for key, state in stored.endpoints if state.host in names}
+
+
+def why_needed(stored: ServiceState, keys: set[str]) -> str:
+    """Return why a service still depends on the server with these ``keys_of_server``; empty if it does not."""
+    if not keys.isdisjoint(stored.service.fallback_keys):
+        return "it is the fallback"
+    overrides = {key: override.kind for key, override in effective_overrides(stored).items()}
+    if any(overrides.get(key) not in WITHDRAWN for key in keys.intersection(counted_states(stored))):
+        return "it is not drained, so it can return to DNS at any time"
+    failed = unhealthy_keys(stored)
+    # As for the refusal of a drain, a fallback counts as healthy. A host name counts by its addresses.
+    healthy = set(stored.published).difference(failed, stored.hosts if has_address_rows(stored) else ())
+    for part in split_families(checked_service(stored)):
+        part_keys = {*part.fallback_keys, *(endpoint.key for endpoint in part.endpoints)}
+        if part_keys & (failed - keys) and not part_keys & healthy:
+            return "no other endpoint is healthy"
+    return ""

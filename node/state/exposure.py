@@ -7,11 +7,12 @@ from typing import NamedTuple
 
 from node.health.selection import record_of
 from node.health.service import HostName, parse_endpoint
-from node.state.former_records import HOST_TYPES, servers_in, servers_outside_zone
+from node.state.endpoints import keys_of_server
+from node.state.former_records import HOST_TYPES, has_server, servers_in, servers_outside_zone
 from node.state.state import FormerRecord, ServiceState, State, addresses_of, iter_publishers
 from node.util.cancellation import until_cancelled
 from node.zone.name import Name, iter_ancestors
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, served_rrset
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, A, RRset, rdata_to_text, served_rrset
 
 
 class Publication(NamedTuple):
@@ -29,11 +30,11 @@ class Exposure(NamedTuple):
     """Sorted; empty if no answer has the server."""
     former: list[FormerRecord]
     """The former records that may point to the server, including expired ones; the latest expiry first."""
-
-    @property
-    def until_ms(self) -> int:
-        """When caches have forgotten the ``former`` records, in ms since 1970 UTC; 0 if there are none."""
-        return self.former[0].until_ms if self.former else 0
+    zones: set[Name]
+    """The zones that have or had the server; none if it is unknown."""
+    services: dict[Name, set[str]]
+    """The services that have or had the server, each with its ``keys_of_server``."""
+    own_addresses: list[str]
 
 
 def find_exposure(state: State, server: str) -> Exposure:
@@ -42,27 +43,30 @@ def find_exposure(state: State, server: str) -> Exposure:
     A host name counts where records or services lead to it, and where other names have one of its addresses. Its own
     records do not count. Raises ``ValueError``.
     """
-    wanted = server_bytes(server)
-    host = Name(wanted) if isinstance(parse_endpoint(server), HostName) else None
-    addresses = {
-        rdata for rrset in (find_address_rrsets(state, host) if host else ()) for rdata in rrset.rdatas
-    }
+    parsed, wanted = parse_endpoint(server), server_bytes(server)
+    host = Name(wanted) if isinstance(parsed, HostName) else None
+    own = _find_addresses(state, host) if host else {}
 
     def counts(name: Name, data: bytes) -> bool:
-        return data == wanted or (data in addresses and name != host)
+        return data == wanted or (data in own and name != host)
 
-    former = [row for row in iter_former_records(state) if row.type == ANY or counts(row.name, row.server)]
-    key, former_names = str(parse_endpoint(server)), {row.name for row in former if row.type != ANY}
-    endpoints = (
-        (stored, key)
-        for fqdn, stored in until_cancelled(state.services.items())
-        if fqdn in former_names or key in dict(stored.endpoints)
-    )
-    former += (find_bypasses(state, endpoints) | find_earlier_redirections(state, former)).difference(former)
-    former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
-    publications = find_publications(state, {wanted, *addresses})
+    publications = find_publications(state, {wanted, *own})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
-    return Exposure(sorted(published), former)
+    named = [(apex, row) for apex, row in iter_former_records(state) if counts(row.name, row.server)]
+    former, former_names = [row for _, row in named], {row.name for _, row in named}
+    services = {}
+    for fqdn, stored in until_cancelled(state.services.items()):
+        if (keys := keys_of_server(stored, {str(parsed), *own.values()})) or fqdn in former_names:
+            services[fqdn] = keys
+    endpoints = ((state.services[fqdn], str(parsed)) for fqdn in services)
+    former += (find_bypasses(state, endpoints) | find_earlier_redirections(state, former)).difference(former)
+    folded = [row for _, row in iter_former_records(state) if row.type == ANY]
+    zones = {apex for apex, _ in named} | {state.services[fqdn].zone for fqdn in services}
+    zones.update(apex for rows in publications.values() for row in rows if (apex := _zone_of(state, row.name)))
+    zones.update(row.name for row in folded if any(has_server(row, data) for data in (wanted, *own)))
+    former += (row for row in folded if row.name in zones or not row.server)
+    former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
+    return Exposure(sorted(published), former, zones, services, list(own.values()))
 
 
 def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -> set[FormerRecord]:
@@ -144,11 +148,17 @@ def _iter_redirection_keys(state: State, name: Name) -> Iterator[tuple[Name, int
         yield above, NS
 
 
-def find_address_rrsets(state: State, host: Name) -> list[RRset]:
-    """Return the A and AAAA RRsets that our zones serve for a host name."""
-    zone = next((state.zones[above] for above in iter_ancestors(host) if above in state.zones), None)
-    rrsets = () if zone is None else filter(None, (zone.get(host, A), zone.get(host, AAAA)))
-    return [rrset for rrset in rrsets if rrset.is_served]
+def _zone_of(state: State, name: Name) -> Name | None:
+    return next(filter(state.zones.__contains__, iter_ancestors(name)), None)
+
+
+def _find_addresses(state: State, host: Name) -> dict[bytes, str]:
+    """Return the addresses that our zones serve for a host name, packed and as text."""
+    apex = _zone_of(state, host)
+    rrsets = () if apex is None else filter(None, (state.zones[apex].get(host, type_) for type_ in (A, AAAA)))
+    return {
+        data: rdata_to_text(rrset.type, data) for rrset in rrsets if rrset.is_served for data in rrset.rdatas
+    }
 
 
 def server_bytes(text: str) -> bytes:
@@ -188,7 +198,7 @@ def _iter_candidates(state: State, servers: frozenset[bytes]) -> Iterator[RRset]
         yield from (row.rrset for row in rows)
 
 
-def iter_former_records(state: State) -> Iterator[FormerRecord]:
-    """Yield the rows of all zones, in any order."""
-    for former in until_cancelled(state.former_records.values()):
-        yield from former.rows
+def iter_former_records(state: State) -> Iterator[tuple[Name, FormerRecord]]:
+    """Yield the rows of all zones, each after its zone, in any order."""
+    for apex, former in until_cancelled(state.former_records.items()):
+        yield from ((apex, row) for row in former.rows)

@@ -7,9 +7,11 @@ Writing never drops a row, as the time of an entry may come from a wrong clock. 
 one, and the leader drops those of a zone by the time that a majority agrees on. ``node.state.exposure`` reads them.
 """
 
+import zlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from operator import attrgetter
+from functools import reduce
+from operator import attrgetter, or_
 
 from immutables import Map
 from msgspec.structs import replace
@@ -69,6 +71,7 @@ _ROW_STEPS = 2
 _FREE_BYTES_MAX = 512
 """Searching an RRset of up to this many bytes for servers costs no extra budget steps."""
 _BYTES_PER_STEP = 4
+_FILTER_BYTES = 2_048
 _NO_ROWS = FormerRecords()
 _end_of = attrgetter("until_ms")
 
@@ -294,7 +297,20 @@ def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord
     """Return one row that covers these. The TTL of a row that has ended must not prolong later waits."""
     last = max(rows, key=_end_of)
     ttl = max([row.ttl for row in rows if row.until_ms > now_ms], default=last.ttl)
-    return FormerRecord(apex, ANY, b"", ttl, max([row.index for row in rows]), last.until_ms)
+    filters = (int.from_bytes(row.server) if row.type == ANY else _filter_of(row.server) for row in rows)
+    are_known = all(row.server for row in rows if row.type == ANY)
+    servers = reduce(or_, filters).to_bytes(_FILTER_BYTES) if are_known else b""
+    return FormerRecord(apex, ANY, servers, ttl, max([row.index for row in rows]), last.until_ms)
+
+
+def _filter_of(server: bytes) -> int:
+    first, second = divmod(zlib.crc32(server), 1 << 16)
+    return 1 << first % (8 * _FILTER_BYTES) | 1 << second % (8 * _FILTER_BYTES)
+
+
+def has_server(folded: FormerRecord, server: bytes) -> bool:
+    """Return whether the Bloom filter of a folded row has a server. It errs only towards yes."""
+    return not _filter_of(server) & ~int.from_bytes(folded.server)
 
 
 def needs_expiry(former: FormerRecords, now_ms: int) -> bool:

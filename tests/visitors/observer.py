@@ -159,9 +159,10 @@ class Observer:
                 continue
             for record in sorted(record for other, record in self._published if other == server):
                 raise BrokenPromise("wait ends while published", f"{server} is in {record}")
+            ends_ms = max([now_ms, *(row.until_ms for row in exposure.former)])
             for (other, record), until_ms in sorted(self._cache.items()):
-                if other == server and until_ms > max(now_ms, exposure.until_ms):
-                    early_s = (until_ms - max(now_ms, exposure.until_ms)) // 1000
+                if other == server and until_ms > ends_ms:
+                    early_s = (until_ms - ends_ms) // 1000
                     raise BrokenPromise(
                         "wait ends early", f"{server} is cached for {early_s} s more in {record}"
                     )

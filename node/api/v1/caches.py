@@ -30,7 +30,8 @@ from node.responses.caches import ServerUse
 def get_cached(context: ApiContext, request: Request) -> Response:
     """Show where an address or host name is published, and how long resolvers may keep it.
 
-    It says nothing about servers that lack a change: ask ``/v1/confirmation`` first.
+    A server is safe to switch off if ``zones`` is not empty, ``published`` and ``needed_by`` are, and ``cached.left_s``
+    is 0. The response says nothing about name servers that lack a change: ask ``/v1/confirmation`` first.
     """
     server, after_index = request.query.get("server", ""), read_count(request, "after", 0)
     if "server" in request.query:

@@ -46,7 +46,7 @@ def _read_zones(state: State, request: Request) -> set[Name] | None:
     if "zones" not in request.query:
         return None
     zones = {read_name(text) for text in request.query["zones"].split(",")}
-    unknown = {zone for zone in zones if zone not in state.zones}
+    unknown = {zone for zone in zones if zone not in state.zones and zone not in state.former_records}
     if unknown:  # the zone of a service may exist on a push target only
         unknown -= {publisher.zone for _, publisher in iter_publishers(state)}
     if unknown:

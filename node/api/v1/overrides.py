@@ -25,7 +25,7 @@ from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, Overri
 from node.state.apply.health_evaluation import format_some
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.own_write import services_after_write
-from node.state.endpoints import counted_states, effective_overrides, iter_endpoints
+from node.state.endpoints import counted_states, effective_overrides, iter_endpoints, unhealthy_keys
 from node.state.model.command import Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, ServiceState, State
@@ -470,6 +470,16 @@ def _overrides_proposal(context: ApiContext, command: Command, keys: Sequence[En
         return write_response(state, accepted, OverridesChanged, endpoints=endpoints, cached_s=cached_s)
 
     return Proposal(command, answer)
+
+
+def find_unready(state: State, commands: Sequence[Command]) -> dict[str, str]:
+    """Return the endpoints that these commands put back but that are not up, like ``Confirmation.unconfirmed``."""
+    keys = (key for command in commands if isinstance(command, ClearOverrides) for key in command.endpoints)
+    return {
+        f"endpoint {plain(key.fqdn)}/{key.address}": "it is not up yet"
+        for key in keys
+        if key.fqdn in state.services and key.address in unhealthy_keys(state.services[key.fqdn])
+    }
 
 
 def _maintenance_proposal(command: SetMaintenance) -> Proposal:

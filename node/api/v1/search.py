@@ -314,5 +314,5 @@ def get_search(context: ApiContext, request: Request) -> Response:
     """Find zones, records and endpoints of services by any part of them."""
     words = request.query.get("q", "").strip()
     items, is_cut = find_rows(context, words, read_limit(request))
-    withdrawn = find_withdrawn_use(context, words, has_matches=bool(items))
+    withdrawn = find_withdrawn_use(context, words)
     return json_response(SearchResult(items, is_cut, withdrawn), context.state().index)

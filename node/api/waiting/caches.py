@@ -13,9 +13,10 @@ from node.health.service import HostName, parse_endpoint
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
 from node.responses.times import format_time
+from node.state.apply.health_evaluation import format_some
+from node.state.endpoints import why_needed
 from node.state.exposure import (
-    Publication,
-    find_address_rrsets,
+    Exposure,
     find_bypasses,
     find_exposure,
     find_publications,
@@ -23,11 +24,11 @@ from node.state.exposure import (
     server_bytes,
 )
 from node.state.model.command import Command
-from node.state.state import FormerRecord, ServiceState, State, find_publisher, iter_publishers
+from node.state.state import FormerRecord, ServiceState, State, find_publisher
 from node.state.write_caches import WriteScope, find_scope, find_write_records
 from node.util.capacity import Holder
-from node.zone.name import Name, from_text, iter_ancestors, plain
-from node.zone.rrset import AAAA, ANY, A, rdata_to_text, type_to_text
+from node.zone.name import Name, from_text, plain
+from node.zone.rrset import AAAA, ANY, A, type_to_text
 from raft.consensus.clocks import AGREEMENT_S, OFFSET_S_MAX
 
 RECORDS_MAX = 20
@@ -36,9 +37,6 @@ MARGIN_MS = 1_000
 """Resolvers count whole seconds, and servers get a change a moment after the time of its entry."""
 LATE_S = 3.0
 """A confirmation that takes longer has waited for a server that was behind."""
-ALL_ZONES_MAX = 200
-"""With more zones, secondaries cannot be asked for all of them in time."""
-_NAMES_SHOWN_MAX = 4
 
 
 async def confirm(context: ApiContext, client: str, zones: Collection[Name] | None) -> Confirmation:
@@ -93,35 +91,29 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     Changes up to ``after_index`` are left out. Raises ``ValueError``.
     """
     state = context.state()
-    parsed = parse_endpoint(server) if server else ""
-    published, rows = find_exposure(state, server) if server else ([], list(iter_former_records(state)))
-    rows = [row for row in rows if row.index > after_index]
+    all_rows = [] if server else [row for _, row in iter_former_records(state)]
+    exposure = find_exposure(state, server) if server else Exposure([], all_rows, set(), {}, [])
+    published, services = exposure.published[:RECORDS_MAX], sorted(exposure.services.items())
+    rows = [row for row in exposure.former if row.index > after_index]
+    folded_zones = {row.name for row in exposure.former if row.type == ANY}
+    hosts = {
+        plain(row.name) for row in published if row.type in (A, AAAA) and not find_publisher(state, row.name)
+    }
     return ServerUse(
-        str(parsed),
+        str(parse_endpoint(server)) if server else "",
         state.index,
-        [ServedRecord(plain(row.name), type_to_text(row.type), row.ttl) for row in published[:RECORDS_MAX]],
-        len(published),
+        [ServedRecord(plain(row.name), type_to_text(row.type), row.ttl) for row in published],
+        len(exposure.published),
         any(row.type != ANY for row in rows),
         _measure(context, rows, outages=find_outages(state.whole)),
-        _own_addresses(state, from_text(parsed.text)) if isinstance(parsed, HostName) else [],
-        _zones_to_confirm(state, {row.name for row in published} | {row.name for row in rows}),
-        _find_registrations(state, published[:RECORDS_MAX]),
+        exposure.own_addresses,
+        sorted(map(plain, exposure.zones | folded_zones)) if exposure.zones else [],
+        {host: plain(fqdn) for fqdn, keys in services for host in keys & hosts},
+        {plain(fqdn): reason for fqdn, keys in services if (reason := why_needed(state.services[fqdn], keys))},
     )
 
 
-def _find_registrations(state: State, published: Iterable[Publication]) -> dict[str, str]:
-    hosts = {
-        plain(row.name)
-        for row in published
-        if row.type in (A, AAAA) and find_publisher(state, row.name) is None
-    }
-    pairs = (
-        (host, plain(fqdn)) for fqdn, stored in state.services.items() for host in hosts if host in stored.hosts
-    )
-    return dict(sorted(pairs, reverse=True))
-
-
-def find_withdrawn_use(context: ApiContext, words: str, *, has_matches: bool) -> ServerUse | None:
+def find_withdrawn_use(context: ApiContext, words: str) -> ServerUse | None:
     """Return the use of the server that a search names, if it is out of DNS. Run it in a thread.
 
     Most host names in a search are not servers, so they count only if former records led to them.
@@ -130,11 +122,11 @@ def find_withdrawn_use(context: ApiContext, words: str, *, has_matches: bool) ->
         is_host = isinstance(parse_endpoint(words), HostName)
     except ValueError:
         return None
-    former_servers = (row.server for row in iter_former_records(context.state()))
-    if (is_host or not has_matches) and server_bytes(words) not in former_servers:
+    former_servers = (row.server for _, row in iter_former_records(context.state()))
+    if is_host and server_bytes(words) not in former_servers:
         return None
     use = find_use(context, words)
-    return None if use.published else use
+    return use if use.zones and not use.published else None
 
 
 async def confirm_if_ended(context: ApiContext, holder: Holder, words: str) -> dict[str, str] | None:
@@ -142,17 +134,13 @@ async def confirm_if_ended(context: ApiContext, holder: Holder, words: str) -> d
 
     Returns ``Confirmation.unconfirmed``, or None if it asked nobody.
     """
-    try:
-        parse_endpoint(words)
-    except ValueError:
-        return None
     if context.confirmations.take(holder):  # the search has its results also without a confirmation
         return None
     try:
-        use = await asyncio.to_thread(find_withdrawn_use, context, words, has_matches=True)
-        if use is None or use.cached.left_s:
+        use = await asyncio.to_thread(find_withdrawn_use, context, words)
+        if use is None or use.cached.left_s or use.needed_by:
             return None
-        return (await confirm(context, holder.name, set(map(from_text, use.zones)) or None)).unconfirmed
+        return (await confirm(context, holder.name, set(map(from_text, use.zones)))).unconfirmed
     finally:
         context.confirmations.release(holder)
 
@@ -165,19 +153,6 @@ def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> Cac
     rows = () if former is None else former.rows
     direct = (row for row in rows if row.server in servers or row.type == ANY)
     return _measure(context, (*direct, *find_bypasses(state, [(stored, key)])))
-
-
-def _own_addresses(state: State, host: Name) -> list[str]:
-    rrsets = find_address_rrsets(state, host)
-    return [rdata_to_text(rrset.type, rdata) for rrset in rrsets for rdata in rrset.rdatas]
-
-
-def _zones_to_confirm(state: State, names: set[Name]) -> list[str]:
-    if len(state.zones) <= ALL_ZONES_MAX:
-        return []
-    zones = {*state.zones, *(publisher.zone for _, publisher in iter_publishers(state))}
-    closest = (next(filter(zones.__contains__, iter_ancestors(name)), None) for name in names)
-    return sorted({plain(zone) for zone in closest if zone is not None})
 
 
 def seconds_until_noticed(context: ApiContext, index: int, command: Command) -> int:
@@ -238,6 +213,5 @@ def _find_remaining(state: State, scope: WriteScope) -> tuple[dict[str, str], li
             if (name, address) in withdrawn:
                 unconfirmed[f"service {plain(name)}"] = f"it still publishes {address}"
         if others:
-            more = f" and {len(others) - _NAMES_SHOWN_MAX} more" if len(others) > _NAMES_SHOWN_MAX else ""
-            warnings.append(f"{address} is still published at {', '.join(others[:_NAMES_SHOWN_MAX])}{more}")
+            warnings.append(f"{address} is still published at {format_some(others)}")
     return unconfirmed, warnings

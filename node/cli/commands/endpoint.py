@@ -157,9 +157,9 @@ def create_endpoint(session: Session, /, place: str, **options: object) -> None:
     reply = session.client.write("PUT", _path(fqdn, address), given_keys(options) or None)
     report(session.out, "added", f"endpoint {fqdn}/{address}", reply)
     if session.settings.wait:
-        from node.cli.endpoint_wait import wait_for_endpoint
+        from node.cli.endpoint_wait import wait_for_endpoints
 
-        wait_for_endpoint(session, fqdn, _key_of(address), reply["index"])
+        wait_for_endpoints(session, [(fqdn, _key_of(address))], reply["index"])
 
 
 @endpoint.command(
@@ -214,8 +214,7 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> 
     endpoint. With */ENDPOINT and --wait expired, it exits with 0 only when the server is safe to switch off,
     like qdns wait.
     """
-    reply = _override(session, places, "drain", for_s)
-    service_view.show_overrides(session.out, "drained", reply)
+    _override(session, places, "drain", "drained", for_s)
     session.undo_command = f"qdns endpoint undrain {shlex.join(places)}"
 
 
@@ -226,10 +225,12 @@ def drain(session: Session, /, places: tuple[str, ...], for_s: float | None) -> 
 def undrain(session: Session, places: tuple[str, ...]) -> None:
     """Clear a drain or a forced state.
 
-    The endpoints follow their health checks again.
+    The endpoints follow their health checks again. An undrained endpoint is new: while another one is up, it is
+    published only after fresh probes have found it up.
+
+    With --wait, the command returns when the endpoints are up and in DNS, or up as standbys. Otherwise it exits with 13.
     """
-    reply = _override(session, places, "release", None)
-    service_view.show_overrides(session.out, "undrained", reply)
+    _override(session, places, "release", "undrained")
 
 
 @endpoint.command(
@@ -258,8 +259,7 @@ def force(
     else:
         action, word = f"force-{verdict}", f"forced {verdict}"
         session.undo_command = f"qdns endpoint force {shlex.join(places)} auto"
-    reply = _override(session, places, action, for_s)
-    service_view.show_overrides(session.out, word, reply)
+    _override(session, places, action, word, for_s)
 
 
 @endpoint.command("heartbeat", example="qdns endpoint heartbeat www.example.org/192.0.2.12")
@@ -282,20 +282,25 @@ def heartbeat(session: Session, place: str) -> None:
 @write_options
 def failback(session: Session, places: tuple[str, ...]) -> None:
     """Publish endpoints that are on hold."""
-    reply = _override(session, places, "failback", None)
-    service_view.show_overrides(session.out, "back", reply)
+    _override(session, places, "failback", "back")
 
 
-def _override(session: Session, places: tuple[str, ...], action: str, for_s: float | None) -> OverridesChanged:
+def _override(
+    session: Session, places: tuple[str, ...], action: str, word: str, for_s: float | None = None
+) -> None:
     body: Json = {"endpoints": list(places), "action": action}
     if for_s is not None:
         body["for_s"] = for_s
     reply = decode_result(OverridesChanged, session.client.write("POST", "/v1/overrides", body))
+    service_view.show_overrides(session.out, word, reply)
     if action in ("drain", "force-down"):
         for row in reply.endpoints:
-            session.writes.drained.setdefault(row.service, set()).add(row.address)
+            session.writes.drained.setdefault(row.address, set()).add(row.service)
         session.writes.is_drain_of_servers = bool(reply.endpoints) and any(map(_is_in_all_services, places))
-    return reply
+    elif action == "release" and session.settings.wait:
+        from node.cli.endpoint_wait import wait_for_endpoints
+
+        wait_for_endpoints(session, [(row.service, row.address) for row in reply.endpoints], reply.index)
 
 
 def _is_in_all_services(place: str) -> bool:

@@ -17,10 +17,13 @@ from node.cli.session import Session
 def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     """Wait until a server is safe to switch off.
 
-    Exits with 0 when no answer and no resolver's cache has the address or host name, with 7 if it is still
-    published, and with 13 if a node, secondary or push target has not confirmed. A host name counts as
-    published while a record or service points to it, or another name has one of its addresses. Its own records
-    do not count.
+    Exits with 0 when no answer and no resolver's cache has the address or host name, and no service needs it.
+    A service needs its fallback, its endpoints that are not drained, and a drained one if the others have
+    failed. Exits with 6 if the server is unknown, with 7 if it is still published or needed, and with 13 if a
+    node, secondary or push target has not confirmed.
+
+    A host name counts as published while a record or service points to it, or another name has one of its
+    addresses. Its own records do not count.
 
     The command cannot see open connections, caches in applications, resolvers that serve expired answers, or
     glue at the parent zone.
@@ -34,13 +37,11 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     except ValueError as error:
         raise usage(str(error), "qdns wait 192.0.2.7") from None
     out = session.out
-    use, has_slept = cache_wait.wait_until_unused(session, [server], ExitCode.CONFLICT, is_dry_run=dry_run)
+    use = cache_wait.wait_until_unused(session, [server], ExitCode.CONFLICT, is_dry_run=dry_run)
     if use.own_addresses:
         session.warnings.append(f"{server} itself still has addresses: qdns wait {use.own_addresses[0]}")
     if use.cached.left_s:
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT
-    is_known = has_slept or use.is_remembered
-    reason = "Caches have forgotten it" if is_known else "No cache can have it, and no former record is known"
-    out.result(use, f"{reason}: it is safe to switch off.")
+    out.result(use, "Caches have forgotten it: it is safe to switch off.")
     return ExitCode.DONE

@@ -1,6 +1,7 @@
-"""``qdns endpoint create --wait all`` returns when the endpoint is up and in DNS."""
+"""With ``--wait``, ``qdns endpoint create`` and ``undrain`` return when the endpoint is up and in DNS."""
 
 from collections.abc import Callable
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -10,7 +11,7 @@ from node.cli import endpoint_wait
 from node.cluster.peers import PeerAnswer, Peers
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
-from tests.node.api.conftest import FakeCluster
+from tests.node.api.conftest import Api, FakeCluster
 from tests.node.cli.conftest import RunCommands
 
 CREATE = "endpoint create www.example.org/192.0.2.9 --wait all"
@@ -97,3 +98,31 @@ def test_host_name_without_a_check(run_commands: RunCommands) -> None:
         "endpoint create static.example.org/none.example.org --wait all",
     )
     assert (0, 13, True) == (found.code, missing.code, "it has no address" in missing.err)
+
+
+@pytest.mark.parametrize(("is_up", "code"), [(True, 0), (False, 13)])
+def test_undrain_waits_for_a_fresh_verdict(
+    run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause, is_up: bool, code: int
+) -> None:
+    cluster.vote("192.0.2.11", True)
+    on_pause(lambda: cluster.vote("192.0.2.11", is_up))
+    _, *results = run_commands("endpoint drain */192.0.2.11", *["endpoint undrain */192.0.2.11 --wait all"] * 2)
+    assert [(code, is_up)] * 2 == [(result.code, "is up and in DNS" in result.out) for result in results]
+
+
+def test_api_does_not_confirm_an_undrain_before_the_verdict(cluster: FakeCluster) -> None:
+    api, path = Api(cluster), "/v1/services/www.example.org/endpoints/192.0.2.11/drain?wait=all"
+    cluster.vote("192.0.2.11", True)
+    statuses = [api.call(method, path).status_code for method in ("PUT", "DELETE")]
+    cluster.vote("192.0.2.11", True)
+    assert [200, 202, 200] == [*statuses, api.call("DELETE", path).status_code]
+
+
+def test_next_heartbeat_may_take_a_lease(
+    run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause
+) -> None:
+    pauses = count(1)
+    on_pause(lambda: next(pauses) == 10 and cluster.vote("192.0.2.9", True))
+    assert [0, 0] == [
+        result.code for result in run_commands("service set www.example.org --check push://60s", CREATE)
+    ]

@@ -11,6 +11,7 @@ from node.cli import cache_wait
 from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.health.hosts import pack_address
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.state.model.class_types import ClientClass
@@ -27,7 +28,8 @@ from node.state.model.command_types import (
 from node.state.state import Accepted
 from node.util.egress import EgressPolicy
 from node.util.text import format_wait
-from node.zone.rrset import SOA
+from node.zone.name import from_text
+from node.zone.rrset import SOA, A, make_rrset
 from node.zone.zone import negative_ttl
 from raft.consensus.clocks import ClockStatus
 from tests.node.api.conftest import SEED, WWW, ZONE, FakeCluster, service
@@ -119,9 +121,10 @@ def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeC
     assert "example.org MX (TTL 60)" in host.err
 
 
-def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands) -> None:
-    (result,) = run_commands("wait www.example.org")
-    assert (0, f"warning: www.example.org itself still has addresses: qdns wait {ENDPOINT}\n") == (
+def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    put(cluster, "web1", SERVER, 60)
+    (result,) = run_commands("wait web1.example.org")
+    assert (0, f"warning: web1.example.org itself still has addresses: qdns wait {SERVER}\n") == (
         result.code,
         result.err,
     )
@@ -203,6 +206,91 @@ def test_whole_ttl_counts_without_an_agreed_time(
     assert (0, [61]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
 
 
+@pytest.mark.parametrize("server", ["192.0.2.1", "wbe1.example.org", "lb.example.net"])
+def test_unknown_server_is_not_safe(run_commands: RunCommands, server: str) -> None:
+    waited, found = run_commands(f"wait {server}", f"find {server}")
+    assert (6, False) == (waited.code, "safe" in waited.out + found.out)
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        (f"service set www.example.org --fallback {SERVER}", "it is the fallback"),
+        ("service set www.example.org --fallback web1.example.org", "it is the fallback"),
+        (f"endpoint create www.example.org/{SERVER}", "it is not drained"),
+    ],
+)
+def test_server_that_a_service_may_publish_is_not_safe(
+    run_commands: RunCommands, cluster: FakeCluster, line: str, reason: str
+) -> None:
+    cluster.vote(ENDPOINT, True)
+    put(cluster, "web1", SERVER, 60)
+    _, waited = run_commands(line, "wait web1.example.org")
+    assert (7, True) == (waited.code, f"www.example.org: {reason}" in waited.err)
+    if "web1" not in line:
+        _, waited, found = run_commands(
+            "record delete web1.example.org A --yes", f"wait {SERVER}", f"find {SERVER}"
+        )
+        assert (7, True, True) == (waited.code, reason in waited.err, reason in found.out)
+
+
+@pytest.mark.parametrize(
+    ("lines", "code"),
+    [
+        ([f"endpoint drain */{ENDPOINT} --wait expired"], 13),
+        ([f"{DRAIN} --wait expired"], 13),
+        ([DRAIN, f"wait {ENDPOINT}"], 7),
+        ([f"endpoint delete www.example.org/{ENDPOINT} --yes", f"wait {ENDPOINT}"], 7),
+    ],
+)
+def test_other_server_dies_during_the_wait(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, lines: list[str], code: int
+) -> None:
+    sleeper.meanwhile.append(lambda: cluster.vote("192.0.2.11", False))
+    *_, result, found = run_commands(*lines, f"find {ENDPOINT}")
+    assert (code, [31]) == (result.code, sleeper.sleeps)
+    assert all("no other endpoint is healthy" in text for text in (result.err, found.out))
+
+
+def test_service_that_is_emptied_on_purpose_needs_no_server(run_commands: RunCommands) -> None:
+    assert 0 == run_commands("endpoint drain */* --allow-empty --wait expired")[0].code
+
+
+def test_server_with_its_own_record(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
+    put(cluster, "web1", ENDPOINT, 3600)
+    _, by_address, by_name = run_commands(DRAIN, f"wait {ENDPOINT}", "wait web1.example.org")
+    assert (7, True) == (by_address.code, by_address.err.endswith(" wait web1.example.org\n"))
+    assert (0, [31]) == (by_name.code, sleeper.sleeps)
+
+
+@pytest.mark.parametrize(("address", "seconds"), [("10.0.0.0", 31), (ENDPOINT, 3001)])
+def test_busy_zone_counts_only_if_it_had_the_server(
+    run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper, address: str, seconds: int
+) -> None:
+    run_commands("zone create other.test --ns ns.example.net")
+    zone = from_text("other.test")
+    for network in (0, 1):
+        addresses = [address if network == 0 else "10.1.0.0"]
+        addresses += (f"10.{network}.{1 + number // 200}.{number % 200}" for number in range(400))
+        changes = (
+            PutRRset(make_rrset(from_text(f"n{number}.other.test"), A, 3000, [pack_address(text)]))
+            for number, text in enumerate(addresses)
+        )
+        assert isinstance(cluster.do(ChangeZone(zone, tuple(changes))), Accepted)
+    assert pack_address(address) not in {row.server for row in cluster.state.former_records[zone].rows}
+    assert (0, [seconds]) == (run_commands(DRAIN, f"wait {ENDPOINT}")[1].code, sleeper.sleeps)
+
+
+def test_push_target_of_another_zone_is_not_asked(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands("zone create other.test --ns ns.example.net")
+    cluster.do(
+        TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (from_text("other.test"),), records="all"))
+    )
+    cluster.do(ControlPush("knot", "pause"))
+    results = run_commands(f"endpoint drain */{ENDPOINT} --wait expired", f"wait {ENDPOINT}")
+    assert [0, 0] == [result.code for result in results]
+
+
 # --- --wait expired -------------------------------------------------------------------------------
 
 
@@ -275,6 +363,9 @@ def test_drain_waits_for_what_answered_before_the_service(
 def test_wait_counts_the_cname_that_a_service_replaced(
     run_commands: RunCommands, cluster: FakeCluster, verb: str
 ) -> None:
+    put(cluster, "old", "192.0.2.99", 0)
+    put(cluster, "old", "192.0.2.98", 0)
+    cluster.now_ms += 1_000
     put(cluster, "shop", "lb.example.net.", 1800, "CNAME")
     *_, endpoint, unrelated = run_commands(
         f"service create shop.example.org {SERVER} 192.0.2.13 --replace --check none",
@@ -367,6 +458,7 @@ def test_old_name_server_of_an_imported_zone(
     monkeypatch.setattr("tests.node.cli.conftest.serve_api", partial(serve, dns__monitor=monitor))
     put(cluster, "old", "104.236.51.134", 60)
     run_commands("record add example.org NS old.example.org.")
+    move_mail(cluster, 0)
     written, waited = run_commands(f"{DRAIN} --wait all", f"wait {SERVER}")
     for result in (written, waited):
         assert 13 == result.code

@@ -296,6 +296,11 @@ def test_drained_endpoint_is_cached_and_then_safe(api: Api, monkeypatch: pytest.
     api.get(search)  # the TTL starts again, as the target may have had the address until now
     api.cluster.now_ms += 60_000
     assert "192.0.2.10 is safe to switch off" in text(api.get(search).text)
+    assert "safe to switch off" not in text(api.get("/search?q=192.0.2.1").text)
+    for address in ("192.0.2.11", "2001:db8::12"):
+        api.cluster.vote(address, False)
+    shown = text(api.get(search).text)
+    assert (True, False) == ("www.example.org still needs 192.0.2.10" in shown, "safe to switch off" in shown)
 
 
 @pytest.mark.parametrize("key", ["192.0.2.7", "web.example.org"])

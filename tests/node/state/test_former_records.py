@@ -31,6 +31,7 @@ from tests.support.state.hosts import (
     SETTINGS,
     HostCluster,
     alias,
+    cached_until_ms,
     pool,
     put_alias,
     record,
@@ -58,7 +59,7 @@ def published(state: State, server: str = SERVER) -> list[str]:
 def cached_s(log: HostCluster, server: str = SERVER) -> float:
     """Return the seconds until caches have forgotten a server that is not published."""
     assert [] == published(log.state, server)
-    return max(0, find_exposure(log.state, server).until_ms - log.now_ms) / 1000
+    return max(0, cached_until_ms(log.state, server) - log.now_ms) / 1000
 
 
 def test_removed_address_is_cached_for_its_ttl(log: HostCluster) -> None:
@@ -197,13 +198,13 @@ def test_records_of_classes() -> None:
     assert ["mail.example.org A"] == published(cluster.state, "10.0.0.25")
     cluster.do(for_class("office", "mail", "A"), at_ms=5_000)
     exposure = find_exposure(cluster.state, "10.0.0.25")
-    assert ([], 65_000) == (exposure.published, exposure.until_ms)
+    assert ([], 65_000) == (exposure.published, exposure.former[0].until_ms)
 
 
 def test_signing_lowers_the_ttl_of_records_of_classes() -> None:
     cluster = with_classes()
     cluster.do(SIGN, at_ms=5_000)
-    assert 65_000 == find_exposure(cluster.state, "10.0.0.25").until_ms
+    assert 65_000 == cached_until_ms(cluster.state, "10.0.0.25")
 
 
 def test_alias_loses_the_records_of_classes_with_its_target() -> None:
@@ -246,7 +247,7 @@ def test_rows_that_do_not_fit_keep_their_ends(log: HostCluster) -> None:
         ends[address] = log.now_ms + 1000 * ttl
     log.do(record(WWW, "A"))
     assert len(log.state.former_records[ORG].rows) <= ROWS_MAX + RECENT_ROWS_MAX + 1
-    assert all(find_exposure(log.state, address).until_ms >= end for address, end in ends.items())
+    assert all(cached_until_ms(log.state, address) >= end for address, end in ends.items())
     loaded = snapshot.load(snapshot.dump(log.state, is_sorted=False))
     assert (log.state.former_records, log.state.zones) == (loaded.former_records, loaded.zones)
 
@@ -291,7 +292,7 @@ def test_view_has_only_its_zones(log: HostCluster) -> None:
     log.do(put("www", OTHER))
     own, foreign = (update_view(ZoneView(readable=frozenset({zone})), log.state) for zone in (ORG, COM))
     assert find_exposure(own, SERVER).former
-    assert ([], []) == find_exposure(foreign, SERVER) == find_exposure(foreign, OTHER)
+    assert ([], [], set(), {}, []) == find_exposure(foreign, SERVER) == find_exposure(foreign, OTHER)
 
 
 def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostCluster) -> None:
@@ -299,7 +300,7 @@ def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostClu
     log.do(put("www", OTHER, ttl=100_000))
     state = restore(log.state).state
     assert [(ANY, 100_000)] == [(row.type, row.ttl) for row in state.former_records[ORG].rows]
-    assert 1_000 + 100_000_000 == find_exposure(state, SERVER).until_ms
+    assert 1_000 + 100_000_000 == cached_until_ms(state, SERVER)
 
 
 def test_ds_waits_for_a_ttl_that_has_fallen() -> None:

@@ -6,6 +6,7 @@ from typing import Any
 from node.health.check import NO_CHECK, Check
 from node.health.hosts import HostState
 from node.health.service import Endpoint, EndpointAddress, HostName, IpAddress, Service
+from node.state.exposure import find_exposure
 from node.state.machine import apply
 from node.state.model.command import (
     AddressReport,
@@ -64,6 +65,11 @@ def pool(name: str, *addresses: str, check: Check = Check("tcp", 80), **fields: 
 
 def unchecked(name: str, *addresses: str, **fields: Any) -> PutService:
     return pool(name, *addresses, check=NO_CHECK, **fields)
+
+
+def cached_until_ms(state: State, server: str) -> int:
+    """Return when caches have forgotten the former records of a server; 0 if there are none."""
+    return max((row.until_ms for row in find_exposure(state, server).former), default=0)
 
 
 def record(name: str, type_: str, *texts: str, zone: Name | None = None) -> ChangeZone:

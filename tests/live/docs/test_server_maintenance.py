@@ -31,12 +31,12 @@ class Guide:
         self.node = node
         self.page = ROOT / "docs" / "guides" / f"{page}.md"
         self._network = f"127.45.{number}"
-        self.zone = f"{page}.test"
+        self.zone = f"{page}-{number}.test"
         self.port = free_port()
         self.servers = {host: WebServer(f"{self._network}.{host}", self.port) for host in (7, 8, 9)}
 
     def localize(self, text: str) -> str:
-        text = text.replace("203.0.113.10", "192.0.2.7")
+        text = text.replace("203.0.113.10", "192.0.2.7").replace("203.0.113.11", "192.0.2.8")
         text = text.replace("example.com", self.zone).replace("192.0.2", self._network)
         text = text.replace("http://127.0.0.1:7380", self.node.api)
         return text.replace("https://{}", f"http://{{}}:{self.port}")
@@ -107,17 +107,17 @@ def _guide(node: systems.System, request: pytest.FixtureRequest) -> Iterator[Gui
 @pytest.mark.parametrize("guide", [("patch-server", 1)], indirect=True)
 def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
     page = (ROOT / "docs" / "guides" / "patch-server.md").read_text()
-    drain, undrain = re.findall(r"^\$ (qdns endpoint .* --wait .*)", page, re.MULTILINE)
+    drain, undrain = re.findall(r"^\$ (qdns endpoint .* --(?:reason|wait) .*)", page, re.MULTILINE)
     guide.run(
         "qdns service create www.example.com 192.0.2.7 192.0.2.8 --check 'https://{}/health' --ttl 3\n"
-        "qdns record set example.com ALIAS www.example.com"
+        "qdns record set example.com ALIAS www.example.com\n"
+        "qdns record set web1.example.com A 192.0.2.7 --ttl 1h"
     )
     guide.wait_until_up("www.example.com")
     assert "ssh" not in guide.step("patch", 7)
 
     cached_until_s = guide.cached_until_s("example.com")
     guide.run(drain)
-    assert cached_until_s <= time.monotonic()
     assert {8} == guide.hosts("example.com")
     guide.run("qdns endpoint drain '*/192.0.2.8' && exit 1; test $? = 7")
 
@@ -125,20 +125,23 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
     calls, marker = tmp_path / "calls", tmp_path / "patching"
     ssh = f'ssh() {{ echo >> {calls}; eval "${{2//\\/run/{tmp_path}}}"; }}; apt-get() {{ :; }}; reboot() {{ :; }}\n'
     guide.run(ssh + guide.block("patch"))
-    back = guide.block("back").replace(f"https://www.{guide.zone}", f"http://www.{guide.zone}:{guide.port}")
+    assert cached_until_s <= time.monotonic()
 
-    def expect_another_round(when: str) -> None:
-        count = len(calls.read_text())
-        wait_until(lambda: len(calls.read_text()) >= count + 2, f"the script goes on waiting {when}")
-        assert {8} == guide.hosts("example.com")
+    def is_waiting_for_probes() -> bool:
+        return (
+            json.loads(guide.run("qdns endpoint show www.example.com/192.0.2.7 --json"))["states"][0]["reason"]
+            == "new"
+        )
 
     with ThreadPoolExecutor() as pool:
-        script = pool.submit(guide.run, f"{ssh}{back}\n{undrain}")
+        script = pool.submit(guide.run, f"{ssh}{guide.block('back')}\n{undrain}")
         try:
-            expect_another_round("while the server has yet to stop")
+            wait_until(lambda: len(calls.read_text()) >= 3, "the script waits while the server has yet to stop")
+            assert {8} == guide.hosts("example.com")
             guide.servers[7].stop()
             marker.unlink()
-            expect_another_round("while the web server has yet to start")
+            wait_until(is_waiting_for_probes, "the script waits while the web server has yet to start")
+            assert {8} == guide.hosts("example.com")
         finally:
             marker.unlink(missing_ok=True)
             guide.servers[7].stop()
@@ -147,10 +150,56 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
     assert {7, 8} == guide.hosts("example.com")
 
 
+@pytest.mark.parametrize("guide", [("patch-server", 4)], indirect=True)
+def test_rolling_deploy_of_a_broken_release_stops_at_the_first_server(guide: Guide, tmp_path: Path) -> None:
+    guide.run(
+        "qdns service create www.example.com 192.0.2.7 192.0.2.8 --check 'https://{}/health' --ttl 2\n"
+        "qdns record set web1.example.com A 192.0.2.7 --ttl 1h\n"
+        "qdns record set web2.example.com A 192.0.2.8 --ttl 1h"
+    )
+    guide.wait_until_up("www.example.com")
+    # This ssh returns as soon as the test has broken the server, so the last probes before the undrain were good.
+    ssh = f"ssh() {{ touch {tmp_path}/$1; until test -e {tmp_path}/$1.broken; do sleep 0.01; done; }}\n"
+    cached_until_s: dict[int, float] = {}
+    visited: set[int] = set()
+    failures: list[int] = []
+
+    def visit() -> None:
+        """Request a page from each server that a resolver may have."""
+        until_s = guide.cached_until_s("www.example.com")
+        cached_until_s.update(dict.fromkeys(guide.hosts("www.example.com"), until_s))
+        for host in [host for host, end_s in cached_until_s.items() if end_s > time.monotonic()]:
+            visited.add(host)
+            try:
+                requests.get(f"http://{guide.servers[host].address}:{guide.port}/", timeout=30)
+            except requests.ConnectionError:
+                failures.append(host)
+
+    def has_ended() -> bool:
+        for name, host in (("web1", 7), ("web2", 8)):
+            if (tmp_path / name).exists():
+                guide.servers[host].stop()
+                (tmp_path / f"{name}.broken").touch()
+        visit()
+        return script.done()
+
+    visit()
+    with ThreadPoolExecutor() as pool:
+        script = pool.submit(guide.run, f"{ssh}{guide.block('deploy').rstrip()} || echo exit code $?")
+        try:
+            wait_until(has_ended, "the deploy has ended", timeout_s=120)
+        finally:
+            (tmp_path / "web1.broken").touch()
+            (tmp_path / "web2.broken").touch()
+    assert "exit code 13" in script.result()
+    assert (True, False) == ((tmp_path / "web1").exists(), (tmp_path / "web2").exists())
+    assert ({7, 8}, [], {8}) == (visited, failures, guide.hosts("www.example.com"))
+
+
 @pytest.mark.parametrize("guide", [("move-server", 2)], indirect=True)
 def test_move_a_server(guide: Guide) -> None:
     page = guide.page.read_text()
-    page = page.replace("203.0.113.11", "192.0.2.8").replace("{}:80", f"{{}}:{guide.port}")
+    page = page.replace("{}:80", f"{{}}:{guide.port}")
     convert, add, drain, remove, wait = re.findall(r"^\$ (qdns .*)", page, re.MULTILINE)[:5]
     guide.run("qdns record set shop.example.com A 192.0.2.7 --ttl 12")
     cached_until_s = guide.cached_until_s("shop.example.com")

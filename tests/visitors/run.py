@@ -118,6 +118,9 @@ class Run:
                 is_new = not pool.is_created and not (inner and inner.is_checked and row.host in pool.proven)
                 target = targets[endpoint.key] = pool.targets.get(endpoint.key, Target("", is_new))
                 target.host = row.host or endpoint.key
+                if target.undrained_index != row.undrained_index:  # good probes from before do not count
+                    target.undrained_index, target.is_new = row.undrained_index, True
+                    target.is_up = None if target.is_up else target.is_up
             pool.targets, pool.is_created = targets, False
             pool.is_frozen_down = stored.is_down
             hosts = {key: row.host or key for key, row in stored.endpoints}

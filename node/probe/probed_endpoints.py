@@ -159,7 +159,13 @@ def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:
     rows = [
         (key, state.host, state.undrained_index) for key, state in stored.endpoints if state.presence != "gone"
     ]
-    return stored.service, stored.replaced, stored.limited, rows, [host.sources for host in stored.hosts.values()]
+    return (
+        stored.service,
+        stored.replaced,
+        stored.limited,
+        rows,
+        [host.sources for host in stored.hosts.values()],
+    )
 
 
 def _reference(text: str) -> EndpointProbe:

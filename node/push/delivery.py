@@ -21,7 +21,7 @@ import msgspec
 
 from node.push.desired_rrsets import RRSETS_MAX, DesiredRRset, Key, ZonePlan, desired_rrsets, too_large
 from node.push.errors import PushError
-from node.state.former_records import ROWS_MAX, rrset_losses
+from node.state.former_records import rrset_losses
 from node.state.model.command_types import Target
 from node.state.state import State, count_publishers
 from node.util.threads import run_in_own_thread
@@ -44,6 +44,8 @@ READINGS_MAX = 4
 POSTPONED = "postponed"
 REFUSED_MAX = 200
 """Number of refusals that end a delivery; the next one begins with the records that were not sent."""
+FORMER_MAX = 2_000
+"""Maximum number of replaced records that a report names, so that it fits into an entry. Others count as their zones."""
 
 ServerRRsets = dict[Key, RRset | PushError]
 """RRsets of a server by name and type, or the error if they cannot be read or compared."""
@@ -189,7 +191,7 @@ def _note_former(former: FormerTtls, zone: Name, change: PushReplacement, open_t
     losses = rrset_losses(msgspec.structs.replace(change.before, ttl=ttl), change.after)
     # Without losses, resolvers have the RRset without its new records.
     for name, type_, server, _ in losses or [(change.name, change.type, b"", ttl)]:
-        key = (zone, name, type_, server) if len(former) < ROWS_MAX else (zone, zone, ANY, b"")
+        key = (zone, name, type_, server) if len(former) < FORMER_MAX else (zone, zone, ANY, b"")
         former[key] = max(ttl, former.get(key, 0))
 
 

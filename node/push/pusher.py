@@ -8,11 +8,13 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from itertools import islice
 
 import structlog
 
 from node.push.clients import create_threaded_client, credential
 from node.push.delivery import (
+    FORMER_MAX,
     CheckCurrent,
     DeliveryOptions,
     PushClient,
@@ -368,7 +370,8 @@ class Pusher:
         if plan is None:
             return
         if await self._report(schedule, plan, True, detail):
-            schedule.unreported, schedule.reported_code, schedule.former = None, "", {}
+            schedule.former = dict(islice(schedule.former.items(), 2 * FORMER_MAX, None))
+            schedule.unreported, schedule.reported_code = None, ""
             schedule.failures, schedule.retry_at = 0, 0.0
         else:
             self._note_failure(schedule, None)
@@ -376,7 +379,8 @@ class Pusher:
     async def _report(self, schedule: TargetSchedule, plan: int, ok: bool, detail: str) -> bool:
         """Record the result of an attempt in the log; return whether that is settled."""
         failures, failed = (failures_of(schedule), len(schedule.failed)) if ok else ((), 0)
-        former = tuple(PushedOver(*key, ttl) for key, ttl in schedule.former.items()) if ok else ()
+        ttls = islice(schedule.former.items(), 2 * FORMER_MAX if ok else 0)
+        former = tuple(PushedOver(*key, ttl) for key, ttl in ttls)
         report = ReportPush(schedule.target.name, self._node, plan, ok, detail, failures, failed, former)
         outcome = await self._propose(report)
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted | Refused)

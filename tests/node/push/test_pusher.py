@@ -19,6 +19,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.draft import REMOVED_RECORDS_MAX
 from node.state.exposure import find_exposure
 from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, PutZone
+from node.state.model.command_types import ReportPush
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Outcome
@@ -564,3 +565,13 @@ def test_removal_of_most_addresses_is_pushed() -> None:
         await until(lambda: nodes.server.rdatas() == addresses("192.0.2.1"), "seven addresses are removed")
 
     run_pushers(scenario, with_target(*all_addresses))
+
+
+def test_large_push_prolongs_only_the_waits_for_its_servers() -> None:
+    former = tuple(
+        PushedOver(ZONE, WWW, A, bytes((10, 0, *divmod(number, 256))), 3600) for number in range(400)
+    )
+    log = with_target("192.0.2.1")
+    log.do(ReportPush("far", FIRST, log.state.index, ok=True, former=former))
+    assert [3600] == [row.ttl for row in find_exposure(log.state, "10.0.0.1").former]
+    assert [] == find_exposure(log.state, "198.51.100.7").former

@@ -58,8 +58,12 @@ def for_machine(
     dns_port: int,
     role: str,
     others: Sequence[Mapping[str, str]],
+    more_dns: Sequence[str] = (),
 ) -> str:
-    """Return the text of cluster.toml for a machine; ``others`` are the ``[[nodes]]`` through which it finds its cluster."""
+    """Return the text of cluster.toml for a machine.
+
+    ``others`` are the ``[[nodes]]`` through which it finds its cluster. It also answers DNS queries at ``more_dns``.
+    """
     data = copy.deepcopy(dict(tables))
     own = {"name": machine.name, "raft": machine.raft, "api": machine.api}
     if machine.site:
@@ -86,7 +90,7 @@ def for_machine(
     data["cluster"]["node"] = machine.name
     data["nodes"] = [own, *others]
     data.setdefault("raft", {})["data_dir"] = str(machine.data_root / NODE_PLACEHOLDER)
-    data.setdefault("dns", {})["listen"] = [dns_address]
+    data.setdefault("dns", {})["listen"] = [dns_address, *more_dns]
     return _HEAD + toml_document(data)
 
 

@@ -230,6 +230,17 @@ def is_assigned(address: str) -> bool:
     return True
 
 
+def source_address(destination: str) -> str | None:
+    """Return the address from which this machine would reach a host, None without a route. Nothing is sent."""
+    try:
+        family, kind, _, _, address = socket.getaddrinfo(destination, API_PORT, type=socket.SOCK_DGRAM)[0]
+        with socket.socket(family, kind) as probe:
+            probe.connect(address)
+            return str(probe.getsockname()[0])
+    except OSError:
+        return None
+
+
 _IP_FREEBIND = 15  # Linux, also for IPv6 sockets
 
 

@@ -29,10 +29,10 @@ from node.cli.machine.installation import (
     MachineOptions,
     check_config,
     machine_options,
+    more_dns_addresses,
     own_certificate_files,
     parse_name,
     private_address_failure,
-    source_address,
 )
 from node.cli.machine.join_token import create_join_token
 from node.cli.main import Command
@@ -52,6 +52,7 @@ from node.util.addresses import (
     node_hosts,
     parse_node_address,
     port_of,
+    source_address,
 )
 from node.util.join_token import join_command
 from node.util.text import pluralize
@@ -377,7 +378,7 @@ def _create_first_node(
         admin_token, setup_code = _new_admin_token(), _new_setup_code()
         tables = tomli.loads(_cluster(cluster) + _api(admin_token, setup_code))
         tables["cluster"]["tls"]["ca_key"] = "tls/ca.key"
-        text = for_machine(tables, machine, dns_port, "voter", ())
+        text = for_machine(tables, machine, dns_port, "voter", (), more_dns_addresses(machine, dns_port))
         config = check_config(text, installation.directory)
         files = _first_node_files(config)
         files[installation.directory / ADMIN_TOKEN] = NewFile(f"{admin_token}\n".encode(), PRIVATE)

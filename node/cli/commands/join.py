@@ -36,9 +36,9 @@ from node.cli.machine.installation import (
     MachineOptions,
     check_config,
     machine_options,
+    more_dns_addresses,
     own_certificate_files,
     private_address_failure,
-    source_address,
 )
 from node.cli.machine.join_token import parse_join_token
 from node.cli.main import Command
@@ -51,7 +51,7 @@ from node.config.secret import SecretError
 from node.responses.nodes import Admission, JoinInfo
 from node.responses.problem_summary import cluster_health
 from node.responses.status import ClusterStatus
-from node.util.addresses import API_PORT, host_of, is_host_name, parse_node_address, port_of
+from node.util.addresses import API_PORT, host_of, is_host_name, parse_node_address, port_of, source_address
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.join_token import JoinTokenText, ca_certificates, pin_of
 from node.util.text import pluralize
@@ -320,7 +320,8 @@ def _files(
 ) -> dict[Path, NewFile]:
     """Return the files of the new node, with the configuration as the last. Raises ``Failure``."""
     machine = dataclasses.replace(machine, site=admission.site)
-    text = for_machine(tomli.loads(admission.configuration), machine, dns_port, admission.role, admission.nodes)
+    tables, more_dns = tomli.loads(admission.configuration), more_dns_addresses(machine, dns_port)
+    text = for_machine(tables, machine, dns_port, admission.role, admission.nodes, more_dns)
     config = check_config(text, installation.directory)
     if config.cluster.tls is None or config.api.tls is None:
         raise ValueError("[cluster] or [api] has no tls")

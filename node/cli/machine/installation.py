@@ -4,6 +4,7 @@ import contextlib
 import ipaddress
 import os
 import pwd
+import re
 import shlex
 import socket
 import subprocess
@@ -35,12 +36,14 @@ from node.responses.node_status import NodeStatus
 from node.util.addresses import (
     API_PORT,
     host_of,
+    is_any,
     is_assigned,
     is_host_name,
     is_loopback,
     join,
     parse_node_address,
     port_of,
+    source_address,
 )
 from node.util.field_types import WORD
 from raft.storage.set_aside import data_names
@@ -58,6 +61,8 @@ LEADER_TIMEOUT_S: Final = 30.0
 CATCH_UP_TIMEOUT_S: Final = 3600.0
 POLL_S: Final = 0.1
 _SOCKET_PATH_BYTES_MAX = 107
+_IPV6_PASSING = 0x01 | 0x20
+"""The flags of temporary (RFC 8981) and deprecated addresses in /proc/net/if_inet6."""
 _NO_LEADER = "the node has no contact with the leader; check that the firewalls let the nodes reach each other's Raft port"
 _PORT = click.IntRange(1, 65535)
 
@@ -92,15 +97,38 @@ def parse_name(text: str, where: str) -> str:
     return text
 
 
-def source_address(destination: str) -> str | None:
-    """Return the address from which this machine would reach a host, None without a route. Nothing is sent."""
-    try:
-        family, kind, _, _, address = socket.getaddrinfo(destination, RAFT_PORT, type=socket.SOCK_DGRAM)[0]
-        with socket.socket(family, kind) as probe:
-            probe.connect(address)
-            return str(probe.getsockname()[0])
-    except OSError:
-        return None
+def _machine_addresses() -> list[str]:
+    """Return the lasting IP addresses of this machine, as far as Linux lists them."""
+    addresses = []
+    with contextlib.suppress(OSError):
+        addresses += re.findall(r"(\S+)\n\s+/32 host LOCAL", Path("/proc/net/fib_trie").read_text())
+        for line in Path("/proc/net/if_inet6").read_text().splitlines():
+            digits, _, _, _, flags, _ = line.split()
+            if not int(flags, 16) & _IPV6_PASSING:
+                addresses.append(str(ipaddress.IPv6Address(int(digits, 16))))
+    return addresses
+
+
+def more_dns_addresses(machine: LocalMachine, port: int) -> list[str]:
+    """Return the other free addresses at which queries from the Internet may arrive, as ``ip:port``.
+
+    A wildcard would be simpler, but systemd-resolved has port 53 on a loopback address of many machines.
+    """
+    own = machine.bind or machine.host
+    if is_loopback(own):
+        return []
+    hosts = [host for host in _machine_addresses() if ipaddress.ip_address(host).is_global]
+    hosts += filter(None, [source_address("192.0.2.1")])  # NAT forwards to the address of the default route
+    # A family needs no more if the node has a wildcard or a public address in it. Other nodes may have the rest.
+    if is_host_name(own) or is_any(own) or ipaddress.ip_address(own).is_global:
+        hosts = [host for host in hosts if (":" in host) != (":" in own)]
+    free = []
+    for host in dict.fromkeys(hosts):
+        address = join(host, port)
+        is_taken = any(local_cluster.unavailable_addresses(machine.name, [("udp", address), ("tcp", address)]))
+        if host != own and not is_loopback(host) and not is_taken:
+            free.append(address)
+    return free
 
 
 def private_address_failure(address: str) -> Failure:
@@ -193,7 +221,9 @@ class Installation:
         )
 
     def show_control(self, out: Printer) -> None:
-        """Print how the running node is stopped and started."""
+        """Print where else the running node answers, and how it is stopped and started."""
+        if more_dns := self._local_cluster.members[0].dns[1:]:
+            out.line(f"It also answers at {', '.join(more_dns)}; see [dns] listen in {self.config_path}.")
         if self.uses_systemd:
             out.line(f"It runs under systemd: systemctl status {SERVICE}")
             return

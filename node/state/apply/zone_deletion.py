@@ -1,0 +1,29 @@
+"""Keep the zones that other zones depend on."""
+
+from node.state.apply.health_evaluation import format_some
+from node.state.draft import Draft
+from node.state.name_servers import all_name_servers, own_addresses
+from node.state.state import Refused, zone_above
+from node.zone.budget import scan
+from node.zone.name import plain
+
+
+def refuse_lost_name_servers(draft: Draft) -> Refused | None:
+    """Refuse to delete a zone with the addresses of name servers that remaining zones use."""
+    # A catalog that drops a member follows its primary, and nobody would read the refusal.
+    if not draft.deleted or draft.entry.command.is_automatic:
+        return None
+    scan(draft.state.zones, steps_each=5)
+    for server, users in sorted(all_name_servers(draft.state).items()):
+        home = draft.base.zones.get(server) or zone_above(draft.base, server)
+        if home is None or home.name in draft.state.zones or not own_addresses(draft.base, server):
+            continue
+        # A limited client must not learn the names of other zones.
+        names = "other zones" if draft.entry.has_small_budget else format_some(sorted(map(plain, users)))
+        return draft.refused(
+            "conflict",
+            f"the zone {plain(home.name)} has the address of {plain(server)}, a name server of {names}",
+            f"give them other name servers with qdns zone set ZONE --ns NAME; if {plain(home.name)} has moved "
+            f"to other servers, first delete the address records of {plain(server)} here",
+        )
+    return None

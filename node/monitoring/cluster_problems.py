@@ -35,6 +35,7 @@ from node.monitoring.replication_problems import (
     find_quorum_problems,
     find_replication_problems,
     find_restore_problems,
+    find_site_problems,
 )
 from node.monitoring.service_problems import (
     find_denial_problems,
@@ -110,6 +111,7 @@ def find_problems(
         *find_restore_problems(state),
         *find_replication_problems(nodes),
         *find_quorum_problems(replica, own),
+        *find_site_problems(state),
         *member_problems,
         *(_summarize(replica_problems) if is_for_people else replica_problems),
         *fault_problems,

@@ -1,6 +1,6 @@
 """Problems of the replicated log: no quorum, lost entries, and nodes with different data."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Literal
 
@@ -137,6 +137,20 @@ def find_replication_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
                 "confirmed changes of the whole cluster: next time, use qdns node replace"
             )
             yield problem_row("entries_lost", "warning", text, "qdns node show", name)
+
+
+def find_site_problems(state: State) -> Iterator[StatusProblem]:
+    """Report a site whose loss leaves no majority. Voters that are all at one site are not meant to survive that."""
+    voters = len(state.members)
+    by_site = Counter(member.site for member in state.members)
+    for site, count in sorted(by_site.items()):
+        # A cluster of two has no majority without either node, wherever they are.
+        if site and 1 < count < voters <= 2 * count:
+            text = (
+                f"{count} of {voters} voters are at the site {site}: if it fails, the others have no quorum, "
+                "and dead servers stay in DNS; spread the voters over three sites"
+            )
+            yield replace(problem_row("site_holds_quorum", "warning", text, "qdns node list"), subject=site)
 
 
 def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[StatusProblem]:

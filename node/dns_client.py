@@ -25,7 +25,7 @@ from node.zone.rrset import dnspython_name
 ServerAddress = tuple[str, int]
 """An IP address and a port."""
 
-NOERROR, NXDOMAIN = 0, 3
+NOERROR, NXDOMAIN, REFUSED = 0, 3, 5
 UDP_PAYLOAD_BYTES = 1232
 """Size of a datagram that queries with EDNS permit; it fits into any IPv6 path without fragments."""
 _HEADER_BYTES = 12
@@ -309,11 +309,16 @@ async def ask(
     return response
 
 
-async def exchange_udp(message: bytes, server: ServerAddress, timeout_s: float) -> bytes:
-    """Send a datagram and return the first one with the same ID. Raises ``OSError`` or ``TimeoutError``."""
+async def exchange_udp(message: bytes, server: ServerAddress, timeout_s: float, hops: int = 0) -> bytes:
+    """Send a datagram and return the first one with the same ID. Raises ``OSError`` or ``TimeoutError``.
+
+    ``hops`` limits how far an IPv4 datagram travels.
+    """
     loop = asyncio.get_running_loop()
     with socket.socket(socket.AF_INET6 if ":" in server[0] else socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
+        if hops:
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, hops)
         await loop.sock_connect(sock, server)  # a closed port is an error at once
         await loop.sock_sendall(sock, message)
         async with asyncio.timeout(timeout_s):

@@ -1,22 +1,42 @@
 """Ask the parent zones where they delegate our zones, and whether those servers run.
 
-Each voter asks for itself and keeps the results in memory, so they cost no log entries.
+Each voter asks for itself and keeps the results in memory, so they cost no log entries. The checks only report.
+The steps of DNSSEC keys depend on a stricter question, which ``signing_tasks`` puts to all servers of the parent.
 """
 
 import asyncio
+import contextlib
 import errno
 import heapq
 import ipaddress
 import time
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
+from concurrent.futures import CancelledError
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import chain
-from typing import Any, TypeVar
+from itertools import chain, islice
+from typing import Any, Literal, TypeVar
 
 from node.cluster.cluster import Cluster
-from node.cluster.parent_ds import LOOKUP_TIMEOUT_S, QUERY_TIMEOUT_S, ask_ds, find_parent_servers
-from node.dns_client import NOERROR, NXDOMAIN, BadResponse, LookupFailed, ask, resolve_addresses
+from node.cluster.parent_ds import (
+    LOOKUP_TIMEOUT_S,
+    QUERY_TIMEOUT_S,
+    DsUnknown,
+    ask_ds,
+    find_parent_ds,
+    find_parent_servers,
+)
+from node.dns_client import (
+    NOERROR,
+    NXDOMAIN,
+    REFUSED,
+    BadResponse,
+    LookupFailed,
+    ask,
+    build_query,
+    exchange_udp,
+    resolve_addresses,
+)
 from node.state.name_servers import (
     ADDRESSES_MAX,
     SERVERS_MAX,
@@ -29,26 +49,32 @@ from node.state.name_servers import (
     own_addresses,
 )
 from node.state.state import State, is_served, parent_zone
-from node.util.addresses import host_of, is_host_name, port_of
-from node.util.egress import EgressPolicy
+from node.util.addresses import host_of, is_host_name, port_of, source_address
+from node.util.egress import EgressPolicy, is_own_address
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
+from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.name import ROOT, BadName, Name, from_wire, is_within, parent, plain
 from node.zone.rrset import AAAA, NS, SOA, A, BadRdata
 
 PERIOD_S = 5.0
 ZONES_PER_ROUND = 8
 INTERVAL_S = 600.0
-"""Minimum seconds between two checks of a zone, unless a node leaves its address."""
-SHARED_S = 300.0
-"""Seconds for which zones share what was learned about a parent or a name server."""
+"""Seconds between two checks of a zone, unless its name servers or the nodes change."""
+RETRY_S = 60.0
+"""The same for a zone with a dead name server or a wrong DS."""
+RECHECKS_MAX = 20
+"""Maximum number of zones that are being checked on request."""
 PROBES_MAX = 32
 """Maximum number of addresses that are probed for a zone. Each takes a socket, and a zone could name 300."""
 ATTEMPTS = 3
+PROBE_TIMEOUT_S = 0.8
+"""Seconds. It is short, as ``qdns doctor`` waits for all attempts."""
 PORT = 53
 _DS_MAX = 16
 _REMEMBERED_MAX = 10_000
 T = TypeVar("T")
+ProbeResult = Literal["answers", "refuses", "silent", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,12 +90,18 @@ class ParentView:
     """The addresses of name servers outside our zones, if the resolver answered."""
     nodes: frozenset[str] = frozenset()
     """The addresses of the nodes."""
-    dead: frozenset[str] = frozenset()
-    """Addresses at which no DNS server runs."""
+    has_wrong_ds: bool = False
+    dead: Mapping[str, ProbeResult] = field(default_factory=dict)
+    """Addresses that refuse queries for the zone, or are silent."""
     faulty: tuple[Name, ...] = ()
     """The name servers that have a dead address, or none."""
     checked_s: float = 0.0
     """Monotonic time."""
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether the check has found something that keeps resolvers from the zone."""
+        return self.has_wrong_ds or bool(self.faulty)
 
     def addresses(self, state: State, server: Name) -> list[str] | None:
         """Return the addresses of a name server without the glue; None if they are unknown."""
@@ -100,14 +132,18 @@ class DelegationChecks:
         self.views: Mapping[Name, ParentView] = {}
         self.has_tenant: Callable[[Name], bool] = lambda _name: False
         """Whether a client that is limited to some zones or names can write the addresses of a name."""
+        self.parent_servers: Mapping[Name, Sequence[str]] = {}
+        """The servers that the configuration names for the DS records of a zone."""
         self._shared: dict[Hashable, asyncio.Future[Any]] = {}
-        self._shared_until_s = 0.0
-        self._running: set[str] = set()
+        """What the zones of one round have learned about a parent, a name server or a router."""
         self._has_answered: set[str] = set()
         self._servers: tuple[object, dict[Name, list[Name]], list[NodeRecord]] = (None, {}, [])
-        self._node_hosts: set[str] = set()
-        self._node_left_s = float("-inf")
-        """When a node last left an address. Earlier checks took for granted that a server runs there."""
+        self._inputs: tuple[object, object, set[tuple[Name, Hashable]]] = (None, None, set())
+        self._outdated: set[Name] = set()
+        """Zones whose turn has come early."""
+        self._voter: tuple[asyncio.AbstractEventLoop, EgressPolicy] | None = None
+        """What a check on request needs; None unless this node checks delegations."""
+        self._rechecks: dict[Name, asyncio.Task[None]] = {}
 
     def name_servers(self, state: State) -> tuple[dict[Name, list[Name]], list[NodeRecord]]:
         """Return ``all_name_servers`` and their records that name a node. Both are kept while no zone changes."""
@@ -119,58 +155,96 @@ class DelegationChecks:
 
     async def run(self, cluster: Cluster, egress: EgressPolicy) -> None:
         """Check the zones in turn. Replicas do not, as there may be hundreds of them."""
+        connected: set[str] = set()
         try:
             while True:
                 await next_period(PERIOD_S)
                 status = cluster.status()
-                if status.node in status.voters:
+                self._voter = (asyncio.get_running_loop(), egress) if status.node in status.voters else None
+                former, connected = connected, {peer.name for peer in status.peers if peer.connected}
+                if connected - former:  # a node that is back may be the name server that was dead
+                    self._outdated.update(apex for apex, view in self.views.items() if view.faulty)
+                if self._voter:
                     await self.check_once(cluster.state, egress, time.monotonic())
         finally:
-            self._forget_shared()
+            for future in (*self._shared.values(), *self._rechecks.values()):
+                future.cancel()
+
+    def recheck(self, state: State, zones: Iterable[Name], wait_s: float) -> None:
+        """Check the first zones now, beginning with the faulty ones. Call it from another thread.
+
+        Checks that take longer than ``wait_s`` go on afterwards.
+        """
+        if voter := self._voter:
+            loop, egress = voter
+            faulty = {apex for apex, view in self.views.items() if view.has_fault}
+            ordered = sorted(zones, key=lambda apex: apex not in faulty)
+            first = list(islice((apex for apex in ordered if self._is_checked(state, apex)), RECHECKS_MAX))
+            with contextlib.suppress(TimeoutError, CancelledError):
+                asyncio.run_coroutine_threadsafe(self._recheck(state, first, egress), loop).result(wait_s)
+
+    async def _recheck(self, state: State, zones: list[Name], egress: EgressPolicy) -> None:
+        self._forget_shared()
+        self._rechecks = {apex: task for apex, task in self._rechecks.items() if not task.done()}
+        for apex in zones:
+            if apex not in self._rechecks and len(self._rechecks) < RECHECKS_MAX:
+                self._rechecks[apex] = asyncio.create_task(self._check(state, apex, egress, time.monotonic()))
+        await asyncio.gather(*(self._rechecks[apex] for apex in zones if apex in self._rechecks))
 
     async def check_once(self, state: State, egress: EgressPolicy, now_s: float) -> None:
         """Check the zones that have waited longest.
 
         ``egress`` applies, because third parties choose the addresses.
         """
-        hosts = set(node_addresses(state).values())
-        if self._node_hosts - hosts:
-            self._node_left_s = self._shared_until_s = now_s
-        self._node_hosts = hosts
-        if now_s >= self._shared_until_s:
-            self._forget_shared()
-            self._shared_until_s = now_s + SHARED_S
+        before = self.views
         views, due = await run_in_own_thread(self, partial(self._find_due, state, now_s))
-        results = await asyncio.gather(*(self._check(state, apex, egress) for apex in due))
-        self.views = views | {
-            apex: replace(view, checked_s=now_s) for apex, view in zip(due, results, strict=True)
-        }
+        if self.views is before:  # else a check on request has ended meanwhile, and the next round catches up
+            self.views = views
+        self._forget_shared()
+        await asyncio.gather(*(self._check(state, apex, egress, now_s) for apex in due))
 
     def _find_due(self, state: State, now_s: float) -> tuple[dict[Name, ParentView], list[Name]]:
         """Return the views of the zones that still exist, and the zones to check now."""
+        self._note_changes(state)
         views = {apex: view for apex, view in self.views.items() if apex in state.zones}
-        waiting = [
-            (view.checked_s, apex)
-            for apex, view in views.items()
-            if now_s - view.checked_s >= INTERVAL_S or view.checked_s < self._node_left_s
-        ]
-        waiting += [(float("-inf"), apex) for apex in state.zones if apex not in views]
+        waiting = []
+        for apex in state.zones:
+            view = views.get(apex)
+            if view is None or apex in self._outdated:
+                waiting.append((float("-inf"), apex))
+            elif now_s - view.checked_s >= (RETRY_S if view.has_fault else INTERVAL_S):
+                waiting.append((view.checked_s, apex))
         heapq.heapify(waiting)
-        skipped = ParentView("it has not been checked yet", checked_s=now_s)
         due: list[Name] = []
         while waiting and len(due) < ZONES_PER_ROUND:
             _, apex = heapq.heappop(waiting)
-            if not is_served(state, apex) or why_internal(state, apex) or parent_zone(state, apex):
-                views[apex] = skipped
-            else:
+            self._outdated.discard(apex)
+            if self._is_checked(state, apex):
                 due.append(apex)
+            else:
+                views[apex] = ParentView("it has not been checked yet", checked_s=now_s)
         return views, due
 
+    def _note_changes(self, state: State) -> None:
+        """Mark the zones whose name servers or their addresses have changed, and all zones if the nodes have."""
+        hosts = frozenset(node_addresses(state).values())
+        former_zones, former_hosts, former = self._inputs
+        if former_zones is state.zones and former_hosts == hosts:
+            return
+        inputs: set[tuple[Name, Hashable]] = set()
+        for server, zones in self.name_servers(state)[0].items():
+            addresses = tuple(own_addresses(state, server) or ())
+            inputs.update((apex, (server, addresses, hosts)) for apex in zones)
+        self._outdated.update(apex for apex, _ in inputs ^ former if apex in state.zones)
+        self._inputs = state.zones, hosts, inputs
+
+    def _is_checked(self, state: State, apex: Name) -> bool:
+        if not is_served(state, apex) or parent_zone(state, apex):
+            return False
+        return apex in self.parent_servers or not why_internal(state, apex)
+
     def _forget_shared(self) -> None:
-        for future in self._shared.values():
-            future.cancel()
-        self._shared = {}
-        self._running = set()
+        self._shared = {key: future for key, future in self._shared.items() if not future.done()}
 
     async def _share(self, key: Hashable, work: Callable[[], Awaitable[T]]) -> T:
         if key not in self._shared:
@@ -178,79 +252,86 @@ class DelegationChecks:
         result: T = await asyncio.shield(self._shared[key])  # the timeout of one zone must not end it for all
         return result
 
-    async def _check(self, state: State, apex: Name, egress: EgressPolicy) -> ParentView:
+    async def _check(self, state: State, apex: Name, egress: EgressPolicy, now_s: float) -> None:
+        """Check a zone, and store the result."""
+        former = self.views.get(apex, ParentView())
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
-                parents = await self._share(("parent", parent(apex)), partial(_find_parents, apex))
-                allowed = [server for server in parents if not egress.refusal(host_of(server), port_of(server))]
-                if parents and not allowed:
-                    refusal = egress.refusal(host_of(parents[0]), port_of(parents[0]))
-                    return ParentView(f"this node may not ask the name servers above {plain(apex)}: {refusal}")
-                for server in allowed[:ATTEMPTS]:
-                    try:
-                        view = await _ask_parent(apex, server)
-                    except (BadResponse, BadName, BadRdata, OSError):
-                        continue
-                    return await self._check_servers(state, apex, view, egress)
+                view = await self._ask_parents(state, apex, egress)
+                if view.error:  # a lost response must not end the problem of a wrong DS
+                    view = replace(view, glue=former.glue, ds=former.ds)
+                if apex in self.parent_servers:
+                    with contextlib.suppress(DsUnknown):
+                        view = replace(view, ds=(await find_parent_ds(apex, self.parent_servers[apex])).rdatas)
+                view = await self._check_servers(state, apex, view, egress)
         except TimeoutError:
-            return ParentView("the check took too long")
+            view = replace(former, error="the check took too long")
+        view = replace(view, has_wrong_ds=matches_no_key(state.zones[apex], view.ds), checked_s=now_s)
+        if now_s >= self.views.get(apex, view).checked_s:  # a check on request may have overtaken this one
+            self.views = {**self.views, apex: view}
+
+    async def _ask_parents(self, state: State, apex: Name, egress: EgressPolicy) -> ParentView:
+        if reason := why_internal(state, apex):
+            return ParentView(reason)
+        parents = await self._share(("parent", parent(apex)), partial(_find_parents, apex))
+        allowed = [server for server in parents if not egress.refusal(host_of(server), port_of(server))]
+        if parents and not allowed:
+            refusal = egress.refusal(host_of(parents[0]), port_of(parents[0]))
+            return ParentView(f"this node may not ask the name servers above {plain(apex)}: {refusal}")
+        for server in allowed[:ATTEMPTS]:
+            with contextlib.suppress(BadResponse, BadName, BadRdata, OSError):
+                return await _ask_parent(apex, server)
         return ParentView(f"this node gets no answer from the name servers above {plain(apex)}")
 
     async def _resolve(self, hosts: Iterable[str]) -> list[list[str] | None]:
         return await asyncio.gather(*(self._share(("host", host), partial(_look_up, host)) for host in hosts))
 
-    async def _is_running(self, address: str, apex: Name) -> bool | None:
-        """Return whether a DNS server runs at an address.
-
-        Only positive results are reused for other zones, because some servers, such as tinydns, ignore queries
-        for zones that they do not serve.
-        """
-        is_running = address in self._running or await _probe(address, apex)
-        if is_running:
-            self._running.add(address)
-        return is_running
+    async def _probe(self, address: str, apex: Name) -> ProbeResult:
+        # The router is asked first and only once, because it limits the rate of its refusals.
+        if _is_behind_nat(address) and await self._share(("router", address), partial(_is_own_router, address)):
+            return "unknown"
+        return await _query(address, apex)
 
     async def _check_servers(
         self, state: State, apex: Name, view: ParentView, egress: EgressPolicy
     ) -> ParentView:
         """Add the addresses of the name servers, and which of them are dead."""
         own = name_servers_at(state.zones[apex], apex)
-        if not view.glue:
-            return view
         servers = {*own, *view.glue}
-        outside = [server for server in servers if own_addresses(state, server) is None]
+        outside = [server for server in servers if view.glue and own_addresses(state, server) is None]
         answers = zip(outside, await self._resolve(map(plain, outside)), strict=True)
         hosts = node_addresses(state).values()
         nodes = {host for host in hosts if not is_host_name(host)}
         nodes.update(*filter(None, await self._resolve(filter(is_host_name, hosts))))
         resolved = {server: addresses for server, addresses in answers if addresses is not None}
         view = replace(view, resolved=resolved, nodes=frozenset(nodes))
-        if view.glue.keys().isdisjoint(own):
-            return view  # the servers of another provider are not our problem
+        is_in_use = not view.error and not view.glue.keys().isdisjoint(own)
+        if not is_in_use:
+            # The servers of another provider are not our problem, but our own should work before the registrar names them.
+            servers = {server for server in own if own_addresses(state, server)}
         by_server = {server: view.addresses(state, server) for server in servers}
         current = set(chain.from_iterable(filter(None, by_server.values())))
-        # The status knows by itself whether a node runs.
-        others = [
-            address
-            for address in sorted(current.union(*view.glue.values()) - nodes)
-            if not egress.refusal(address, PORT)
-        ][:PROBES_MAX]
-        probes = (self._is_running(address, apex) for address in others)
-        is_behind_nat = not nodes or not all(map(_is_public, nodes))
-        dead = set()
-        for address, is_running in zip(others, await asyncio.gather(*probes), strict=True):
-            # Many machines cannot reach their own public address through NAT, or have a broken route for IPv6.
-            is_doubtful = address in current and (is_behind_nat or ":" in address)
-            if is_running and is_doubtful and len(self._has_answered) < _REMEMBERED_MAX:
+        published = current.union(*view.glue.values()) if is_in_use else current
+        probed = [address for address in sorted(published) if _may_probe(address, egress)][:PROBES_MAX]
+        results = await asyncio.gather(*(self._probe(address, apex) for address in probed))
+        dead: dict[str, ProbeResult] = {}
+        for address, result in zip(probed, results, strict=True):
+            # Silence may be the fault of this machine: many cannot reach their own public address through NAT, or
+            # have a broken route for IPv6. And the status knows by itself whether a node runs.
+            is_doubtful = address in current and (":" in address or _is_behind_nat(address))
+            counts_silence = (
+                is_in_use and address not in nodes and (not is_doubtful or address in self._has_answered)
+            )
+            if result == "answers" and len(self._has_answered) < _REMEMBERED_MAX:
                 self._has_answered.add(address)
-            elif is_running is False and (not is_doubtful or address in self._has_answered):
-                dead.add(address)
+            elif result == "refuses" or (result == "silent" and counts_silence):
+                dead[address] = result
         faulty = tuple(
             server
             for server, addresses in by_server.items()
-            if addresses == [] or not dead.isdisjoint(chain(addresses or (), view.glue.get(server, ())))
+            if addresses == [] or not dead.keys().isdisjoint(chain(addresses or (), view.glue.get(server, ())))
         )
-        return replace(view, dead=frozenset(dead), faulty=faulty)
+        return replace(view, dead=dead, faulty=faulty)
 
 
 async def _find_parents(apex: Name) -> list[str]:
@@ -298,16 +379,43 @@ async def _ask_parent(apex: Name, server: str) -> ParentView:
     return ParentView(glue=glue, ds=frozenset(ds[:_DS_MAX]))
 
 
-async def _probe(address: str, apex: Name) -> bool | None:
-    """Return whether any DNS server responds at an address; None if this machine cannot send to it."""
+def _may_probe(address: str, egress: EgressPolicy) -> bool:
+    """Apply the egress policy, except that the DNS port at a public address of a node is open to everybody."""
+    if _is_public(address) and (egress.is_node(address, PORT) or is_own_address(address)):
+        return not egress.registration_refusal(address)
+    return not egress.refusal(address, PORT)
+
+
+def _is_behind_nat(address: str) -> bool:
+    """Return whether this machine sends to a public IPv4 address from a private one."""
+    source = source_address(address)
+    return source is not None and ":" not in address and _is_public(address) and not _is_public(source)
+
+
+async def _query(address: str, apex: Name) -> ProbeResult:
+    """Query an address for a zone. A closed port refuses, and so does a server that does not have the zone."""
     for _ in range(ATTEMPTS):
         try:
-            await ask((address, PORT), apex, SOA, QUERY_TIMEOUT_S)
-        except BadResponse:
-            return True
+            response = await ask((address, PORT), apex, SOA, PROBE_TIMEOUT_S)
+            return "refuses" if response.read_sections().rcode == REFUSED else "answers"
+        except (BadResponse, BadName, BadRdata):
+            return "answers"
+        except ConnectionRefusedError:
+            return "refuses"
         except OSError as error:
-            if isinstance(error, TimeoutError | ConnectionRefusedError) or error.errno == errno.EHOSTUNREACH:
-                continue
-            return None
-        return True
-    return False
+            if not isinstance(error, TimeoutError) and error.errno != errno.EHOSTUNREACH:
+                return "unknown"  # this machine cannot send to it
+    return "silent"
+
+
+async def _is_own_router(address: str) -> bool:
+    """Return whether the first router on the way has this address.
+
+    Many NAT routers forward a port only for packets from outside, and refuse those from inside themselves. A query that
+    may take only one hop tells this from the refusal of a server, which it would not reach.
+    """
+    try:
+        await exchange_udp(build_query(ROOT, SOA), (address, PORT), PROBE_TIMEOUT_S, hops=1)
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return True

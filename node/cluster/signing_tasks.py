@@ -23,7 +23,6 @@ from node.state.state import Accepted, State, ZoneSigning, parent_zone
 from node.util.faults import Fault, faults
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
-from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.dnssec.keys import ALGORITHMS, ZoneKey, is_ds_of
 from node.zone.name import Name, parent, plain
 from node.zone.rrset import DS
@@ -128,7 +127,6 @@ class SigningTasks:
         now_s, wall_s = self._monotonic_s(), self._wall_s()
         for zone in [zone for zone in self._zones if zone not in signing]:
             del self._zones[zone]
-            faults.end("ds_mismatch", plain(zone))
         due = []
         for zone, present in signing.items():
             progress = self._zones.get(zone)
@@ -297,7 +295,6 @@ class SigningTasks:
             if signing is None or signing.index != asked_in or not self._is_leader():
                 progress.ds_at_s = 0.0
                 return
-            self._report_wrong_ds(zone, ds)
         # Applying an entry cannot query the parent. So the leader puts what it saw into the log: the tags of
         # our keys that have a DS there. In a roll-over they change from the old key's to the new key's.
         tags = tuple(sorted({key.tag for key in signing.ksks if _is_named(zone, key, ds.rdatas)}))
@@ -310,17 +307,6 @@ class SigningTasks:
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
         if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:
             await self._propose(NoteDs(zone, now_s, tags, ds.ttl, signing.index), zone)
-
-    def _report_wrong_ds(self, zone: Name, ds: ParentDs) -> None:
-        """Report a DS on other servers that matches no key. The log records only those that match."""
-        name, present = plain(zone), self._cluster.state.zones.get(zone)
-        if zone in self._zones and present is not None and matches_no_key(present, ds.rdatas):
-            text = (
-                f"resolvers refuse {name}: no DS in its parent zone matches its keys; see qdns dnssec ds {name}"
-            )
-            faults.begin(Fault("ds_mismatch", "critical", text, name), name)
-        else:
-            faults.end("ds_mismatch", name)
 
 
 def _report_unsigned(zone: Name, reason: str) -> None:

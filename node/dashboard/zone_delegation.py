@@ -10,7 +10,7 @@ from node.api.http.names import named_zone
 from node.api.v1.delegation import delegation_of
 from node.dashboard.badges import DELEGATION_BADGES
 from node.dashboard.layout import page
-from node.dashboard.zones import render_zone_page
+from node.dashboard.zones import recheck_delegation, render_zone_page
 from node.monitoring.delegations import delegation_status
 from node.state.name_servers import is_internal
 from node.state.state import parent_zone
@@ -21,6 +21,7 @@ from node.zone.reverse import is_reverse
 @page("/zones/{zone}/delegation", accepts_zone_scopes=True)
 def get_delegation(context: ApiContext, request: Request) -> Response:
     """Show whether a zone is delegated, and what its registrar needs."""
+    recheck_delegation(context, request)
     state = context.state()
     zone = named_zone(state, request.values["zone"])
     status, servers = (

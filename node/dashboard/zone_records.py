@@ -33,7 +33,7 @@ from node.dashboard.record_fields import (
     read_seconds,
     write_owner,
 )
-from node.dashboard.zones import render_zone_page, zone_path
+from node.dashboard.zones import recheck_delegation, render_zone_page, zone_path
 from node.monitoring.delegations import drop_needless_findings
 from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
@@ -74,6 +74,7 @@ def _address(zone: Zone, parameters: Mapping[str, str]) -> str:
 
 
 def _records_page(context: ApiContext, request: Request) -> Response:
+    recheck_delegation(context, request)
     apex = named_zone(context.state(), request.values["zone"]).name
     listing = context.record_indexes.list_records(apex, context.state)
     if listing is None:

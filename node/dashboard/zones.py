@@ -8,6 +8,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Request
+from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import count_records, natural_key
 from node.dashboard.badges import parent_badges, signing_badges, source_badges
@@ -124,3 +125,14 @@ def read_field(field: str, read: Callable[[], T]) -> T:
         return read()
     except Problem as problem:
         raise invalid_body([(f"/{field}", problem.detail)]) from None
+
+
+def recheck_delegation(context: ApiContext, request: Request) -> None:
+    """Check the delegation of a page's zone again unless all is well: the reader may just have corrected it."""
+    state = context.state()
+    zone = named_zone(state, request.values["zone"])
+    status = delegation_status(context.delegations, state, zone)
+    is_well = status is None or (status.state == "delegated" and status.ds in ("matches", "none"))
+    # An open page refreshes itself every few seconds, and so also shows a result that comes late.
+    if not is_well and "x-refresh" not in request.headers:
+        context.delegations.recheck(state, [zone.name], wait_s=1.0)

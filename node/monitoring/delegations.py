@@ -1,9 +1,9 @@
 """Whether each zone is delegated to this cluster, and the name servers that lead to no running server."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cache, partial
 from ipaddress import ip_address
-from itertools import chain
+from itertools import chain, islice
 from typing import NamedTuple
 
 from node.cluster.delegation_checks import DelegationChecks, ParentView, why_internal
@@ -59,10 +59,13 @@ def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> Del
     if reason := why_internal(state, zone.name):
         return DelegationStatus("internal", "none", reason)
     view = checks.views.get(zone.name, ParentView("this node has not checked it yet"))
-    if view.error:
-        return DelegationStatus("unknown", "unknown", view.error)
-    verdict, detail = _compare_servers(state, zone, view)
-    return DelegationStatus(verdict, _ds_state(zone, view.ds), detail)
+    verdict: DelegationState
+    verdict, detail = ("unknown", view.error) if view.error else _compare_servers(state, zone, view)
+    for server, text in islice(_iter_server_faults(zone, view, partial(own_addresses, state)), 1):
+        detail = f"the name server {plain(server)} {text}; {detail}"
+        if verdict == "delegated" or (verdict == "unknown" and own_addresses(state, server)):
+            verdict = "lame"
+    return DelegationStatus(verdict, "unknown" if view.error else _ds_state(zone, view.ds), detail)
 
 
 def _ds_state(zone: Zone, rdatas: frozenset[bytes]) -> DsState:
@@ -76,14 +79,7 @@ def _compare_servers(state: State, zone: Zone, view: ParentView) -> tuple[Delega
     if not view.glue:
         return "missing", "the parent zone has no name servers for it"
     own, named = set(name_servers_at(zone, zone.name)), f"the parent zone names {_listed(view.glue)}"
-    # Equal names prove nothing: an imported zone still has those of its former provider.
-    defaults = reachable_name_servers(state, zone.name)
-    # With the private addresses, a client could find those of the nodes by trying.
-    nodes = {address for address in view.nodes if ip_address(address).is_global}
-    leads_here = any(
-        server in defaults or not nodes.isdisjoint(glue or view.addresses(state, server) or ())
-        for server, glue in view.glue.items()
-    )
+    leads_here = _leads_here(state, zone.name, view)
     if own.isdisjoint(view.glue) and not leads_here:
         return "elsewhere", named
     if own != set(view.glue):
@@ -100,6 +96,32 @@ def _compare_servers(state: State, zone: Zone, view: ParentView) -> tuple[Delega
     return "delegated", named
 
 
+def _leads_here(state: State, apex: Name, view: ParentView) -> bool:
+    """Return whether the parent names a server that is known to be of this cluster."""
+    # Equal names prove nothing: an imported zone still has those of its former provider.
+    defaults = reachable_name_servers(state, apex)
+    # With the private addresses, a client could find those of the nodes by trying.
+    nodes = {address for address in view.nodes if ip_address(address).is_global}
+    return any(
+        server in defaults or not nodes.isdisjoint(glue or view.addresses(state, server) or ())
+        for server, glue in view.glue.items()
+    )
+
+
+def find_ds_problems(checks: DelegationChecks, state: State) -> Iterator[StatusProblem]:
+    """Report DS records on other servers that match no key, unless the keys have been corrected since."""
+    for apex, view in checks.views.items():
+        zone = state.zones.get(apex) if view.has_wrong_ds else None
+        if zone is None or not matches_no_key(zone, view.ds):
+            continue
+        # The DS of a zone that is still at its former provider is right for that provider.
+        if apex in state.signing or _leads_here(state, apex, view):
+            name, advice = plain(apex), "replace" if zone.is_signed else "remove"
+            text = f"resolvers refuse {name}: the DS in its parent zone matches no key; {advice} it at the registrar"
+            command = "qdns dnssec ds" if apex in state.signing else "qdns zone show"
+            yield problem_row("ds_mismatch", "critical", text, command, name)
+
+
 def _listed(names: Iterable[Name]) -> str:
     return ", ".join(sorted(map(plain, names)))
 
@@ -110,9 +132,11 @@ def find_name_server_problems(
     """Yield one problem for each name server that leads nowhere, however many zones have it."""
     listening = {host_of(address) for node in nodes for address in node.dns}
     running = {*listening, *node_addresses(state).values()}
+    # A node that is down has a problem of its own.
+    down = {host_of(node.raft) for node in nodes if node.state == "unreachable"}
     shared, has_tenant = shared_name_servers(state), cache(checks.has_tenant)
     texts: dict[FaultSeverity, dict[Name, str]] = {"warning": {}, "note": {}}
-    faults = chain(_iter_lost_servers(checks, state, running), _iter_dead_servers(checks, state, running))
+    faults = chain(_iter_lost_servers(checks, state, running), _iter_dead_servers(checks, state, down))
     for server, zones, text in faults:
         # What a tenant can cause in its own zone must not degrade the cluster.
         is_ours = not zones or (server in shared and source_zone(state) in zones)
@@ -171,27 +195,39 @@ def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]
                 yield _ServerFault(server, [], text)
 
 
-def _iter_dead_servers(checks: DelegationChecks, state: State, running: set[str]) -> Iterator[_ServerFault]:
-    """Yield the faults that the delegation checks found, unless the records have been corrected since."""
+def _iter_server_faults(
+    zone: Zone,
+    view: ParentView,
+    addresses_of: Callable[[Name], list[str] | None],
+    ignored: Container[str] = (),
+) -> Iterator[tuple[Name, str]]:
+    """Yield the name servers that a check found faulty, and why, unless the records have been corrected since."""
+    for server in sorted(view.faulty):
+        if server not in view.glue and server not in name_servers_at(zone, zone.name):
+            continue
+        dead = {address for address in view.dead if address not in ignored}
+        addresses = addresses_of(server)
+        if addresses is None:
+            addresses = view.resolved.get(server)
+        if addresses == []:
+            yield server, "has no address"
+        elif address := min(dead.intersection(addresses or ()), default=""):
+            if view.dead[address] == "refuses":
+                yield server, f"refuses queries at {address}; check [dns] listen and the firewall there"
+            else:
+                yield server, f"does not answer at {address}"
+        elif address := min(dead.intersection(view.glue.get(server, ())), default=""):
+            yield server, f"has the glue {address}, where no server answers; change it at the registrar"
+
+
+def _iter_dead_servers(checks: DelegationChecks, state: State, ignored: set[str]) -> Iterator[_ServerFault]:
+    """Yield the faults that the delegation checks found."""
     addresses_of = cache(partial(own_addresses, state))  # thousands of zones may share a name server
     zones_by_fault: dict[tuple[Name, str], list[Name]] = {}
     for apex, view in checks.views.items():
-        for server in view.faulty:
-            zone = state.zones.get(apex)
-            if zone is None or (server not in view.glue and server not in name_servers_at(zone, apex)):
-                continue
-            dead, addresses = view.dead - running, addresses_of(server)
-            if addresses is None:
-                addresses = view.resolved.get(server)
-            if addresses == []:
-                text = "has no address"
-            elif silent := dead.intersection(addresses or ()):
-                text = f"does not answer at {min(silent)}"
-            elif silent := dead.intersection(view.glue.get(server, ())):
-                text = f"has the glue {min(silent)}, where no server answers; change it at the registrar"
-            else:
-                continue
-            zones_by_fault.setdefault((server, text), []).append(apex)
+        if view.faulty and apex in state.zones:
+            for fault in _iter_server_faults(state.zones[apex], view, addresses_of, ignored):
+                zones_by_fault.setdefault(fault, []).append(apex)
     for (server, text), zones in sorted(zones_by_fault.items()):
         yield _ServerFault(server, zones, f"of {plain(min(zones))} {text}")
 

@@ -9,7 +9,7 @@ from node.responses.field_types import Index, doc
 from node.responses.writes import Written
 
 ZoneKind = Literal["primary", "secondary", "catalog"]
-DelegationState = Literal["delegated", "differs", "elsewhere", "missing", "internal", "unknown"]
+DelegationState = Literal["delegated", "lame", "differs", "elsewhere", "missing", "internal", "unknown"]
 DsState = Literal["matches", "missing", "wrong", "none", "unknown"]
 
 
@@ -61,7 +61,10 @@ class DelegationStatus(Struct):
     """What the parent zone had when this node last asked it."""
 
     state: Annotated[
-        DelegationState, doc("differs: the parent's name servers or glue are not those of the zone")
+        DelegationState,
+        doc(
+            "lame: a name server does not answer; differs: the parent's name servers or glue are not those of the zone"
+        ),
     ]
     ds: Annotated[DsState, doc("none: the zone needs no DS; wrong: the DS matches none of its keys")]
     detail: str

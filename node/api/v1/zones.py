@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Reply, Request, json_response
+from node.api.http.http_types import Parameter, Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict
 from node.api.http.names import (
     default_settings,
@@ -19,13 +19,14 @@ from node.api.http.names import (
     require_zone_name,
 )
 from node.api.http.problem_details import Problem, invalid_body
-from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_limit
+from node.api.http.query_params import filter_by_name, list_response, page_of_names, read_flag, read_limit
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route, name_parameter
 from node.api.v1.delegation import delegation_of, node_name_servers
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write, write_response
+from node.cluster.delegation_checks import RECHECKS_MAX
 from node.health.selection import SERVICE_TYPES
 from node.monitoring.delegations import delegation_status
 from node.responses.builders.zones import zone_row
@@ -54,6 +55,11 @@ from node.zone.rrset import (
 from node.zone.zone import Zone
 
 TEMPLATE_RECORDS_MAX = 300
+RECHECK_WAIT_S = 4.0
+"""Seconds. It is long enough for a silent name server, and shorter than the timeout of ``qdns``."""
+_RECHECK = Parameter(
+    "recheck", {"type": "boolean"}, f"first check the delegations of up to {RECHECKS_MAX} zones again"
+)
 _TIMES = ("default_ttl", "negative_ttl", "refresh_s", "retry_s", "expire_s")
 
 
@@ -62,7 +68,7 @@ _TIMES = ("default_ttl", "negative_ttl", "refresh_s", "retry_s", "expire_s")
     "/v1/zones",
     "read",
     returns=list[ListedZone],
-    query=(name_parameter("zones"),),
+    query=(name_parameter("zones"), _RECHECK),
     accepts_zone_scopes=True,
 )
 def list_zones(context: ApiContext, request: Request) -> Reply:
@@ -75,6 +81,8 @@ def _page(context: ApiContext, state: State, request: Request) -> Response:
     names, after = page_of_names(
         filter_by_name(request, state.zones, plain), request, read_limit(request, 1_000)
     )
+    if read_flag(request, "recheck"):
+        context.delegations.recheck(state, names, RECHECK_WAIT_S)
     zones = (state.zones[name] for name in names)
     items = [
         ListedZone(

@@ -24,6 +24,7 @@ from node.responses.node_status import NodeStatus
 from node.responses.problem_summary import ENDPOINT_CODES, ZONE_CODES, merge_problems
 from node.responses.status import ClusterStatus
 from node.responses.zones import ListedZone, ZoneCheck
+from node.util.addresses import host_of, is_assigned
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -170,9 +171,15 @@ def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:
 
 def check_nodes(session: Session, config: "Config | None", status: ClusterStatus) -> Iterator[CheckResult]:
     """Check the API, the clock and the Raft port of each node."""
+    from node.config.nodes import is_own_host
+
     raft_addresses = {} if config is None else {node.name: node.raft for node in config.nodes}
+    own = config.node if config is not None and config.cluster.node is not None else None
     for row in status.nodes:
         name = row.name
+        if own and name == own.name and is_assigned(host_of(own.bind)) and not is_own_host(host_of(own.raft)):
+            yield CheckResult(f"ports of {name}", "skipped", "they are behind NAT; test them from outside")
+            continue
         if row.api and row.member_role == "replica":
             # A replica announces any URL that it likes, so a request would give it the token.
             yield _check_port(f"API of {name}", row.api.partition("://")[2])
@@ -348,6 +355,8 @@ def _check_delegations(session: Session) -> Iterator[CheckResult]:
             continue
         if status.state in ("missing", "elsewhere", "differs"):
             yield CheckResult(subject, "warning", status.detail, "set the name servers at your registrar")
+        elif status.state == "lame":
+            yield CheckResult(subject, "warning", status.detail, "correct the server or its address record")
         elif status.ds == "wrong":
             yield CheckResult(
                 subject, "warning", "its DS record matches no key", "replace or remove it at your registrar"
@@ -401,6 +410,9 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
     yield from results
     status: ClusterStatus | None = None
     try:
+        # This comes first, so that the status has the results.
+        with contextlib.suppress(Failure):
+            session.client.get("/v1/zones", recheck="true")
         status = session.client.read(ClusterStatus, "/v1/status", scope="all")
     except Failure as failure:
         facts = f" ({'; '.join(failure.facts)})" if failure.facts else ""

@@ -148,7 +148,7 @@ async function refresh() {
   if (document.hidden || loading || !byId("connection")) return;
   const loadsBefore = loads;
   try {
-    const options = { headers: { Accept: "text/html" }, signal: AbortSignal.timeout(10_000) };
+    const options = { headers: { Accept: "text/html", "X-Refresh": "1" }, signal: AbortSignal.timeout(10_000) };
     const response = await fetch(isLivePage() ? location.href : "/static/icon.svg", { ...options, cache: "no-store" });
     if (loads !== loadsBefore) return; // the page has changed in the meantime
     if (response.status === 401 || response.status === 404) return location.reload();

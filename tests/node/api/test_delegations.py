@@ -3,12 +3,16 @@
 import asyncio
 import hashlib
 import re
+import threading
+from collections.abc import Iterator
+from ipaddress import ip_network
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
 import dns.flags
 import dns.message
+import dns.rcode
 import dns.rdata
 import dns.rrset
 import pytest
@@ -21,7 +25,7 @@ from node.cluster.address_rights import AddressRights
 from node.cluster.node_records import mark_first_zone, may_follow, plan_changes
 from node.dashboard import node_pages
 from node.responses.nodes import JoinInfo
-from node.state.model.command import Command, Member
+from node.state.model.command import BatchCommand, Command, DeleteZone, Member
 from node.state.name_servers import default_name_servers, node_addresses
 from node.util.addresses import join
 from node.util.egress import EgressPolicy
@@ -80,13 +84,31 @@ class Internet:
         self.ds: list[str] = []
         self.running = {PARENT}
         self.asked: set[str] = set()
+        self.closed: set[str] = set()
+        """Addresses whose port is closed."""
+        self.without_zones: set[str] = set()
+        self.source = ONE
+        """The address from which this node sends."""
+        self.router = ""
+        self.egress = EgressPolicy()
+
+    async def exchange_one_hop(
+        self, packet: bytes, server: tuple[str, int], timeout_s: float, hops: int
+    ) -> bytes:
+        if server[0] != self.router:
+            raise TimeoutError
+        return await self.exchange(packet, server, timeout_s)
 
     async def exchange(self, packet: bytes, server: tuple[str, int], _timeout_s: float) -> bytes:
+        if server[0] in self.closed:
+            raise ConnectionRefusedError
         if server[0] not in self.running:
             raise TimeoutError
         response = dns.message.make_response(dns.message.from_wire(packet))
         name, type_ = response.question[0].name, response.question[0].rdtype.name
         self.asked.add(str(name))
+        if server[0] in self.without_zones:
+            response.set_rcode(dns.rcode.REFUSED)
         if type_ == "NS" and self.glue:
             response.authority.append(dns.rrset.from_text(name, 60, "IN", "NS", *self.glue))
             response.additional += [
@@ -100,7 +122,7 @@ class Internet:
 
     def check(self, after_s: float = delegation_checks.INTERVAL_S) -> None:
         self.now_s += after_s
-        asyncio.run(self.api.context.delegations.check_once(self.api.cluster.state, EgressPolicy(), self.now_s))
+        asyncio.run(self.api.context.delegations.check_once(self.api.cluster.state, self.egress, self.now_s))
 
 
 @pytest.fixture(name="internet")
@@ -109,6 +131,8 @@ def _internet(api: Api, monkeypatch: pytest.MonkeyPatch) -> Internet:
     monkeypatch.setattr(dns_client, "exchange_udp", internet.exchange)
     monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=[[PARENT]]))
     monkeypatch.setattr(delegation_checks, "resolve_addresses", AsyncMock(return_value=[OTHER]))
+    monkeypatch.setattr(delegation_checks, "exchange_udp", internet.exchange_one_hop)
+    monkeypatch.setattr(delegation_checks, "source_address", lambda _address: internet.source)
     return internet
 
 
@@ -140,6 +164,12 @@ def test_form_of_secondaries_keeps_the_default(api: Api) -> None:
 
 def test_deleted_zone_of_the_name_servers(api: Api) -> None:
     create(api, "second.com")
+    refused = api.call("DELETE", "/v1/zones/first.com")
+    assert 409 == refused.status_code
+    assert "ns1.first.com, a name server of second.com" in refused.text
+    assert api.call("DELETE", "/api/v1/servers/localhost/zones/first.com.").is_error
+    for server in SERVERS:
+        api.call("DELETE", f"/v1/zones/first.com/rrsets/{server}/A").raise_for_status()
     api.call("DELETE", "/v1/zones/first.com").raise_for_status()
     assert "first.com was deleted" in problems(api)[0]
     assert ["ns1.third.com.", "ns2.third.com."] == create(api, "third.com")
@@ -223,7 +253,7 @@ def test_stale_glue_is_one_problem(api: Api, internet: Internet) -> None:
 def test_address_behind_nat_is_dead_only_after_it_has_answered(api: Api, internet: Internet) -> None:
     api.put(f"{NS2}/A", json={"rdatas": [OTHER]})
     set_nodes(api, ONE, "10.0.0.2")
-    internet.glue[SERVERS[1]] = OTHER
+    internet.glue[SERVERS[1]], internet.source = OTHER, "10.0.0.2"
     for running, count in (({PARENT}, 0), ({PARENT, OTHER}, 0), ({PARENT}, 1)):
         internet.running = running
         internet.check()
@@ -409,7 +439,8 @@ def test_probes_of_a_zone_are_limited(api: Api, internet: Internet, monkeypatch:
     monkeypatch.setattr(delegation_checks, "resolve_addresses", AsyncMock(side_effect=addresses))
     internet.glue |= {f"ns{server}.other.net.": OTHER for server in range(9)}
     internet.check()
-    assert delegation_checks.PROBES_MAX == len(api.context.delegations.views[from_text("first.com")].dead)
+    probed = {ONE, TWO, *api.context.delegations.views[from_text("first.com")].dead}
+    assert delegation_checks.PROBES_MAX == len(probed)
 
 
 @pytest.mark.parametrize(
@@ -437,7 +468,7 @@ def test_server_that_ignores_one_zone_is_not_dead_for_the_others(
     for zone in zones:
         create(api, zone, nameservers=["ns.other.net"])
     internet.check()
-    assert [{OTHER}, set()] == [api.context.delegations.views[from_text(zone)].dead for zone in zones]
+    assert [{OTHER}, set()] == [set(api.context.delegations.views[from_text(zone)].dead) for zone in zones]
 
 
 def test_glue_is_checked_as_soon_as_a_node_has_moved(api: Api, internet: Internet) -> None:
@@ -471,3 +502,132 @@ def test_add_reverse_zone(api: Api) -> None:
     page = text(api.get(send(api, "/new-zone", name="2.0.192.in-addr.arpa").headers["location"]).text)
     assert "provider of your IP addresses" in page
     assert "registrar" not in page
+
+
+def test_zone_of_the_name_servers_can_be_deleted_together_with_its_users(api: Api) -> None:
+    create(api, "second.com")
+    api.cluster.do(BatchCommand((DeleteZone(from_text("first.com")), DeleteZone(from_text("second.com")))))
+    assert from_text("first.com") not in api.cluster.state.zones
+
+
+@pytest.mark.parametrize(("type_", "address"), [("A", OTHER), ("AAAA", "2a00::1")])
+@pytest.mark.parametrize("parent", ["delegates", "does not delegate", "is silent"])
+def test_new_address_that_refuses_is_reported_at_once(
+    api: Api, internet: Internet, type_: str, address: str, parent: str
+) -> None:
+    internet.source, internet.closed = "10.0.0.1", {address}
+    internet.glue = {} if parent == "does not delegate" else internet.glue | {SERVERS[1]: OTHER}
+    internet.running = set() if parent == "is silent" else {PARENT}
+    api.put(f"{NS2}/A", json={"rdatas": [OTHER if type_ == "AAAA" else NEW]})
+    internet.check()
+    api.put(f"{NS2}/{type_}", json={"rdatas": [address]})
+    internet.check(after_s=5)
+    (problem,) = problems(api)
+    assert f"ns2.first.com of first.com refuses queries at {address}" in problem
+    assert ("lame" if internet.glue else "missing") == delegation(api, "first.com")[0]
+
+
+@pytest.mark.parametrize("has_server", [False, True])
+def test_refusal_by_the_own_nat_router_is_no_problem(api: Api, internet: Internet, has_server: bool) -> None:
+    internet.source = "10.0.0.1"
+    internet.running.add(ONE)
+    (internet.without_zones if has_server else internet.closed).add(ONE)
+    for internet.router, state in (("", "lame"), (ONE, "delegated")):
+        internet.check()
+        assert (state, state == "lame") == (delegation(api, "first.com")[0], bool(problems(api)))
+
+
+def test_silent_address_is_dead_for_a_node_with_a_public_address(api: Api, internet: Internet) -> None:
+    api.put(f"{NS2}/A", json={"rdatas": [OTHER]})
+    set_nodes(api, ONE, "10.0.0.2")
+    internet.glue[SERVERS[1]] = OTHER
+    internet.running.add(ONE)
+    internet.check()
+    assert [f"the name server ns2.first.com of first.com does not answer at {OTHER}"] == problems(api)
+    internet.running.add(OTHER)
+    internet.check(after_s=delegation_checks.RETRY_S)
+    assert [] == problems(api)
+
+
+def test_egress_policy_permits_the_public_dns_port_of_a_node(api: Api, internet: Internet) -> None:
+    internet.closed = {ONE, TWO}
+    internet.egress = EgressPolicy(deny=[ip_network(TWO)])
+    internet.egress.set_listeners([(ONE, 7300), (TWO, 7300)])
+    internet.check()
+    (problem,) = problems(api)
+    assert ONE in problem
+
+
+WRONG_DS = f"1 13 2 {'0' * 64}"
+
+
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_wrong_ds_is_critical(api: Api, internet: Internet, is_signed: bool) -> None:
+    if is_signed:
+        api.call("DELETE", "/v1/zones/first.com").raise_for_status()
+        create(api, "first.com", sign=True)
+    internet.ds = [WRONG_DS]
+    for internet.running in ({PARENT}, set()):  # a parent that does not answer has not corrected it
+        internet.check()
+        assert ["critical"] == severities(api, "ds_mismatch")
+    internet.ds, internet.running = [], {PARENT}
+    internet.check(after_s=delegation_checks.RETRY_S)
+    assert [] == severities(api, "ds_mismatch")
+
+
+def test_ds_for_the_former_provider_is_no_problem(api: Api, internet: Internet) -> None:
+    internet.ds, internet.glue = [WRONG_DS], {"ns.other.net.": OTHER}
+    internet.check()
+    assert [] == severities(api, "ds_mismatch")
+
+
+def test_wrong_ds_at_configured_servers(api: Api, internet: Internet) -> None:
+    create(api, "a.internal", sign=True)
+    api.context.delegations.parent_servers = {from_text("a.internal"): [f"{NEW}:53"]}
+    internet.ds, internet.running = [WRONG_DS], {NEW}
+    internet.check()
+    assert ["critical"] == severities(api, "ds_mismatch")
+
+
+@pytest.fixture(name="main_loop")
+def _main_loop(api: Api) -> Iterator[None]:
+    """Let the node take requests for a check, without its periodic checks."""
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    api.context.delegations._voter = loop, EgressPolicy()
+    yield
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+@pytest.mark.parametrize("path", ["/v1/zones?recheck=true", "/zones/first.com", "/zones/first.com/delegation"])
+@pytest.mark.usefixtures("main_loop")
+def test_correction_is_seen_on_request(api: Api, internet: Internet, path: str) -> None:
+    internet.ds, internet.now_s = [WRONG_DS], -delegation_checks.INTERVAL_S
+    internet.check()
+    internet.ds = []
+    api.get(path.partition("?")[0], headers={"X-Refresh": "1"}).raise_for_status()
+    assert "wrong" == delegation(api, "first.com")[1]
+    api.get(path).raise_for_status()
+    assert (("delegated", "none"), []) == (delegation(api, "first.com"), severities(api, "ds_mismatch"))
+
+
+@pytest.mark.parametrize(
+    ("sites", "expected"),
+    [
+        ("aab", ["a"]),
+        ("aabc", ["a"]),
+        ("aabb", ["a", "b"]),
+        ("abc", []),
+        ("aabbc", []),
+        ("aaa", []),
+        ("ab", []),
+    ],
+)
+def test_site_that_holds_the_quorum(api: Api, sites: str, expected: list[str]) -> None:
+    members = tuple(Member(f"ns{number}", site=site) for number, site in enumerate(sites, 1))
+    api.cluster.state = replace(api.cluster.state, members=members)
+    rows = api.get("/v1/status").json()["problems"]
+    assert expected == [row["subject"] for row in rows if row["code"] == "site_holds_quorum"]

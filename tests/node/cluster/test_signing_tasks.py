@@ -14,7 +14,6 @@ from node.state.machine import apply_entry
 from node.state.model.command import ChangeZone, Command, Entry, Member, PutZone, Seed
 from node.state.model.command_types import KeepSignatures, NoteDs, PutRRset, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning
-from node.util.faults import faults
 from node.zone.dnssec.key_algorithms import ED25519
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
@@ -305,19 +304,6 @@ def test_end_of_signatures_is_recorded_right_after_the_last_renewal() -> None:
         assert scene.state.signing[ZONE].valid_until_s >= scene.now_s + 10 * DAY_S
 
 
-def test_ds_on_other_servers_that_matches_no_key_is_a_problem() -> None:
-    def reported() -> list[tuple[str, str]]:
-        return [(fault.subject, fault.severity) for fault in faults.present() if fault.code == "ds_mismatch"]
-
-    scene = Scene(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
-    key = scene.sign().keys[0]
-    scene.run()
-    assert [("example.org", "critical")] == reported()
-    scene.ds = frozenset({key.ds(ZONE)})
-    scene.run(600)
-    assert [] == reported()
-
-
 def test_slow_parent_does_not_delay_the_ds_of_other_zones() -> None:
     scene = Scene()
     slow = [from_text(f"z{number}.slow") for number in range(20)]
@@ -402,7 +388,6 @@ def test_ds_is_not_judged_by_the_step_from_before_the_query() -> None:
     scene.sign()
     assert NoteDs not in scene.run() + scene.run(60)
     assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
-    faults.end_all("ds_mismatch")
 
 
 def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
@@ -416,4 +401,3 @@ def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
     scene.sign()
     assert NoteDs in scene.run() + scene.run(60)
     assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
-    faults.end_all("ds_mismatch")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.monitoring.bootstrap_problems import explained_nodes, find_bootstrap_problems
 from node.monitoring.class_problems import find_class_problems
 from node.monitoring.context import NodeContext
-from node.monitoring.delegations import find_name_server_problems
+from node.monitoring.delegations import find_ds_problems, find_name_server_problems
 from node.monitoring.delivery_problems import (
     find_push_problems,
     find_receiver_problems,
@@ -35,6 +35,7 @@ from node.monitoring.replication_problems import (
     find_quorum_problems,
     find_replication_problems,
     find_restore_problems,
+    find_site_problems,
 )
 from node.monitoring.service_problems import (
     find_denial_problems,
@@ -110,6 +111,7 @@ def find_problems(
         *find_restore_problems(state),
         *find_replication_problems(nodes),
         *find_quorum_problems(replica, own),
+        *find_site_problems(state),
         *member_problems,
         *(_summarize(replica_problems) if is_for_people else replica_problems),
         *fault_problems,
@@ -143,6 +145,7 @@ def _find_zone_problems(
 ) -> Iterator[StatusProblem]:
     """Yield the problems of signatures, records and services; see ``ClockStatus.latest_ms``."""
     yield from find_signing_problems(state, latest_ms // 1000)
+    yield from find_ds_problems(context.delegations, state)
     for fault in find_record_faults(context.zone_checks, state, latest_ms // 1000):
         yield problem_row(fault.code, fault.severity, fault.text, "qdns zone show", fault.subject)
     for stored in unsettled_services(state):

@@ -19,7 +19,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.draft import REMOVED_RECORDS_MAX
 from node.state.exposure import find_exposure
 from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, PutZone
-from node.state.model.command_types import ReportPush
+from node.state.model.command_types import PushedOver, ReportPush
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Outcome

@@ -8,14 +8,14 @@ tried.
 import secrets
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 import requests
 import urllib3
 
 from node.cli.api_address import shown
-from node.cli.errors import BusyFailure, ExitCode, Failure, PreconditionFailure, RefusedDryRun
+from node.cli.errors import BusyFailure, ExitCode, Failure, NoTokenFailure, PreconditionFailure, RefusedDryRun
 from node.cli.output import Json
 from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER, ZONE_FIELD, ZONE_OPTION
 
@@ -71,6 +71,8 @@ def send_until_known(
         except RetryLater as reason:
             passed.append((url, reason))
         except Failure as failure:
+            if hides_cause(failure, [refusal, *(reason for _, reason in passed)]):
+                continue
             tries += 1
             if failure.code is ExitCode.UNKNOWN:
                 doubt = failure
@@ -80,6 +82,16 @@ def send_until_known(
                 raise
     # Doubt goes first: "no quorum" from a later attempt does not mean that the earlier one failed.
     raise doubt or refusal or unreachable(passed)
+
+
+def hides_cause(failure: Failure, earlier: Iterable[Exception | None]) -> bool:
+    """Return whether a node asks for a token, after an earlier one needed none but was not ready or had no quorum.
+
+    Root needs no token on its own node, and has none for the others.
+    """
+    return isinstance(failure, NoTokenFailure) and any(
+        isinstance(error, Failure | NotReady) for error in earlier
+    )
 
 
 WRITE_METHODS = frozenset({"PUT", "DELETE", "PATCH", "POST"})
@@ -124,7 +136,7 @@ def value_of(method: str, response: requests.Response) -> Any:
     if response.ok and value is not None:
         return value
     if isinstance(value, dict) and "code" in value:
-        raise _refused(value)
+        raise _refused(value, has_token="Authorization" in response.request.headers)
     content_type = response.headers.get("Content-Type", "no content type").partition(";")[0]
     reason = f"answered {response.status_code} {content_type}, not the quorumdns API"
     # A proxy in between may have passed the write on before it answered, for example with 504.
@@ -133,7 +145,7 @@ def value_of(method: str, response: requests.Response) -> Any:
     raise RetryLater(reason)
 
 
-def _refused(problem: Json) -> Exception:
+def _refused(problem: Json, *, has_token: bool) -> Exception:
     """Return the exception for a problem document (RFC 9457)."""
     code = str(problem["code"])
     detail = str(problem.get("detail") or problem.get("title") or code)
@@ -143,6 +155,8 @@ def _refused(problem: Json) -> Exception:
         return NotReady(detail)
     hint = _HINTS.get(code) or str(problem.get("hint") or "")
     hint = hint.replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION).replace(ZONE_FIELD, ZONE_OPTION)
+    if code in ("unauthorized", "forbidden") and not has_token:
+        return NoTokenFailure(detail, EXIT_CODES[code], hint=hint)
     if problem.get("refusals"):
         return RefusedDryRun(problem, hint)
     errors = problem.get("errors") or []

@@ -22,6 +22,7 @@ from requests import PreparedRequest
 from requests.adapters import HTTPAdapter
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.connectionpool import HTTPConnectionPool
+from urllib3.exceptions import NewConnectionError
 
 from node.cli import api_errors
 from node.cli.api_address import UNIX_SCHEME
@@ -50,7 +51,10 @@ class _Connection(HTTPConnection):
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         timeout = self.timeout
         self.sock.settimeout(timeout if isinstance(timeout, (int, float)) else None)
-        self.sock.connect(self._path)
+        try:
+            self.sock.connect(self._path)
+        except OSError as error:  # or a write to the socket of a dead node would have an unknown outcome
+            raise NewConnectionError(self, "cannot connect") from error
 
 
 class _Pool(HTTPConnectionPool):
@@ -390,6 +394,9 @@ class Client:
                 return attempt(url)
             except RetryLater as reason:
                 passed.append((url, reason))
+            except Failure as failure:
+                if not api_errors.hides_cause(failure, (reason for _, reason in passed)):
+                    raise
         raise api_errors.unreachable(passed)
 
     def put_etcd_key(self, key: str, fields: Mapping[str, str]) -> Json:

@@ -55,6 +55,10 @@ class BusyFailure(Failure):
     """The node has no capacity for the request now."""
 
 
+class NoTokenFailure(Failure):
+    """A request without a token was refused."""
+
+
 class RefusedDryRun(Failure):
     """A dry run was refused because it would make DNS answers worse.
 

@@ -1,6 +1,8 @@
 """Retries of writes with the same idempotency key."""
 
+import socket
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -106,3 +108,43 @@ def test_write_to_next_node_if_first_is_not_ready(qdns: Qdns, serve: Serve) -> N
     second = serve("degraded")
     assert 0 == qdns(*SET, "--api", f"{first.url},{second.url}").code
     assert (1, 1) == (len(first.writes), len(second.writes))
+
+
+@pytest.mark.parametrize(
+    "refusal", [problem(401, "unauthorized", "a token is required"), problem(403, "forbidden", "no tokens")]
+)
+@pytest.mark.parametrize(
+    ("words", "path", "code", "exit_code"),
+    [
+        (SET, PATH, "no_quorum", ExitCode.NO_QUORUM),
+        (SET, PATH, "not_ready", ExitCode.UNREACHABLE),
+        (("service", "list"), "GET /v1/status", "not_ready", ExitCode.UNREACHABLE),
+    ],
+)
+def test_missing_token_for_other_nodes_does_not_hide_the_cause(
+    qdns: Qdns, serve: Serve, refusal: Any, words: tuple[str, ...], path: str, code: str, exit_code: ExitCode
+) -> None:
+    own = serve(scene("degraded") | {path: problem(503, code, "there is no quorum")})
+    other = serve(scene("degraded") | {path: refusal})
+    result = qdns(*words, "--api", f"{own.url},{other.url}")
+    assert exit_code == result.code
+    assert "there is no quorum" in result.err
+    assert "token" not in result.err
+    assert ExitCode.FORBIDDEN == qdns(*words, "--api", f"{other.url},{own.url}").code
+
+
+def test_write_to_the_socket_of_a_dead_node_was_not_sent(qdns: Qdns, tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as dead:
+        dead.bind(str(tmp_path / "s"))
+    result = qdns(*SET, "--api", f"unix:{tmp_path}/s")
+    assert ExitCode.UNREACHABLE == result.code
+    assert "connection refused" in result.err
+
+
+def test_service_list_warns_of_frozen_verdicts(qdns: Qdns, serve: Serve) -> None:
+    answers = scene("degraded")
+    status = answers["GET /v1/status"]
+    node = serve(
+        answers | {"GET /v1/status": status | {"body": status["body"] | {"frozen": "ns1 has no quorum"}}}
+    )
+    assert "warning: ns1 has no quorum\n" == qdns("service", "list", "--api", node.url).err

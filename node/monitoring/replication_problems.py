@@ -18,9 +18,14 @@ REPAIRED_WARNING_S = 60
 """A repair may take less than a second. It stays a warning for this many seconds, so that monitoring sees it."""
 
 
+def has_reported_difference(nodes: list[NodeStatus]) -> bool:
+    """Return whether a node has found different data when it compared its digest with those of the others."""
+    return any(row.consistency and (row.consistency.differing or row.consistency.sides) for row in nodes)
+
+
 def find_digest_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem]:
     """Report different digests in the status rows, before the nodes notice them in their next comparison."""
-    if any(row.consistency and (row.consistency.differing or row.consistency.sides) for row in nodes):
+    if has_reported_difference(nodes):
         return
     by_index: dict[int, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for row in nodes:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from node.monitoring.node_problems import LAG_ENTRIES_MAX
 from node.monitoring.problem_rows import problem_row
+from node.monitoring.replication_problems import find_digest_problems, has_reported_difference
 from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.upgrade import UpgradeNode, UpgradeStatus, UpgradeStep
@@ -82,12 +83,10 @@ def _release(node: NodeStatus) -> tuple[int, tuple[int, ...], bool, str]:
     return node.reads_format or 0, numbers, not suffix, re.sub(r"[0-9]+", lambda n: n[0].zfill(9), suffix)
 
 
-def find_data_conflict(nodes: Iterable[NodeStatus]) -> str:
+def find_data_conflict(nodes: list[NodeStatus]) -> str:
     """Return why the nodes' data forbids any further step; an empty text if it does not."""
-    reports = (node.consistency for node in nodes if node.consistency)
-    return (
-        "the data of the nodes differs" if any(report.differing or report.sides for report in reports) else ""
-    )
+    is_different = has_reported_difference(nodes) or any(find_digest_problems(nodes))
+    return "the data of the nodes differs" if is_different else ""
 
 
 def _find_obstacle(nodes: list[NodeStatus], restarted: str = "") -> str:

@@ -6,6 +6,7 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
+from node.api.v1.status import compute_with_status
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.upgrade_status import (
     find_data_conflict,
@@ -13,6 +14,7 @@ from node.monitoring.upgrade_status import (
     nodes_blocking_upgrade,
     upgrade_status,
 )
+from node.responses.status import ClusterStatus
 from node.responses.upgrade import UpgradeFinished, UpgradeStatus
 from node.state.model.command import SetFormat
 from node.state.state import Accepted, State
@@ -21,8 +23,11 @@ from node.state.state import Accepted, State
 @Route("GET", "/v1/upgrade", "read", returns=UpgradeStatus)
 async def get_upgrade(context: ApiContext, _request: Request) -> Response:
     """Show the versions of the nodes and the next step of an upgrade."""
-    nodes = node_rows(context, await context.peers.ask(), has_digest=False)
-    return json_response(upgrade_status(context.state().format, nodes), context.state().index)
+
+    def show(context: ApiContext, status: ClusterStatus) -> Response:
+        return json_response(upgrade_status(status.format.present, status.nodes), context.state().index)
+
+    return await compute_with_status(context, show)
 
 
 @Route("POST", "/v1/upgrade/finish", "cluster:admin", returns=UpgradeFinished)

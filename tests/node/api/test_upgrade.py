@@ -56,6 +56,13 @@ def test_next_step(nodes: tuple[dict[str, Any], ...], step: str, next_node: str 
     assert advice in status.text
 
 
+def test_different_digests_stop_the_upgrade_before_the_nodes_report_them() -> None:
+    old = OLD | {"applied_index": 7, "state_digest": "aaaa"}
+    status = upgrade_status(1, rows(old, NEW | {"applied_index": 7, "state_digest": "bbbb"}, old))
+    assert "wait" == status.step
+    assert "the data of the nodes differs" in status.text
+
+
 def test_only_absent_replica_does_not_block() -> None:
     replica = {"member_role": "replica"}
     blocking = nodes_blocking_upgrade(2, rows(NEW, OLD, AWAY, OLD | replica, AWAY | replica))

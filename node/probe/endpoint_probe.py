@@ -18,6 +18,8 @@ _LISTENING_INTERVAL_MAX_S = 1.0
 _FULL_HANDSHAKES_S = 600.0
 """Seconds without TLS session resumption after its first failure; each further failure doubles them."""
 _DOUBLINGS_MAX = 8
+_FAILURE_KEPT_S = 30.0
+"""Minimum seconds between two changes of a vote's evidence: each costs a log entry, and every probe may have another."""
 _LATE_S = 1.0
 """Seconds by which the probes of a busy node may be late before its votes expire."""
 
@@ -89,6 +91,9 @@ class EndpointProbe:
     last: ProbeResult | None = None
     down_since_s: float = 0.0
     """Time at which this node's vote became "down"."""
+    failure: str = ""
+    """The evidence of this node's vote while that is "down"."""
+    failure_kept_until_s: float = 0.0
     silent_since_s: float | None = None
     """Time of the first result without a response since the endpoint was last up for this node."""
     is_blind: bool = False
@@ -137,6 +142,12 @@ class EndpointProbe:
             self.resumed_failures, _DOUBLINGS_MAX
         )
         self.resumed_failures += 1
+
+    def update_failure(self, evidence: str, now_s: float) -> None:
+        """Let the vote "down" follow the reason for which the probes fail now."""
+        if evidence != self.failure and now_s >= self.failure_kept_until_s:
+            self.failure, self.failure_kept_until_s = evidence, now_s + _FAILURE_KEPT_S
+            self.is_replicated = False
 
     def require_full_handshakes(self, now_s: float) -> None:
         """Use full handshakes until stored sessions have expired, because another node votes otherwise."""

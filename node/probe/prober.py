@@ -581,7 +581,9 @@ class Prober:
         elif is_passive:
             probe.streak = ProbeStreak()  # another node has the heartbeat, or none has one yet
         if probe.streak.vote is False and vote_before is not False:
-            probe.down_since_s = now_s
+            probe.down_since_s, probe.failure = now_s, result.evidence
+        elif probe.streak.vote is False and result.tried and not result.up:
+            probe.update_failure(result.evidence, now_s)
         if result.up and probe.streak.vote is not False:
             probe.silent_since_s = None
         elif probe.is_silent and probe.silent_since_s is None:

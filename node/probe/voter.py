@@ -11,6 +11,7 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
+from node.state.apply.services import EVIDENCE_CHARACTERS_MAX
 from node.state.auto_hints import count_followers, key_weight, size_cost
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
@@ -113,9 +114,9 @@ def is_up_for_others(state: State, node: str, probes: Iterable[EndpointProbe]) -
 
 
 def health_vote(probe: EndpointProbe) -> HealthVote:
-    """Return this node's vote on an endpoint, with the evidence of the last probe."""
+    """Return this node's vote on an endpoint, with its evidence."""
     latency_ms = probe.last.latency_ms if probe.last else 0
-    evidence = probe.last.evidence if probe.last else ""
+    evidence = probe.last.evidence if probe.last and probe.streak.vote else probe.failure
     return HealthVote(
         probe.fqdn, probe.address, probe.streak.vote is True, latency_ms, evidence, probe.is_blind
     )
@@ -251,7 +252,9 @@ def _is_replicated(probe: EndpointProbe, replicated: dict[str, Vote] | None) -> 
     if probe.is_removed or probe.streak.vote is None or replicated is None:
         return True
     vote = replicated.get(probe.address)
-    return vote is not None and (vote.up, vote.is_blind) == (probe.streak.vote, probe.is_blind)
+    if vote is None or (vote.up, vote.is_blind) != (probe.streak.vote, probe.is_blind):
+        return False
+    return vote.up or vote.evidence == probe.failure[:EVIDENCE_CHARACTERS_MAX]
 
 
 def _log_cast(command: Command) -> None:

@@ -558,9 +558,9 @@ def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: En
     evidence = new_vote.evidence[:EVIDENCE_CHARACTERS_MAX]
     is_blind = new_vote.is_blind
     if old_vote is not None and old_vote.up == new_vote.up:
-        if old_vote.is_blind == is_blind:
+        if old_vote.is_blind == is_blind and (old_vote.up or old_vote.evidence == evidence):
             return endpoint_state
-        votes[node] = msgspec.structs.replace(old_vote, is_blind=is_blind)
+        votes[node] = msgspec.structs.replace(old_vote, is_blind=is_blind, evidence=evidence)
         return msgspec.structs.replace(endpoint_state, votes=tuple(votes.items()))
     votes[node] = Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms, evidence, is_blind)
     text = _vote_text(votes[node])

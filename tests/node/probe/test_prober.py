@@ -9,6 +9,7 @@ import structlog
 from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.probe.prober import Prober, ProberLimits
+from node.probe.result import ProbeResult
 from node.state.model.command import CastVotes, ClearVotes, DeleteService, HealthVote
 from node.state.state import Refused
 from node.zone.name import from_text
@@ -100,6 +101,31 @@ def test_votes_have_evidence():
     by_address = {vote.address: vote for command in vote_commands(world) for vote in command.votes}
     assert ("HTTP 200", 3) == (by_address["192.0.2.1"].evidence, by_address["192.0.2.1"].latency_ms)
     assert ("connection refused", 0) == (by_address["192.0.2.2"].evidence, by_address["192.0.2.2"].latency_ms)
+
+
+def test_down_vote_follows_the_reason_but_not_each_probe():
+    world = World(service("www", "192.0.2.1", "192.0.2.2"))
+    world.answers["192.0.2.2"] = REFUSED
+
+    def stored_evidence():
+        (stored,) = world.state.services.values()
+        return [vote.evidence for _, vote in dict(stored.endpoints)["192.0.2.2"].votes]
+
+    async def script(_):
+        await asyncio.sleep(20)
+        assert ["connection refused"] == stored_evidence()
+        world.answers["192.0.2.2"] = ProbeResult(False, 1, "HTTP 503")
+        await asyncio.sleep(5)
+        assert ["HTTP 503"] == stored_evidence()
+        before = len(vote_commands(world))
+        for second in range(100):
+            world.answers["192.0.2.2"] = ProbeResult(False, 1, f"{second} " + "long " * 100)
+            await asyncio.sleep(1)
+        await asyncio.sleep(100)
+        assert stored_evidence()[0].startswith("99 long")
+        assert 4 == len(vote_commands(world)) - before
+
+    run_probers(world, script)
 
 
 def test_lost_proposal_is_repeated_with_backoff():

@@ -37,7 +37,7 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
         return
     if row.state == "halted":
         halt = describe_halt(name, row.applied_index or 0, row.error or "")
-        text = f"{halt} Until then, it answers SERVFAIL as long as a majority works without it."
+        text = f"{halt} Until then, it answers SERVFAIL if a majority that serves DNS works without it, and otherwise from its old data."
         yield problem_row("node_halted", "warning", text, *show)
         return
     if row.state == "unknown":

@@ -82,8 +82,9 @@ def find_service_problems(
     down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
     since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
     if stored.is_down:
-        which = "its only endpoint is" if len(judged) == 1 else f"all {len(judged)} endpoints are"
-        text = f"{fqdn} is down: {which} down; {_published_text(row)}"
+        # Endpoints that an operator has withdrawn may be up.
+        which = "every endpoint" if len(judged) == len(row.counted_endpoints) else "every endpoint in use"
+        text = f"{fqdn} is down: {which} is down; {_published_text(row)}"
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
     elif row.fail_open or dead_published(stored):  # ``when_down`` can keep the dead addresses of one family
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
@@ -268,4 +269,4 @@ def _published_text(row: ServiceSummary) -> str:
         return "no address is published"
     if not addresses.issuperset(answer):
         return "its fallback addresses are published"
-    return "all stay published" if len(answer) == len(addresses) else f"{len(answer)} of them stay published"
+    return f"{format_some(answer)} {'stays' if len(answer) == 1 else 'stay'} published"

@@ -116,6 +116,8 @@ def test_endpoints_down(cluster: FakeCluster) -> None:
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster))
     assert ("critical", ["service_down"]) == (status["health"], codes(status))
+    published = "192.0.2.10, 192.0.2.11, 2001:db8::12 stay published"
+    assert f"www.example.org is down: every endpoint is down; {published}" == status["problems"][0]["text"]
 
 
 def test_undecided_endpoints(cluster: FakeCluster) -> None:

@@ -87,7 +87,7 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
         assert ["node_unreachable", "node_halted"] == codes(status)
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
-            "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, it answers SERVFAIL as long as a majority works without it."
+            "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, it answers SERVFAIL if a majority that serves DNS works without it, and otherwise from its old data."
             == status["problems"][1]["text"]
         )
         assert ("connected", 2) == (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"])

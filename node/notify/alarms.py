@@ -19,9 +19,10 @@ import structlog
 from msgspec.structs import replace
 
 from node.notify.alarm_file import AlarmFile
+from node.notify.grouping import message_size
 from node.notify.problems import ROUND_S, START_ROUNDS, ProblemKey, ProblemTracker, SeenProblem
 from node.notify.schedule import back_off_s, is_subscribed
-from node.notify.settings import Mail, NotifierSettings, Receiver
+from node.notify.settings import NotifierSettings, Receiver
 from node.state.notification import Notification, NotificationError
 from node.state.state import Event
 from node.state.texts.events import event_text
@@ -350,13 +351,10 @@ class Alarms:
     async def _deliver(self, receiver: Receiver, alarms: list[Alarm], delivery: _Delivery) -> None:
         await self._file.wait()
         settings = self._settings()
-        size = settings.batch_max if isinstance(receiver.channel, Mail) else 1
-        for start in range(0, len(alarms), size):
-            if self._settings().receivers.get(receiver.name) != receiver:
-                return
-            batch = [
-                alarm for alarm in alarms[start : start + size] if self._is_still_due(alarm, receiver.name)
-            ]
+        while alarms and self._settings().receivers.get(receiver.name) == receiver:
+            size = message_size(receiver, [alarm_event(alarm) for alarm in alarms[: settings.batch_max]])
+            batch = [alarm for alarm in alarms[:size] if self._is_still_due(alarm, receiver.name)]
+            alarms = alarms[size:]
             if not batch:
                 continue
             notifications = [Notification(settings.cluster, alarm_event(alarm)) for alarm in batch]

@@ -9,8 +9,9 @@ import importlib
 import logging
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
+from textwrap import shorten
 from types import ModuleType
 from urllib.parse import quote
 from weakref import WeakValueDictionary
@@ -24,6 +25,9 @@ TIMEOUT_S = 15.0
 _TOO_SLOW = "the service did not respond in time"
 _REPLY_CHARACTERS_MAX = 150
 _SECRET_CHARACTERS_MIN = 8
+_TITLE_CHARACTERS_MAX = 200
+_BODY_CHARACTERS_MAX = 1_500
+"""Discord rejects a message of more than 2,000 characters."""
 _SERVICES = (
     "discord", "gchat", "gotify", "gotifys", "matrix", "matrixs", "mmost", "mmosts", "ntfy", "ntfys", "opsgenie",
     "pagerduty", "pover", "rocket", "rockets", "signal", "signals", "slack", "splunk", "tgram", "workflows", "wxteams",
@@ -51,10 +55,10 @@ def service_name(url: str) -> str:
     return "" if service is None else str(service.service_name)
 
 
-async def send_chat(channel: Chat, notification: Notification) -> str:
-    """Send one notification; return the name of the service. Raises ``NotificationError``."""
+async def send_chat(channel: Chat, *notifications: Notification) -> str:
+    """Send the notifications in one message; return the name of the service. Raises ``NotificationError``."""
     turn = _turns.setdefault(channel.url, threading.Semaphore())
-    send = partial(_send_in_turn, turn, time.monotonic() + TIMEOUT_S, channel.url, notification)
+    send = partial(_send_in_turn, turn, time.monotonic() + TIMEOUT_S, channel, notifications)
     try:
         async with asyncio.timeout(TIMEOUT_S):
             return await run_in_own_thread(channel.url, send)
@@ -62,7 +66,9 @@ async def send_chat(channel: Chat, notification: Notification) -> str:
         raise NotificationError(_TOO_SLOW) from None
 
 
-def _send_in_turn(turn: threading.Semaphore, deadline_s: float, url: str, notification: Notification) -> str:
+def _send_in_turn(
+    turn: threading.Semaphore, deadline_s: float, channel: Chat, notifications: Sequence[Notification]
+) -> str:
     """Send after the earlier attempts have ended, unless the caller has given up by then.
 
     Nothing can stop an attempt that waits for the lookup of a host name. If later ones overtook it, its "down" would
@@ -72,22 +78,28 @@ def _send_in_turn(turn: threading.Semaphore, deadline_s: float, url: str, notifi
     with turn:
         if time.monotonic() >= deadline_s:
             raise TimeoutError
-        return _send(url, notification)
+        return _send(channel, notifications)
 
 
-def _send(url: str, notification: Notification) -> str:
-    library = _library()
+def _send(channel: Chat, notifications: Sequence[Notification]) -> str:
+    library, first = _library(), notifications[0]
     # With a timeout, Apprise would send in a pool of its own, and return while the attempt goes on there.
     asset = library.AppriseAsset(
         app_id="quorumdns", app_desc="quorumdns", image_url_mask="", image_url_logo="", service_timeout=0
     )
     receiver = library.Apprise(asset=asset)
-    if not receiver.add(_with_incident(url, notification)):
+    if not receiver.add(_with_incident(channel.url, first) if channel.has_incidents else channel.url):
         raise NotificationError("this URL does not belong to a supported service", is_permanent=True)
+    title, body = shorten(first.title, _TITLE_CHARACTERS_MAX, placeholder=" ..."), first.text
+    if len(notifications) > 1:
+        title += f" (and {len(notifications) - 1} more)"
+        body = "\n".join(notification.title for notification in notifications)
+    if len(body) > _BODY_CHARACTERS_MAX:
+        body = f"{body[:_BODY_CHARACTERS_MAX]} ...\nFor the rest, see qdns status and qdns event list."
     result = receiver.notify(
-        body=f"{notification.text}\nCluster: {notification.cluster}",
-        title=notification.title,
-        notify_type=_type(notification),
+        body=f"{body}\nCluster: {first.cluster}",
+        title=title,
+        notify_type=_type(first),
         body_format="text",
     )
     if result:
@@ -96,15 +108,13 @@ def _send(url: str, notification: Notification) -> str:
     for attempt in result.results:
         for entry in attempt.logs():
             reason = entry.message  # the last entry says why Apprise gave up
-    for part in _secret_parts(url):
+    for part in _secret_parts(channel.url):
         reason = reason.replace(part, "...")
     raise NotificationError(one_line(reason, _REPLY_CHARACTERS_MAX))
 
 
 def _with_incident(url: str, notification: Notification) -> str:
     """Let the end of a problem resolve the incident that PagerDuty opened for it."""
-    if not url.startswith("pagerduty:"):
-        return url
     sign = "&" if "?" in url else "?"
     return f"{url}{sign}action=map&dedup={quote(notification.incident, safe='')}"
 

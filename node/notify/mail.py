@@ -67,12 +67,17 @@ def build_message(channel: Mail, notifications: Sequence[Notification]) -> Email
     more = f" and {len(notifications) - 1} more" if len(notifications) > 1 else ""
     message["Subject"] = one_line(f"[{first.cluster}] {first.title}", _SUBJECT_CHARACTERS_MAX) + more
     message["Date"] = format_datetime(datetime.fromtimestamp(first.event.at_ms / 1000, UTC))
-    message["Message-ID"] = f"<{first.key}.{len(notifications)}@{first.cluster}.quorumdns.invalid>"
+    event_count = sum(1 + len(notification.others) for notification in notifications)
+    message["Message-ID"] = f"<{first.key}.{event_count}@{first.cluster}.quorumdns.invalid>"
     message["Auto-Submitted"] = "auto-generated"  # RFC 3834
     message.set_content("\n".join(_paragraph(notification) for notification in notifications))
     return message
 
 
 def _paragraph(notification: Notification) -> str:
-    subject = f"{notification.name} {notification.event.subject}"
-    return one_line(f"{notification.at}  {subject}: {notification.text}   [{notification.key}]")
+    subject = (
+        "" if notification.others else f" {notification.event.subject}"
+    )  # the text of a group has them all
+    return one_line(
+        f"{notification.at}  {notification.name}{subject}: {notification.text}   [{notification.key}]"
+    )

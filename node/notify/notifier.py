@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 import structlog
 
 from node.notify.chat import send_chat
+from node.notify.grouping import group_events
 from node.notify.mail import send_mail
 from node.notify.program import run_script
 from node.notify.schedule import MaintenanceHistory, NotificationStep, ReceiverSchedule, next_step
@@ -22,21 +23,21 @@ from node.state.apply.notification_progress import ReceiverStatus
 from node.state.model.command import Command
 from node.state.model.command_types import NotificationOutcome, ReportNotification
 from node.state.notification import Notification, NotificationError, local_event
-from node.state.state import Accepted, Event, State
+from node.state.state import Accepted, State
 from node.util.tasks import start_task
 from raft.proposal import Committed, Outcome
 
 
 async def send(receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
-    """Send notifications (several only by mail); return the receiver's reply. Raises ``NotificationError``."""
+    """Send notifications (several only to people); return the receiver's reply. Raises ``NotificationError``."""
     channel = receiver.channel
     if isinstance(channel, Mail):
         return await send_mail(channel, notifications)
+    if isinstance(channel, Chat):
+        return await send_chat(channel, *notifications)
     (notification,) = notifications
     if isinstance(channel, Webhook):
         return await send_webhook(channel, notification, node)
-    if isinstance(channel, Chat):
-        return await send_chat(channel, notification)
     return await run_script(channel, notification)
 
 
@@ -141,7 +142,7 @@ class Notifier:
         event = local_event(
             "notification.test", self._state().index, at_ms, name, f"{name}-{at_ms}", detail=text
         )
-        return await self._send(receiver, (self._notification(event),), self._node)
+        return await self._send(receiver, (Notification(self._settings.cluster, event),), self._node)
 
     async def _run_receiver(self, schedule: ReceiverSchedule, wake: asyncio.Event) -> None:
         while True:
@@ -178,9 +179,9 @@ class Notifier:
 
     def _next_step(self, schedule: ReceiverSchedule) -> tuple[NotificationStep, float]:
         """Return the next step, and the seconds to wait; 0 if it is due."""
-        now = asyncio.get_running_loop().time()
+        state, now, wall_ms = self._state(), asyncio.get_running_loop().time(), self._wall_ms()
         step = next_step(
-            schedule, self._state(), self._node, self._reachable(), self._settings, self._maintenances, now
+            schedule, state, self._node, self._reachable(), self._settings, self._maintenances, now, wall_ms
         )
         return step, _POLL_S if step.action == "none" else min(max(step.at - now, 0.0), _POLL_S)
 
@@ -191,7 +192,7 @@ class Notifier:
                 schedule, "abandoned", step.next, f"not accepted within {age_s / 3600:.0f} hours"
             )
             return
-        notifications = tuple(self._notification(event) for event in step.events)
+        notifications = tuple(group_events(self._settings.cluster, step.events))
         try:
             detail = await self._send(schedule.receiver, notifications, self._node)
         except NotificationError as error:
@@ -230,6 +231,3 @@ class Notifier:
             return True
         await asyncio.sleep(_POLL_S)
         return isinstance(outcome, Committed)  # refused: the State no longer has this receiver
-
-    def _notification(self, event: Event) -> Notification:
-        return Notification(self._settings.cluster, event)

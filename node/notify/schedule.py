@@ -6,23 +6,14 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Literal
 
-from node.notify.settings import Mail, NotifierSettings, Receiver, Subscription
+from node.notify.grouping import OUTAGE_EVENTS, message_size
+from node.notify.settings import NotifierSettings, Receiver, Subscription
 from node.state.notification import SEVERITIES, event_name, event_severity, local_event, matches
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, ReceiverProgress, State
 from node.zone.name import BadName, from_text
 
-_MUTED = (
-    "endpoint.down",
-    "endpoint.up",
-    "endpoint.undecided",
-    "service.down",
-    "service.up",
-    "service.fail_open_started",
-    "service.fail_open_ended",
-    "vote.cast",
-    "vote.withdrawn",
-)
+_MUTED = (*OUTAGE_EVENTS, "vote.cast", "vote.withdrawn")
 """Events that are not sent while their service is in maintenance."""
 _ABOUT_RECEIVERS = ("notification.failed", "notification.abandoned")
 _SENT_AS_ALARMS = ("node.down", "node.up")
@@ -158,6 +149,7 @@ def next_step(
     settings: NotifierSettings,
     maintenances: MaintenanceHistory,
     now: float,
+    wall_ms: int,
 ) -> NotificationStep:
     """Return this node's next step for a receiver. ``now`` and the step's time are the event loop's seconds."""
     members = tuple(member.name for member in state.members)
@@ -170,7 +162,7 @@ def next_step(
         return NotificationStep("begin", _due_since(schedule, (-1,), now) + waits_s)
     if schedule.unreported is not None:
         return NotificationStep("report", now)
-    events, goal = _due(schedule, state, progress, settings, maintenances)
+    events, goal = _due(schedule, state, progress, 1, maintenances)
     if goal <= progress.next:
         schedule.due = None
         return NotificationStep("none", now)
@@ -179,6 +171,14 @@ def next_step(
         return NotificationStep("skip", since + waits_s + settings.skip_every_s, goal)
     since = _due_since(schedule, (progress.next, schedule.searched_until, progress.failures), now)
     at = since + waits_s + back_off_s(progress.failures, settings)
+    if schedule.receiver.is_for_people:
+        # The wait counts from the event, so the waits of several messages do not add up. The limits are for wrong clocks.
+        happened = now - (wall_ms - events[0].at_ms) / 1000
+        at += min(max(happened + settings.gather_s - since, 0.0), settings.gather_s)
+        if at <= now:
+            events, goal = _due(schedule, state, progress, settings.batch_max, maintenances)
+            if (size := message_size(schedule.receiver, events)) < len(events):
+                events, goal = _due(schedule, state, progress, size, maintenances)
     return NotificationStep("send", at, goal, events, progress)
 
 
@@ -212,12 +212,11 @@ def _due(
     schedule: ReceiverSchedule,
     state: State,
     progress: ReceiverProgress,
-    settings: NotifierSettings,
+    limit: int,
     maintenances: MaintenanceHistory,
 ) -> tuple[tuple[Event, ...], int]:
-    """Return the next events to send together, and the receiver's progress after them."""
+    """Return up to ``limit`` events to send next, and the receiver's progress after them."""
     since = progress.next
-    limit = settings.batch_max if isinstance(schedule.receiver.channel, Mail) else 1
     schedule.searched_until = min(max(schedule.searched_until, since), state.events_next)
     if since < first_number(state):
         older, goal = _due_from_older(schedule, state, since, limit, maintenances)

@@ -59,12 +59,23 @@ class Chat:
 
     url: str = field(repr=False)
 
+    @property
+    def has_incidents(self) -> bool:
+        """Whether the service keeps an incident for each problem, and so needs the end of each one."""
+        return self.url.startswith("pagerduty:")
+
 
 @dataclass(frozen=True, slots=True)
 class Receiver:
     name: str
     channel: Webhook | Script | Mail | Chat
     subscription: Subscription = Subscription()
+
+    @property
+    def is_for_people(self) -> bool:
+        """Whether events with a common cause share a message."""
+        channel = self.channel
+        return isinstance(channel, Mail) or (isinstance(channel, Chat) and not channel.has_incidents)
 
     @property
     def address(self) -> str:
@@ -90,8 +101,10 @@ class NotifierSettings:
     """Events that were not accepted for this long are abandoned."""
     skip_every_s: float = 60.0
     """Interval for recording progress over events that a receiver does not get."""
-    batch_max: int = 50
-    """Maximum number of events in a mail."""
+    gather_s: float = 5.0
+    """Time that a message for people waits for more events: the services of a dead server notice it one by one."""
+    batch_max: int = 500
+    """Maximum number of events in a message for people."""
 
 
 def receiver_of(table: NotifyTable, environ: Mapping[str, str]) -> Receiver:

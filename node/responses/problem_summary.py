@@ -1,7 +1,7 @@
 """The problems of a status as people read them. The API, metrics and notifications keep one for each node."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -68,6 +68,17 @@ def describe_zones(status: ClusterStatus) -> str:
     if len(zones) > 1:
         return f"{len(zones)} zones need attention"
     return f"Zone {min(zones)} needs attention" if zones else ""
+
+
+def group_services(lost: Mapping[str, frozenset[str]], worse_off: Collection[str]) -> list[list[str]]:
+    """Return the services that are reported together; ``lost`` has the failed addresses of each.
+
+    Services that have failed over from the same servers share a report. One that is ``worse_off`` has its own.
+    """
+    groups: dict[object, list[str]] = {}
+    for fqdn, addresses in lost.items():
+        groups.setdefault(fqdn if fqdn in worse_off else addresses, []).append(fqdn)
+    return list(groups.values())
 
 
 def merge_problems(status: ClusterStatus) -> list[StatusProblem]:

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from node.notify.alarms import Alarms, ClusterView
 from node.notify.problems import START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
-from node.notify.settings import NotifierSettings, Receiver, Subscription, Webhook
+from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
 from node.state.notification import Notification, NotificationError
 from node.util.faults import faults
 
@@ -46,6 +46,7 @@ class Nodes:
         self.has_quorum = True
         self.cannot_send: set[str] = set()
         self.received: list[dict[str, Any]] = []
+        self.message_sizes: list[int] = []
         self.recorded: list[str] = []
         self._clock = itertools.count(1_000)
         for name in ("ns1", "ns2", "ns3"):
@@ -64,6 +65,7 @@ class Nodes:
         if node in self.cannot_send:
             raise NotificationError("the receiver cannot be reached")
         self.received += [sent.body() | {"to": receiver.name, "by": node} for sent in notifications]
+        self.message_sizes.append(len(notifications))
         return "HTTP 200"
 
     async def _record(self, _name: str, _is_up: bool, text: str) -> bool:
@@ -97,6 +99,15 @@ def test_one_node_notifies_of_beginning_and_end() -> None:
     ]
     logged = [line["event"] for line in lines if line.get("code") == "answers_slow"]
     assert ["problem.started"] * 3 + ["problem.ended"] * 3 == logged
+
+
+def test_people_get_one_message_for_a_problem_of_several_nodes() -> None:
+    nodes = Nodes()
+    nodes.settings = NotifierSettings("prod", {"team": Receiver("team", Chat("ntfy://chat.example.net/dns"))})
+    problems = (SLOW, SeenProblem("answers_slow", "ns3", "warning", "ns3 is slow"), down("ns4"))
+    nodes.run(LONG, *problems)
+    nodes.run(LONG)
+    assert [2, 1, 2, 1] == nodes.message_sizes
 
 
 def test_elections_and_a_rolling_restart_notify_nobody() -> None:

@@ -178,6 +178,19 @@ def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.Monke
     ]
 
 
+def test_chat_message_with_several_notifications() -> None:
+    receiver = WebhookServer(200, body=b"{}")
+    address = receiver.url.removeprefix("http://").partition("/")[0]
+    with serving(receiver.server):
+        asyncio.run(send_chat(Chat(f"ntfy://{address}/dns"), *[NOTIFICATION] * 100))
+    ((_, content, *_),) = receiver.requests
+    body = json.loads(content)
+    assert f"{NOTIFICATION.title} (and 99 more)" == body["title"]
+    assert body["message"].startswith(f"{NOTIFICATION.title}\n" * 20)
+    assert "For the rest, see qdns status" in body["message"]
+    assert len(body["title"] + body["message"]) < 2_000
+
+
 def test_chat(tmp_path: Path) -> None:
     """The text has the cause. Errors have no part of the URL, and a URL cannot name what the node reads."""
     receiver = WebhookServer(200, body=b"{}")

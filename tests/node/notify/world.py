@@ -27,6 +27,9 @@ class World:
         self.accepted: list[tuple[str, str]] = []
         """Node and key of every notice that was taken."""
         self.mails: list[int] = []
+        """The number of events in each message."""
+        self.messages: list[list[str]] = []
+        """The titles of the notifications in each message."""
         self.attempts: list[tuple[float, str]] = []
         self.error: NotificationError | None = None
         self.unreachable: set[str] = set()
@@ -52,7 +55,8 @@ class World:
             if self.error is not None:
                 raise self.error
             self.accepted += [(by, each.key) for each in notifications]
-            self.mails.append(len(notifications))
+            self.mails.append(sum(1 + len(each.others) for each in notifications))
+            self.messages.append([each.title for each in notifications])
             return "HTTP 200"
 
         return Notifier(

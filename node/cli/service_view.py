@@ -89,6 +89,8 @@ def failover_line(reply: OverridesChanged, fqdn: str, *, is_auto: bool) -> str:
 def show_list(status: ClusterStatus, out: Printer) -> None:
     """Print the services of a status document."""
     out.table(status.services, status_view.service_columns(status_view.read_pushes(status)))
+    if status.frozen:
+        out.line(f"warning: {status.frozen}")
 
 
 def parts(status: ClusterStatus) -> dict[str, str]:

@@ -7,6 +7,7 @@ has, with or without a leader. It stops only when it has had no leader for ``ser
 
 import time
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 
 import structlog
@@ -110,6 +111,19 @@ class Freshness:
         if status.stuck_s:
             why = f"no progress in catching up with the leader for {format_seconds(round(status.stuck_s))}"
         return f"{why}; answering from data that was current {format_seconds(round(self._contact.age_s()))} ago"
+
+    def frozen_reason(self) -> str:
+        """Return why and since when this node learns of no new verdicts; an empty text if it does."""
+        status = self._cluster.status()
+        if is_in_contact(status):
+            return ""
+        why = "is catching up" if status.has_quorum else "has no quorum"
+        if status.halt is not None:
+            why = "has halted"
+        since = datetime.fromtimestamp(time.time() - self._contact.age_s(), UTC).strftime(
+            "%Y-%m-%d %H:%M:%S UTC"
+        )
+        return f"{status.node} {why}: its verdicts have been frozen since {since}, so an endpoint shown as up may be down"
 
     def update(self) -> None:
         """Follow the contact with a leader, and log the start and end of an expiry; call it several times a second."""

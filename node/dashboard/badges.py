@@ -75,14 +75,19 @@ def parent_badges(status: DelegationStatus | None) -> list[Badge]:
     return [*badges, _DS_BADGES[status.ds]] if status.ds in _DS_BADGES else badges
 
 
-def service_badges(state: State, fqdn: str) -> list[Badge]:
+def service_badges(state: State, fqdn: str, *, is_frozen: bool) -> list[Badge]:
     """Return the badges in the header of a service's pages."""
     stored = state.services.get(read_name(fqdn))
     if stored is None:
         return []
-    return (
-        [health_badge(stored), ("Maintenance", "info")] if stored.is_in_maintenance else [health_badge(stored)]
-    )
+    badge = frozen_badge(stored) if is_frozen else health_badge(stored)
+    return [badge, ("Maintenance", "info")] if stored.is_in_maintenance else [badge]
+
+
+def frozen_badge(stored: ServiceState) -> Badge:
+    """Like ``health_badge``, on a node that learns of no new verdicts. It is never green."""
+    text, tone = health_badge(stored)
+    return f"{text} (frozen)", "" if tone == "ok" else tone
 
 
 def health_badge(stored: ServiceState) -> Badge:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from shlex import join
@@ -14,22 +14,22 @@ from node.api.http.http_types import Reply, Request
 from node.api.record_index import natural_key
 from node.api.traffic import RANGES_S, ask_nodes
 from node.api.v1.status import compute_with_status
-from node.dashboard.badges import health_badge
+from node.dashboard.badges import Badge, frozen_badge, health_badge
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.probe.history import uptime_percent
 from node.responses.field_types import Row
-from node.responses.problem_summary import SERVICE_FAILURES, merge_problems
+from node.responses.problem_summary import SERVICE_FAILURES, group_services, merge_problems
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, ServiceSummary
 from node.responses.status import ClusterStatus
 from node.state.apply.health_evaluation import format_some
 from node.state.changes.older_events import iter_kept_events
-from node.state.state import State, ZoneView
+from node.state.state import ZoneView
 from node.stats.reader import TrafficQuestion
 from node.util.text import pluralize
-from node.zone.name import plain
+from node.zone.name import Name, plain
 
 SERVICES_SHOWN = 8
 ACTIVITY_SHOWN = 8
@@ -82,14 +82,16 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
 
     def show(context: ApiContext, status: ClusterStatus) -> Response:
         state = context.state()
-        tones = Counter(health_badge(stored)[1] for stored in state.services.values())
+        make_badge = frozen_badge if status.frozen else health_badge
+        badges = {fqdn: make_badge(stored) for fqdn, stored in state.services.items()}
+        tones = Counter(tone for _, tone in badges.values())
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
         banners = _iter_banners(status, find_names(context, request))
         return render_page(
             "home.html.j2", context, request, part="home", command="qdns status", status=status,
             range=chosen, traffic=summarize(charted), last_hour=summarize(last_hour),
             problems=list(islice(banners, PROBLEMS_SHOWN)), has_more_problems=any(banners),
-            services=_service_rows(context, state),
+            services=_service_rows(context, badges),
             services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),
             has_receivers=bool(state.receivers or state.sealed_receivers),
@@ -99,13 +101,11 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     return await compute_with_status(context, show)
 
 
-def _service_rows(context: ApiContext, state: State) -> list[Row]:
+def _service_rows(context: ApiContext, badges: Mapping[Name, Badge]) -> list[Row]:
     """Return the first services, those with failures before the others."""
-    services = state.services
-    badges = {fqdn: health_badge(stored) for fqdn, stored in services.items()}
     rows: list[Row] = []
     for fqdn in sorted(
-        services, key=lambda fqdn: (_TONE_ORDER.index(badges[fqdn][1]), natural_key(fqdn, from_left=True))
+        badges, key=lambda fqdn: (_TONE_ORDER.index(badges[fqdn][1]), natural_key(fqdn, from_left=True))
     )[:SERVICES_SHOWN]:
         bars = context.prober.history.availability(fqdn)
         cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
@@ -149,16 +149,16 @@ def _failed_endpoints(service: ServiceSummary) -> list[EndpointRow]:
 
 
 def _group_by_failure(status: ClusterStatus) -> dict[str, list[str]]:
-    """Map each service that has failed over to all services that lost the same servers, including itself."""
+    """Map each service with a failure to the services that share its banner, including itself."""
     failures = [problem for problem in status.problems if problem.code in SERVICE_FAILURES]
     worse_off = {problem.subject for problem in failures if problem.code != "endpoint_down"}
-    failed_over = {problem.subject for problem in failures} - worse_off
-    by_addresses: dict[frozenset[str], list[str]] = {}
-    for service in status.services:
-        if service.fqdn in failed_over:
-            addresses = frozenset(row.address for row in _failed_endpoints(service))
-            by_addresses.setdefault(addresses, []).append(service.fqdn)
-    return {fqdn: fqdns for fqdns in by_addresses.values() for fqdn in fqdns}
+    failing = {problem.subject for problem in failures}
+    lost = {
+        service.fqdn: frozenset(row.address for row in _failed_endpoints(service))
+        for service in status.services
+        if service.fqdn in failing
+    }
+    return {fqdn: fqdns for fqdns in group_services(lost, worse_off) for fqdn in fqdns}
 
 
 def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[str, str, str]:

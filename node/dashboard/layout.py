@@ -397,7 +397,7 @@ def render_page(
 ) -> Response:
     """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
     state, links = context.state(), node_links(context, request)
-    raft = context.cluster.status()
+    raft, frozen = context.cluster.status(), context.dns.freshness.frozen_reason()
     query = {
         key: value for key, value in request.query.items() if key not in ("done", "test", _MESSAGE, _WARNINGS)
     }
@@ -406,11 +406,12 @@ def render_page(
         "object_names": find_names(context, request),
         "here": f"{request.path}?{urlencode(query)}" if query else request.path,
         "has_leader": raft.has_quorum and raft.leader is not None,
+        "frozen": frozen,
         "nodes_up": (raft.node in raft.voters) + sum(peer.connected for peer in raft.peers),
         "nodes_total": len(raft.voters),
         "failing_services": count_failing_services(state),
         "zone_badges": partial(zone_badges, context.delegations, state),
-        "service_badges": partial(service_badges, state),
+        "service_badges": partial(service_badges, state, is_frozen=bool(frozen)),
         "settings_tabs": settings_tabs(context, request),
         "typed_lists": request.form_lists,
         "cluster": context.cluster_name,

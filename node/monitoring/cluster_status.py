@@ -205,6 +205,7 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
         format=LogFormats(present=state.format, newest=newest, blocked_by=list(blocked_by)),
         nodes=[readable_row(state, row) for row in nodes],
         services=list(services.values()),
+        frozen=context.dns.freshness.frozen_reason() or UNSET,
         pushes=pushes,
         zones=[
             ZoneSummary(

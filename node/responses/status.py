@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from node.responses.field_types import Index, Row, doc, reference
 from node.responses.node_status import NodeStatus
@@ -39,3 +39,4 @@ class ClusterStatus(Struct):
     pushes: list[Annotated[Row, doc, reference("PushTarget")]]
     zones: list[ZoneSummary]
     problems: list[StatusProblem]
+    frozen: Annotated[str | UnsetType, doc("why and since when the verdicts in `services` are frozen")] = UNSET

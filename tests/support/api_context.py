@@ -75,7 +75,7 @@ def _stub_components() -> dict[str, Any]:
         "dns": SimpleNamespace(
             server=SimpleNamespace(addresses=("127.0.0.1:9000",)),
             freshness=SimpleNamespace(
-                not_ready_reason=str, outdated_reason=str, is_expired=bool, is_behind=False
+                not_ready_reason=str, outdated_reason=str, frozen_reason=str, is_expired=bool, is_behind=False
             ),
             monitor=SimpleNamespace(
                 survey=survey, warnings=(), has_secondaries=lambda _zone: False, find_ns_host=lambda *_: None

@@ -153,6 +153,8 @@ class Operation:
     """Whether a write is one log entry: only these accept an Idempotency-Key and can be part of a batch."""
     answers_early: bool = False
     """Whether the answer is correct before the node has caught up after its start."""
+    shows_verdicts: bool = False
+    """Whether the answer says which endpoints are up, and so needs a warning while verdicts are frozen."""
     handler: "Handler" = field(init=False)
     parameters: tuple[Parameter, ...] = field(init=False)
     """All query parameters."""

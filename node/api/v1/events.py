@@ -55,6 +55,7 @@ from node.zone.rrset import RRset
         Parameter("from", {"type": "string"}, "IP address of the client"),
     ),
     accepts_zone_scopes=True,
+    shows_verdicts=True,
 )
 def get_explain(context: ApiContext, request: Request) -> Response:
     """Explain a DNS answer.

@@ -203,3 +203,22 @@ def test_file_is_optional(tmp_path: Path) -> None:
         contact.save()
         contact.save()
     assert (0, ["leader_contact.not_saved"]) == (contact.age_s(), [line["event"] for line in lines])
+
+
+@pytest.mark.parametrize(
+    ("status", "why"),
+    [
+        (ALONE, "has no quorum"),
+        (replace(ALONE, has_quorum=True), "is catching up"),
+        (replace(ALONE, halt=Halt(5, "Upgrade it.")), "has halted"),
+    ],
+)
+def test_verdicts_are_frozen_since_the_last_contact(machine: Machine, status: RaftStatus, why: str) -> None:
+    cluster = cluster_stub(LEADER)
+    node = Freshness(cluster, lambda: None, None)
+    machine.run_for(60)
+    node.update()
+    assert "" == node.frozen_reason()
+    cluster.status = lambda: status
+    machine.run_for(HOUR_S)
+    assert f"{why}: its verdicts have been frozen since 2027-01-15 08:01:00 UTC" in node.frozen_reason()

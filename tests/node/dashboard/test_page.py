@@ -142,6 +142,22 @@ def test_pages_say_when_they_may_be_old(api: Api, has_quorum: bool) -> None:
         assert sentence in text(api.get(path).text)
 
 
+def test_pages_and_api_say_that_verdicts_are_frozen(api: Api) -> None:
+    frozen = "ns1 has no quorum: its verdicts have been frozen since noon"
+    api.cluster.vote("192.0.2.10", True)
+    service = "/services/www.example.org"
+    assert "frozen" not in text(api.get(service).text)
+    api.context.dns.freshness.frozen_reason = lambda: frozen
+    for path in ("/", "/services", service):
+        page = text(api.get(path).text)
+        assert frozen in page
+        assert "1 of 3 up (frozen)" in page
+    assert "Up (frozen)" in text(api.get(service).text)
+    assert frozen == api.get("/v1/status").json()["frozen"]
+    for path in ("/services", service, f"{service}/endpoints", "/explain?name=www.example.org"):
+        assert f'["{frozen}"]' == api.get(f"/v1{path}").headers["Qdns-Warning"]
+
+
 def test_policy_and_size(api: Api) -> None:
     """Nothing is loaded from elsewhere, nothing is inline, and a first visit costs at most 40 kB without the font."""
     page = api.get("/")

@@ -3,7 +3,7 @@
 from starlette.responses import Response
 
 from node.api.context import ApiContext
-from node.api.http.http_types import Proposal, Request, json_response
+from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.status import compute_with_status
@@ -21,7 +21,7 @@ from node.state.state import Accepted, State
 
 
 @Route("GET", "/v1/upgrade", "read", returns=UpgradeStatus)
-async def get_upgrade(context: ApiContext, _request: Request) -> Response:
+async def get_upgrade(context: ApiContext, _request: Request) -> Reply:
     """Show the versions of the nodes and the next step of an upgrade."""
 
     def show(context: ApiContext, status: ClusterStatus) -> Response:

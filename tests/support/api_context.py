@@ -80,6 +80,7 @@ def _stub_components() -> dict[str, Any]:
                 is_expired=bool,
                 is_behind=False,
                 find_delays=lambda _: [],
+                frozen_reason=str,
             ),
             monitor=SimpleNamespace(
                 survey=survey, warnings=(), has_secondaries=lambda _zone: False, find_ns_host=lambda *_: None

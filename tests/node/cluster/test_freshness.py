@@ -226,3 +226,22 @@ def test_node_knows_which_changes_it_got_late() -> None:
         receive(late_ms=40_000)
     first, *others = node.find_delays(log.state)
     assert (Delay(1, 5, 41_000), freshness.DELAYS_MAX - 1) == (first, len(others))
+
+
+@pytest.mark.parametrize(
+    ("status", "why"),
+    [
+        (ALONE, "has no quorum"),
+        (replace(ALONE, has_quorum=True), "is catching up"),
+        (replace(ALONE, halt=Halt(5, "Upgrade it.")), "has halted"),
+    ],
+)
+def test_verdicts_are_frozen_since_the_last_contact(machine: Machine, status: RaftStatus, why: str) -> None:
+    cluster = cluster_stub(LEADER)
+    node = Freshness(cluster, lambda: None, None)
+    machine.run_for(60)
+    node.update()
+    assert "" == node.frozen_reason()
+    cluster.status = lambda: status
+    machine.run_for(HOUR_S)
+    assert f"{why}: its verdicts have been frozen since 2027-01-15 08:01:00 UTC" in node.frozen_reason()

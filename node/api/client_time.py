@@ -45,7 +45,7 @@ class ClientTime:
         Heartbeats and the requests of other nodes are free: without them, endpoints and nodes would seem to be down.
         """
         identity = request.identity
-        if request.route.scope in (None, "heartbeat") or not identity.has_quota or identity == OTHER_NODE:
+        if request.route.scope in (None, "heartbeat") or not identity.is_limited or identity == OTHER_NODE:
             return
         share = processor_share(state, identity.name)
         account = self._accounts.get(owner_of(identity.name), share)

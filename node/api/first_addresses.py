@@ -56,32 +56,31 @@ async def add_first_addresses(
     Raises ``Problem`` for a loop, for too many ALIAS records, and if a name that has addresses now would lose them.
     """
     steps = list(command.steps) if isinstance(command, BatchCommand) else [command]
-    state, own_zones = context.state().whole, whole_zones(identity.scopes)
+    state, writable_zones = context.state().whole, whole_zones(identity.scopes)
     if identity.has_small_budget:
         _require_few_aliases(state, steps)
-    changes = list(_iter_new_names(state, steps, own_zones))
+    changes = list(_iter_new_names(state, steps, writable_zones))
     if not changes:
         return command, []
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + DEADLINE_S
-    is_admin = identity.has_scope("cluster:admin")
-    lookups = await _look_up_all(context, changes, is_limited=not is_admin)
+    lookups = await _look_up_all(context, changes, is_limited=identity.is_limited)
     # The zones of the same write will answer for their names, which no resolver knows yet.
     new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
     missing: list[MissingAddresses] = []
     refusals = []
     first: dict[int, dict[str, HostResult]] = {}
     for change in changes:
-        is_limited = not is_admin or change.is_limited
+        is_limited = identity.is_limited or change.is_limited
         results = _derive_results(context, change, lookups, is_limited=is_limited)
         first.setdefault(change.position, {}).update(
             (name, result) for name, result in results.items() if result.addresses
         )
         failures = list(_iter_failures(change.definition, results, lookups, new_zones, is_limited=is_limited))
         missing += failures
-        if refusal := _find_refusal(state, change, results, failures, own_zones):
+        if refusal := _find_refusal(state, change, results, failures, writable_zones):
             refusals.append(refusal)
-    if not is_admin and (missing or refusals):
+    if identity.is_limited and (missing or refusals):
         # An internal name is answered sooner than one that does not exist. The client must not see that.
         await asyncio.sleep(deadline_s - loop.time())
     if refusals:
@@ -133,7 +132,7 @@ def _require_few_aliases(state: State, steps: list[Command]) -> None:
 
 
 def _iter_new_names(
-    state: State, steps: list[Command], own_zones: tuple[Name, ...] | None
+    state: State, steps: list[Command], writable_zones: tuple[Name, ...] | None
 ) -> Iterator[_NewNames]:
     written: dict[Name, Service] = {}
     definitions: Iterable[Service | Alias]
@@ -150,7 +149,7 @@ def _iter_new_names(
         else:
             continue
         for definition in definitions:
-            if host_names(definition) and (names := names_to_look_up(state, definition, own_zones)):
+            if host_names(definition) and (names := names_to_look_up(state, definition, writable_zones)):
                 yield _NewNames(position, step, definition, names)
 
 
@@ -219,7 +218,7 @@ def _find_refusal(
     change: _NewNames,
     results: Mapping[str, HostResult],
     failures: list[MissingAddresses],
-    own_zones: tuple[Name, ...] | None,
+    writable_zones: tuple[Name, ...] | None,
 ) -> Problem | None:
     """Return the error for a change that makes a loop, or loses the present addresses."""
     definition = change.definition
@@ -230,7 +229,7 @@ def _find_refusal(
     if (
         failures
         and not isinstance(change.step, PutEndpoint)
-        and _leaves_gap(state, definition, results, own_zones)
+        and _leaves_gap(state, definition, results, writable_zones)
     ):
         detail = f"{failures[0].fqdn}: {failures[0].text}, so the current addresses would be lost"
         return Problem("conflict", detail, "correct the name, or try again when it resolves")
@@ -263,7 +262,7 @@ def _leaves_gap(
     state: State,
     definition: Service | Alias,
     results: Mapping[str, HostResult],
-    own_zones: tuple[Name, ...] | None,
+    writable_zones: tuple[Name, ...] | None,
 ) -> bool:
     """Return whether the name has records now, and after failed lookups would have none, or lose a family."""
     parts: Iterable[Service | Alias] = [definition]
@@ -271,7 +270,7 @@ def _leaves_gap(
         parts = (replace(definition, endpoints=(endpoint,), fallback=()) for endpoint in definition.endpoints)
     addresses: list[str] = []
     for part in parts:
-        names = names_to_look_up(state, part, own_zones)
+        names = names_to_look_up(state, part, writable_zones)
         if not names:  # an IP address, a name of our own, or one that it already has
             return False
         addresses += results[names[0]].addresses or ()

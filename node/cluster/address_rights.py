@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from itertools import product
 
-from node.state.model.token_scopes import Scope, includes, iter_valid
+from node.state.model.token_scopes import Scope, is_limited, iter_valid
 from node.state.state import State, find_publisher
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name, iter_ancestors
@@ -21,7 +21,7 @@ class AddressRights:
 
     def __init__(self, clients: Iterable[Sequence[str]], grants: Iterable[Grant]) -> None:
         """``clients`` has the scopes of each token or user; administrators among them do not count."""
-        limited = (scopes for scopes in clients if not includes(scopes, "cluster:admin"))
+        limited = filter(is_limited, clients)
         rights = [
             (scope.zone, Grant((scope.names or _ALL_NAMES).pattern, scope.types))
             for scopes in limited

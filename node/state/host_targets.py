@@ -66,15 +66,15 @@ class _Redirection(NamedTuple):
     ttl: int
 
 
-def readable_zones(zone: Name, host: str, own_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
-    """Return ``HostState.zones`` for a new host name of a publisher in ``zone``; ``own_zones`` is that of the ``Entry``.
+def readable_zones(zone: Name, host: str, writable_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
+    """Return ``HostState.zones`` for a new host name of a publisher in ``zone``; ``writable_zones`` is that of the ``Entry``.
 
     A client does not read the zones of other tenants from the State. It would learn addresses that its lookups must
     not reveal, and each of their writes would have to follow up its host names.
     """
-    if own_zones is None:
+    if writable_zones is None:
         return None
-    above_host = (name for name in iter_ancestors(from_text(host)) if name in own_zones)
+    above_host = (name for name in iter_ancestors(from_text(host)) if name in writable_zones)
     return tuple(sorted({zone, *above_host}))
 
 
@@ -177,16 +177,17 @@ def with_ancestors(state: State, old: Publisher | None, new: Publisher | None) -
 
 
 def names_to_look_up(
-    state: State, definition: Service | Alias, own_zones: tuple[Name, ...] | None
+    state: State, definition: Service | Alias, writable_zones: tuple[Name, ...] | None
 ) -> tuple[str, ...]:
-    """Return the names for the ``first_addresses`` of a command; ``own_zones`` is that of the ``Entry``."""
+    """Return the names for the ``first_addresses`` of a command; ``writable_zones`` is that of the ``Entry``."""
     # A service that replaces an ALIAS starts without its addresses, also if it has the same host name.
     table = state.whole.aliases if isinstance(definition, Alias) else state.whole.services
     old = table.get(definition.fqdn)
     kept = old.hosts if old is not None and old.definition.family == definition.family else {}
     new_hosts = (host for host in host_names(definition) if host not in kept)
     targets = (
-        find_target(state.whole, host, readable_zones(definition.zone, host, own_zones)) for host in new_hosts
+        find_target(state.whole, host, readable_zones(definition.zone, host, writable_zones))
+        for host in new_hosts
     )
     return tuple(dict.fromkeys(target.lookup for target in targets if target.lookup))
 

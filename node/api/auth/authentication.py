@@ -100,6 +100,12 @@ def identify(context: ApiContext, request: Request, *, has_caught_up: bool = Fal
     )
 
 
+def credentials(context: ApiContext) -> object:
+    """Return all that ``identify`` reads, except the time. While that is unchanged, comparing it costs nothing."""
+    state = context.state().whole
+    return state.tokens, state.users, state.token_sessions, context.local_sessions.by_hash, context.file.tokens
+
+
 def _is_node_token(context: ApiContext, secret: str) -> bool:
     if context.node_token and hmac.compare_digest(secret.encode(), context.node_token.encode()):
         return True

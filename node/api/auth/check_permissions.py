@@ -27,14 +27,14 @@ from node.zone.name import Name, plain
 
 def with_author(identity: Identity, command: Command) -> Command:
     """Return the command with its changes of services marked, if the client is limited."""
-    if identity.has_scope("cluster:admin"):
+    if not identity.is_limited:
         return command
     return command.from_limited_client()
 
 
 def require_permitted_checks(context: ApiContext, identity: Identity, command: Command, state: State) -> None:
     """Refuse a command after which this node would not run a check. Raises ``Problem``."""
-    if identity.has_scope("cluster:admin"):
+    if not identity.is_limited:
         _require_harmless_rights(context, command, state.whole)
         return
     for service, endpoint in _iter_new_probes(command, state):

@@ -18,7 +18,7 @@ from node.api.http.worker_threads import wait_forever
 from node.health.service import Service
 from node.responses.writes import MissingAddresses, Written
 from node.state.model.command import Command, Purpose
-from node.state.model.token_scopes import covers, includes, includes_in_zone, zones_of
+from node.state.model.token_scopes import covers, includes, includes_in_zone, is_limited, zones_of
 from node.state.shares import owner_of
 from node.state.state import Accepted, Event, Refused, State
 from node.util.addresses import client_network
@@ -31,6 +31,7 @@ _STAGED = ("/v1/zones/{zone}/file", "/v1/zone-files")
 
 # Each request asks a dozen times.
 _includes = lru_cache(4096)(includes)
+_is_limited = lru_cache(4096)(is_limited)
 _covers = lru_cache(4096)(covers)
 
 WRITE_SCOPES = ("records:write", "services:write", "endpoints:operate", "cluster:admin")
@@ -71,13 +72,16 @@ class Identity:
         return zones_of(self.scopes, "read")
 
     @property
-    def has_quota(self) -> bool:
-        """Whether the quotas of clients apply to it: they do not to administrators, who could raise them."""
-        return not _includes(self.scopes, "cluster:admin")
+    def is_limited(self) -> bool:
+        """Whether quotas, limits on input and the egress policy apply to it; see ``token_scopes.is_limited``."""
+        return _is_limited(self.scopes)
 
     @property
     def has_small_budget(self) -> bool:
-        """Whether its writes have the smaller budget of work: it may not write all zones and services."""
+        """Whether it is limited, and also may not write all zones and services. Large changes are then refused.
+
+        A deployment pipeline with the scope ``write`` is limited, but may change everything at once.
+        """
         return not _covers(self.scopes, "write")
 
     @property
@@ -197,6 +201,8 @@ class Request:
     """Who the client is. On a route without a scope, the dispatcher leaves this default: do not trust it there."""
     authenticated_s: float = 0.0
     """When the identity was last verified, by the monotonic clock."""
+    credentials: object = None
+    """What it was verified against; see ``authentication.credentials``."""
     form: Mapping[str, str] = field(default_factory=dict)
     """Fields of a dashboard form, after its CSRF token was checked."""
     form_lists: Mapping[str, list[str]] = field(default_factory=dict)
@@ -245,7 +251,7 @@ class Request:
         """Whose share of the node's limits the request uses. Read it only after authentication."""
         if self.route.scope is None:
             return Holder(self.network)
-        return Holder(owner_of(self.identity.name), is_admin=not self.identity.has_quota)
+        return Holder(owner_of(self.identity.name), is_admin=not self.identity.is_limited)
 
     @property
     def is_dry_run(self) -> bool:

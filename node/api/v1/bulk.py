@@ -185,7 +185,7 @@ def _make_entry(command: Command, request: Request, context: ApiContext) -> Entr
     return Entry(
         command,
         context.cluster.now_ms(),
-        own_zones=whole_zones(request.identity.scopes),
+        writable_zones=whole_zones(request.identity.scopes),
         has_small_budget=request.identity.has_small_budget,
         allow_empty=True,
     )

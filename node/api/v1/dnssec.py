@@ -179,7 +179,7 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
             raise Problem("conflict", f"{plain(zone)} already uses the algorithm {body.algorithm}", hint)
         algorithm = ALGORITHMS[body.algorithm]
     # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
-    if algorithm in RSA_ALGORITHMS and not request.identity.has_scope("cluster:admin"):
+    if algorithm in RSA_ALGORITHMS and request.identity.is_limited:
         hint = f"ask an administrator, or change to P-256: qdns dnssec roll {plain(zone)} --algorithm p256"
         raise Problem("forbidden", f"a new RSA key for {plain(zone)} needs the scope admin", hint)
     # Applying checks this, too, but only after the key is made.

@@ -83,7 +83,7 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
         raise Problem("invalid", "there is nothing to test: the nodes send nothing for this kind of check")
     if not service.endpoints:
         raise Problem("invalid", "there is nothing to test: add an endpoint first")
-    if identity.has_quota and len(service.endpoints) > LIMITED_ENDPOINTS_MAX:
+    if identity.is_limited and len(service.endpoints) > LIMITED_ENDPOINTS_MAX:
         raise Problem(
             "forbidden", f"only administrators can test more than {LIMITED_ENDPOINTS_MAX} endpoints at once"
         )
@@ -93,7 +93,7 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
 async def run_trial(context: ApiContext, request: Request, trial: Trial) -> ServiceTestRow:
     """Run a trial on all voters. Raises ``Problem`` if the client or the node has too many."""
     actor, fqdn = request.identity.name, plain(trial.service.fqdn)
-    if request.identity.has_quota:
+    if request.identity.is_limited:
         client, now_s = actor.partition("/")[0], time.monotonic()  # a user and all own tokens count as one
         if wait_s := context.trial_counts.wait_s(client, now_s, TESTS_PER_MINUTE):
             detail = f"you can run {TESTS_PER_MINUTE} tests a minute; try again in {format_seconds(wait_s)}"

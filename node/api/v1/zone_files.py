@@ -232,7 +232,7 @@ async def import_slot(context: ApiContext, request: Request) -> AsyncIterator[No
 
 def start_counting(state: State, identity: Identity) -> GeneratedRecords:
     """Return the counter for the $GENERATE lines of one request of this client."""
-    return GeneratedRecords(state, client_of(identity.name) if identity.has_quota else None)
+    return GeneratedRecords(state, client_of(identity.name) if identity.is_limited else None)
 
 
 def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> ImportPlan:

@@ -182,7 +182,7 @@ def _put_alias(draft: Draft, author: _Author, zone: Name, before: RRset | None, 
     if refusal := services.name_problem(draft, alias):
         return refusal
     # A command can have thousands of ALIAS records, and each checks only its own addresses.
-    for name in names_to_look_up(draft.state, alias, draft.entry.own_zones):
+    for name in names_to_look_up(draft.state, alias, draft.entry.writable_zones):
         if problem := hosts.addresses_problem(author.addresses.get(name, ())):
             return draft.refused("invalid", f"{name}: {problem}")
     old = draft.state.aliases.get(fqdn)

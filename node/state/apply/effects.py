@@ -79,7 +79,7 @@ def _may_change(draft: Draft, zone: Name) -> bool:
     """Return whether the author of an entry that creates or deletes zones may change this whole zone, too."""
     if isinstance(draft.entry.command, FollowCatalog):
         return False
-    return draft.entry.own_zones is None or zone in draft.entry.own_zones
+    return draft.entry.writable_zones is None or zone in draft.entry.writable_zones
 
 
 # --- records of other zones -------------------------------------------------------------------------
@@ -130,7 +130,7 @@ def _is_own_signal(home: Name, name: Name, own: Collection[Name]) -> bool:
 
 def _takeover_refusal(draft: Draft, name: Name) -> Refused | None:
     """Refuse a new zone that takes names from the zone above it, unless the client may change that zone."""
-    if draft.entry.own_zones is None or name in draft.base.zones or name not in draft.state.zones:
+    if draft.entry.writable_zones is None or name in draft.base.zones or name not in draft.state.zones:
         return None  # a catalog's members: see ``member_problem``
     above = zone_above(draft.base, name)
     if above is None or _may_change(draft, above.name):

@@ -128,7 +128,7 @@ def new_host(
 
     ``is_restored``: undo brings back what a limited client defined. It stays limited, also if an administrator asks.
     """
-    zones = readable_zones(definition.zone, key, () if is_restored else draft.entry.own_zones)
+    zones = readable_zones(definition.zone, key, () if is_restored else draft.entry.writable_zones)
     host = _read_host(
         draft, key, HostState(is_limited=is_limited or is_restored, zones=zones), definition.family
     )
@@ -213,9 +213,9 @@ def _refuse_longer_chains(draft: Draft) -> Refused | None:
     """Refuse a definition that makes the chain of another publisher in the author's zones too long."""
     if not draft.defined_publishers:
         return None
-    own_zones = draft.entry.own_zones
+    writable_zones = draft.entry.writable_zones
     for fqdn, key, old, new in _iter_changed_hosts(draft):
-        is_own = own_zones is None or get_publisher(draft.state, fqdn).zone in own_zones
+        is_own = writable_zones is None or get_publisher(draft.state, fqdn).zone in writable_zones
         if is_own and new.problem == TOO_DEEP != old.problem:
             levels = f"more than {LEVELS_MAX} levels of services and ALIAS records"
             detail = f"{plain(fqdn)} points to {key}, and then it leads into a loop, or through {levels}"

@@ -81,11 +81,11 @@ def _checked_publishers(state: State, entry: Entry, changed: Collection[Name]) -
     checked = {fqdn for fqdn in named_services(entry.command) if fqdn in changed and fqdn in state.services}
     if not checked:
         return checked
-    zones = {state.services[fqdn].zone for fqdn in checked}.union(entry.own_zones or ())
+    zones = {state.services[fqdn].zone for fqdn in checked}.union(entry.writable_zones or ())
     others = [
         publisher
         for publisher in (find_publisher(state, fqdn) for fqdn in changed if fqdn not in checked)
-        if publisher is not None and (entry.own_zones is None or publisher.zone in zones)
+        if publisher is not None and (entry.writable_zones is None or publisher.zone in zones)
     ]
     for _ in range(LEVELS_MAX):
         checked |= {

@@ -102,10 +102,10 @@ def _find_shortage(draft: Draft) -> str:
     say who has started an import, so those of a client's zones count as its own.
     """
     copies = [staged.zone for staged in draft.state.imports.values()]
-    own_zones = frozenset(draft.entry.own_zones or ())
+    writable_zones = frozenset(draft.entry.writable_zones or ())
     limits = [(copies, IMPORTS_MAX, ALL_RRSETS_MAX, "the limit")]
     if draft.entry.has_small_budget:
-        own_copies = [zone for zone in copies if zone.name in own_zones]
+        own_copies = [zone for zone in copies if zone.name in writable_zones]
         limits += [
             (own_copies, client_share(IMPORTS_MAX), client_share(ALL_RRSETS_MAX), "the limit for your zones"),
             (

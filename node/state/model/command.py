@@ -527,8 +527,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     actor: str = ""
     reason: str = ""
     request_id: RequestId | None = None
-    own_zones: tuple[Name, ...] | None = None
-    """The zones that the actor may change as a whole; None for all. See ``node.state.apply.effects``."""
+    writable_zones: tuple[Name, ...] | None = None
+    """The zones in which the actor may change all records; None for all. See ``node.state.apply.effects``."""
     has_small_budget: bool = False
     """The actor may not write everything, and so has the smaller budget of work; see ``node.zone.budget``."""
     purpose: Purpose | None = None

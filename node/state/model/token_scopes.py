@@ -135,6 +135,11 @@ def includes(scopes: Iterable[str], word: str) -> bool:
     return any(word in _INCLUDES[scope.word] for scope in iter_valid(scopes))
 
 
+def is_limited(scopes: Iterable[str]) -> bool:
+    """Return whether these are the scopes of a *limited client*: of anybody but an administrator."""
+    return not includes(scopes, "cluster:admin")
+
+
 def includes_in_zone(scopes: Iterable[str], word: str, zone: Name) -> bool:
     """Return whether one of these scopes includes the word for anything in a zone."""
     return any(word in _INCLUDES[scope.word] and scope.zone in (None, zone) for scope in iter_valid(scopes))

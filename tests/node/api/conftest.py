@@ -107,7 +107,7 @@ class FakeCluster:
         actor: str = "",
         reason: str = "",
         request_id: RequestId | None = None,
-        own_zones: tuple[Name, ...] | None = None,
+        writable_zones: tuple[Name, ...] | None = None,
         *,
         has_small_budget: bool = False,
         purpose: Purpose | None = None,
@@ -115,7 +115,15 @@ class FakeCluster:
     ) -> Any:
         """Apply a command as the next entry and return its result."""
         entry = Entry(
-            command, self.now_ms, actor, reason, request_id, own_zones, has_small_budget, purpose, allow_empty
+            command,
+            self.now_ms,
+            actor,
+            reason,
+            request_id,
+            writable_zones,
+            has_small_budget,
+            purpose,
+            allow_empty,
         )
         self.entries.append(entry)
         applied = apply(self.state, self.state.index + 1, encode(entry), keyring=KEYRING)
@@ -133,7 +141,7 @@ class FakeCluster:
         reason: str,
         timeout_s: float,
         request_id: RequestId | None,
-        own_zones: tuple[Name, ...] | None = None,
+        writable_zones: tuple[Name, ...] | None = None,
         has_small_budget: bool = False,
         purpose: Purpose | None = None,
         allow_empty: bool = False,
@@ -151,7 +159,7 @@ class FakeCluster:
             actor,
             reason,
             request_id,
-            own_zones,
+            writable_zones,
             has_small_budget=has_small_budget,
             purpose=purpose,
             allow_empty=allow_empty,

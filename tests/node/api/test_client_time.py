@@ -2,10 +2,11 @@
 
 import asyncio
 import gc
+import json
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
@@ -189,7 +190,6 @@ def test_writes_that_wait_too_long_for_the_log_are_refused(api: Api, monkeypatch
 def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dispatch, "AUTHENTICATION_S_MAX", 0.0)
     started, may_end = threading.Event(), threading.Event()
     replace_listing(monkeypatch, lambda: (started.set(), may_end.wait(60), Response())[-1])
     log = SlowLog(api, monkeypatch, 60.0)
@@ -210,6 +210,31 @@ def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
     assert 1 == log.proposed_count
 
 
+@pytest.mark.parametrize("query", ["", "?dry_run=true"])
+@pytest.mark.parametrize("is_expired", [False, True])
+def test_an_administrator_who_holds_back_the_body_loses_the_rights_too(
+    api: Api, monkeypatch: pytest.MonkeyPatch, query: str, is_expired: bool
+) -> None:
+    expires_ms = api.cluster.now_ms + 60_000
+    api.cluster.do(
+        TOKEN.put(ApiToken("thief", bytes.fromhex(digest_of("qdns_thief_1")), ("admin",), expires_ms))
+    )
+
+    async def body() -> AsyncIterator[bytes]:
+        if is_expired:
+            api.cluster.now_ms = expires_ms
+            monkeypatch.setattr(dispatch, "AUTHENTICATION_S_MAX", 0.0)
+        else:
+            api.cluster.do(TOKEN.delete("thief"))
+        yield json.dumps({"sha256": digest_of("qdns_new_1"), "scopes": ["admin"]}).encode()
+
+    async def ask(client: httpx.AsyncClient) -> int:
+        headers = bearer("qdns_thief_1") | {"Content-Type": "application/json"}
+        return (await client.put(f"/v1/tokens/new{query}", content=body(), headers=headers)).status_code
+
+    assert (401, False) == (api.run(ask), "new" in api.cluster.state.tokens)
+
+
 @pytest.mark.parametrize(("scope", "status"), [("write", 200), ("write zone=example.com", 403)])
 def test_a_request_that_has_waited_may_gain_rights(
     api: Api, monkeypatch: pytest.MonkeyPatch, scope: str, status: int
@@ -219,7 +244,6 @@ def test_a_request_that_has_waited_may_gain_rights(
         api.cluster.do(TOKEN.put(token, force=True))
         return Response()
 
-    monkeypatch.setattr(dispatch, "AUTHENTICATION_S_MAX", 0.0)
     replace_listing(monkeypatch, change_token)
     assert status == api.get(RRSETS, headers=SHOP).status_code
 

@@ -164,7 +164,7 @@ def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -
         cluster.do(PutZone(zone, SETTINGS))
     inner = (Endpoint(HostName("www.example.org")),)
     cluster.do(PutService(Service(from_text("v4.example.net"), other, Check("none", 0), inner, family="ipv4")))
-    entry = Entry(drain(ONE), cluster.now_ms, own_zones=(ZONE,) if is_limited else None)
+    entry = Entry(drain(ONE), cluster.now_ms, writable_zones=(ZONE,) if is_limited else None)
     result = apply_entry(cluster.state, cluster.state.index + 1, entry).result
     assert isinstance(result, Accepted if is_limited else Refused)
     assert is_limited or "v4.example.net without a healthy endpoint" in str(result)

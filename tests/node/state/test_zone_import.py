@@ -265,8 +265,10 @@ def test_imports_have_shares_and_a_reserve(cluster: Cluster, monkeypatch: pytest
 
     def start(zone: Name, *, is_limited: bool = True) -> Accepted | Refused:
         index = cluster.state.index + 1
-        own_zones = (zone,) if is_limited else None
-        entry = Entry(stage(0, id_=str(index), zone=zone), 0, own_zones=own_zones, has_small_budget=is_limited)
+        writable_zones = (zone,) if is_limited else None
+        entry = Entry(
+            stage(0, id_=str(index), zone=zone), 0, writable_zones=writable_zones, has_small_budget=is_limited
+        )
         applied = apply_entry(cluster.state, index, entry)
         cluster.state = applied.state
         return applied.result

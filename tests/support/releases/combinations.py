@@ -201,7 +201,7 @@ def _try_takeovers(log: Recorder) -> None:
         for_class("office", "sub", "A", "10.0.0.1"),
     )
     for use, name in itertools.product(uses, (sub, from_text("a", sub))):
-        log.try_each(Entry(PutZone(name, SETTINGS), log.now_ms, own_zones=(name,)), after=[use])
+        log.try_each(Entry(PutZone(name, SETTINGS), log.now_ms, writable_zones=(name,)), after=[use])
     follow = KINDS["secondary-zone"].put
     log.try_each(
         *(follow(SecondaryZone(zone, ("192.0.2.53:53",)), force=True) for zone in (ZONE, _OTHER)),
@@ -335,7 +335,7 @@ def _try_hosts(log: Recorder) -> None:
         chain_steps = [alias(f"a{number}", f"a{number + 1}") for number in range(count)]
         last = alias(f"a{count}", "lb")
         log.try_each(
-            *(Entry(last, log.now_ms, own_zones=(zone,)) for zone in (ZONE, _OTHER)), after=chain_steps
+            *(Entry(last, log.now_ms, writable_zones=(zone,)) for zone in (ZONE, _OTHER)), after=chain_steps
         )
 
 

@@ -165,7 +165,7 @@ class Generator:
             self._pick(("alice", "alice", "ci", "bob")),
             self._pick(("", "planned")),
             self._request_id() if self._chance(0.15) else None,
-            own_zones=(self._zone,) if self._chance(0.2) else None,
+            writable_zones=(self._zone,) if self._chance(0.2) else None,
             has_small_budget=self._chance(0.2),
             is_quick=self._chance(0.1),
             long_after_index=self._state.index - self._pick((0, 1, 20)) if self._chance(0.1) else None,

@@ -98,7 +98,7 @@ class HostCluster:
             command,
             self.now_ms,
             "alice",
-            own_zones=tenant,
+            writable_zones=tenant,
             has_small_budget=tenant is not None,
             allow_empty=allow_empty,
         )

@@ -10,7 +10,7 @@ from node.health.fail_open import write_fail_open
 from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
-from node.state.endpoints import current_selection, describe_replaced
+from node.state.endpoints import current_selection, describe_replacement
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
@@ -126,9 +126,6 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
             for stored in filter(None, map(state.services.get, dict.fromkeys(step.own_services()))):
                 texts = describe_families(stored, stored.published)
                 yield from (f"{plain(stored.service.fqdn)}: {text}" for text in texts)
-    for stored in filter(None, map(state.services.get, sorted(named_services(command)))):
-        if text := describe_replaced(stored):
-            yield f"{plain(stored.service.fqdn)}: {text}"
     unchecked, drained = [], []
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         service = event.data.get("service", "")
@@ -143,6 +140,13 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: endpoints are published unchecked until their first verdict"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"
+
+
+def iter_replacement_warnings(state: State, command: Command) -> Iterator[str]:
+    """Warn of the services of a command that still have replaced endpoints."""
+    for stored in filter(None, map(state.services.get, sorted(named_services(command)))):
+        if stored.replaced:
+            yield f"{plain(stored.service.fqdn)}: {describe_replacement(stored)}"
 
 
 def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides) -> Iterator[str]:

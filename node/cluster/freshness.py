@@ -9,12 +9,11 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NamedTuple
 
 import structlog
 
 from node.cluster.cluster import Cluster
-from node.cluster.leader_contact import LeaderContact
+from node.cluster.leader_contact import Delay, LeaderContact
 from node.cluster.startup import waits_for
 from node.state.state import State, iter_events_after
 from node.util.behind import BEHIND_S
@@ -40,14 +39,6 @@ LATE_MS = 1_000
 DELAYS_MAX = 16
 
 
-class Delay(NamedTuple):
-    """A server got the log entries after ``after_index``, up to ``last_index``, only at ``at_ms`` (ms since 1970 UTC)."""
-
-    after_index: int
-    last_index: int
-    at_ms: int
-
-
 class Freshness:
     """``limit_s`` returns ``serve_stale_for``, None for no limit. ``path`` is the file for the last contact."""
 
@@ -59,7 +50,6 @@ class Freshness:
         self._has_data = False
         self._was_expired = False
         self._left_out_since_s: float | None = None
-        self._delays: list[Delay] = []
         self._noted_index = 0
         self.is_behind = False
         """Whether queries get SERVFAIL because a majority works without this node."""
@@ -153,15 +143,15 @@ class Freshness:
         self._was_expired = bool(reason)
 
     def find_delays(self, state: State) -> list[Delay]:
-        """Return the changes up to the newest State that this process got late, for whatever reason; thread-safe.
+        """Return the changes up to the newest State that this node got late, for whatever reason; thread-safe.
 
         Until then, this node or its UDP workers gave the former answers.
         """
         after_index = self._noted_index or self._cluster.status().stored_commit_index or state.index
         oldest, now_ms = next(iter_events_after(state, after_index), None), self._cluster.now_ms()
         if oldest is None or now_ms - oldest.at_ms <= LATE_MS:
-            return self._delays
-        return [*self._delays, Delay(after_index, state.index, now_ms)]
+            return self._contact.delays
+        return [*self._contact.delays, Delay(after_index, state.index, now_ms)]
 
     def _note_delays(self) -> None:
         state = self._cluster.state
@@ -169,7 +159,7 @@ class Freshness:
             delays = self.find_delays(state)
             if len(delays) > DELAYS_MAX:
                 delays = [delays[1]._replace(after_index=delays[0].after_index), *delays[2:]]
-            self._delays, self._noted_index = delays, state.index
+            self._contact.delays, self._noted_index = delays, state.index
 
     def _note_majority(self) -> None:
         status, now_s = self._cluster.status(), time.monotonic()

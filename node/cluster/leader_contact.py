@@ -8,6 +8,7 @@ Its value is never added to the saved time: when the clock is corrected, so is t
 import contextlib
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import structlog
@@ -24,6 +25,14 @@ DOWNTIME_S_MAX = 365 * 86_400.0
 """Maximum seconds of downtime that are believed. A longer time is taken for a wrong clock."""
 
 
+class Delay(NamedTuple):
+    """A server got the log entries after ``after_index``, up to ``last_index``, only at ``at_ms`` (ms since 1970 UTC)."""
+
+    after_index: int
+    last_index: int
+    at_ms: int
+
+
 class _Saved(msgspec.Struct, frozen=True):
     boot_id: str
     monotonic_s: float
@@ -32,6 +41,7 @@ class _Saved(msgspec.Struct, frozen=True):
     """Time without contact until then, by the monotonic clock."""
     contact_unix_s: float
     spans_boots: bool
+    delays: list[Delay] = []
 
 
 class LeaderContact:
@@ -46,6 +56,8 @@ class LeaderContact:
         self._spans_boots = False
         """The machine has restarted since the contact."""
         self._has_failed = False
+        self.delays: list[Delay] = []
+        """The changes that this node got late. The list is replaced, never changed: other threads read it."""
         if path is not None:
             with contextlib.suppress(OSError, msgspec.DecodeError):
                 self._resume(msgspec.json.decode(path.read_bytes(), type=_Saved))
@@ -54,7 +66,7 @@ class LeaderContact:
         now_s = time.monotonic()
         is_same_boot = bool(self._boot_id) and saved.boot_id == self._boot_id and saved.monotonic_s <= now_s
         self._monotonic_s = (saved.monotonic_s if is_same_boot else now_s) - saved.measured_s
-        self._unix_s = saved.contact_unix_s
+        self._unix_s, self.delays = saved.contact_unix_s, saved.delays
         self._spans_boots = saved.spans_boots or not is_same_boot
 
     def note(self, ago_s: float) -> None:
@@ -76,7 +88,9 @@ class LeaderContact:
         if self._path is None:
             return
         now_s = time.monotonic()
-        saved = _Saved(self._boot_id, now_s, now_s - self._monotonic_s, self._unix_s, self._spans_boots)
+        saved = _Saved(
+            self._boot_id, now_s, now_s - self._monotonic_s, self._unix_s, self._spans_boots, self.delays
+        )
         try:
             replace_file(self._path, msgspec.json.encode(saved))
         except OSError as error:

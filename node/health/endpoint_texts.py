@@ -68,11 +68,6 @@ def shown_state(verdict: str, reason: str, override: OverrideKind | None) -> str
     return reason if (reason, verdict) in (("standby", "up"), ("new", "undecided")) else verdict
 
 
-def describe_kept(addresses: Sequence[str]) -> str:
-    """Say that a service still publishes these replaced endpoints."""
-    return f"it keeps {', '.join(addresses)} in DNS until a new endpoint is up"
-
-
 def words_of(state: str) -> StateWords:
     """Return the words for a key of ``STATES``. An unknown state is shown as it is."""
     return _WORDS_BY_TEXT.get(state) or StateWords("◌", state.capitalize(), "", f"it is {state}")

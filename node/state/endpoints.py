@@ -8,7 +8,6 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from node.health.endpoint_texts import describe_kept
 from node.health.selection import WITHDRAWN, Selection, select, split_families
 from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress, Override, Service
 from node.health.terms import Reason
@@ -234,10 +233,13 @@ def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict
     )
 
 
-def describe_replaced(stored: ServiceState) -> str:
-    """Say that the service still publishes replaced endpoints; an empty text if it does not."""
-    keys = [endpoint.key for endpoint in stored.replaced if endpoint.key in stored.published]
-    return describe_kept(keys) if keys else ""
+def describe_replacement(stored: ServiceState) -> str:
+    """Say that the service still waits for an endpoint that replaces others; an empty text if it does not."""
+    published = [state for key, state in stored.endpoints if key in stored.published]
+    if not stored.replaced and not (published and all(state.is_new for state in published)):
+        return ""
+    kept = ", ".join(endpoint.key for endpoint in stored.replaced if endpoint.key in stored.published)
+    return f"it keeps {kept} in DNS until a new endpoint is up" if kept else "no new endpoint is up yet"
 
 
 def counted_states(stored: ServiceState) -> dict[str, EndpointState]:

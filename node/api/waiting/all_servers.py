@@ -24,7 +24,7 @@ from node.responses.builders.secondaries import UNSIGNED_TEXT
 from node.responses.confirmations import Confirmation, ConfirmedServers
 from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
-from node.state.endpoints import describe_replaced
+from node.state.endpoints import describe_replacement
 from node.state.shares import client_of
 from node.state.state import Delivery, State, ZoneView, iter_publishers
 from node.state.texts.problems import describe_delivery, failure_text
@@ -52,7 +52,7 @@ async def confirm(
     own = affected & view.readable if isinstance(view, ZoneView) else affected
     state = view.whole
     while True:
-        replacing = [row for row in map(state.services.get, services) if row and describe_replaced(row)]
+        replacing = [row for row in map(state.services.get, services) if row and describe_replacement(row)]
         is_stale = has_stale_publishers(state, view.index, affected)
         if not (is_stale or replacing) or time.monotonic() >= ends_s:
             break
@@ -63,7 +63,7 @@ async def confirm(
         for name in nodes.confirmed:
             nodes.unconfirmed[name] = "some services and ALIAS records have yet to follow the change"
         nodes.confirmed.clear()
-    nodes.unconfirmed |= {f"service {plain(row.service.fqdn)}": describe_replaced(row) for row in replacing}
+    nodes.unconfirmed |= {f"service {plain(row.service.fqdn)}": describe_replacement(row) for row in replacing}
     if context.has_zone_view:
         secondaries, targets = _without_names(secondaries), _without_names(targets)
     return Confirmation(

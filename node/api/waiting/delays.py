@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain
 
-from node.cluster.freshness import Delay
+from node.cluster.leader_contact import Delay
 from node.state.state import FormerRecord, State
 from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import ANY

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from node.api.context import ApiContext
 from node.api.waiting.progress import ServerProgress
-from node.cluster.freshness import Delay
+from node.cluster.leader_contact import Delay
 from node.cluster.peers import PeerAnswer
 from node.dns.server.secondary_monitor import ANSWER_S, read_serial
 from node.dns.sockets import ListenAddress, ListenFailed, read_address

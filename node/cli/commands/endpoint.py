@@ -111,6 +111,9 @@ def _require(service: ServiceRow, word: str) -> Json:
         message = f"{row.address} is not an endpoint of its own, but an address of {row.host}"
         hint = f"change the records of {row.host}, or: qdns endpoint drain {fqdn}/{row.address}"
         raise Failure(message, ExitCode.NOT_FOUND, hint=hint)
+    if any(row.address == word for row in service.endpoints):
+        message = f"{word} was replaced, and only stays until a new endpoint is up"
+        raise Failure(message, ExitCode.NOT_FOUND, hint=f"qdns service show {fqdn}")
     raise Failure(f"{fqdn} has no endpoint {word}", ExitCode.NOT_FOUND, hint=f"qdns endpoint list {fqdn}")
 
 

@@ -17,7 +17,6 @@ from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
 from node.cli.writes import change_line, show_answers, show_refused, write_options
-from node.health.endpoint_texts import describe_kept
 from node.responses.plans import TriedPlan
 from node.responses.services import ServiceRow
 from node.util.text import pluralize
@@ -110,13 +109,8 @@ def _note_replacing_services(session: Session, config: "Config") -> None:
     """Let a repeated ``apply --wait`` fail like the first, while the new endpoints of a service are not up."""
     names = {plain(service.fqdn) for service in config.services}
     for row in session.client.read_items(ServiceRow, "/v1/services"):
-        replaced = [
-            endpoint.address
-            for endpoint in row.endpoints
-            if endpoint.presence == "replaced" and endpoint.published
-        ]
-        if replaced and row.fqdn in names:
-            session.unconfirmed[f"service {row.fqdn}"] = describe_kept(replaced)
+        if row.fqdn in names and any(endpoint.presence == "replaced" for endpoint in row.endpoints):
+            session.unconfirmed[f"service {row.fqdn}"] = "no new endpoint is up yet"
 
 
 def _load(session: Session, file: Path | None) -> "Config":

@@ -16,7 +16,6 @@ from node.state.endpoints import (
     effective_overrides,
     has_address_rows,
     is_checked_by_address,
-    is_uncheckable,
     split_by_family,
 )
 from node.state.quota_limits import zone_limits
@@ -67,7 +66,7 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
             elif address in overrides:  # a drained server that registers again after a reboot is still drained
                 rows.append((address, EndpointState(host=name, presence="gone")))
     kept = _limit_former_rows(rows, overrides)
-    replaced = _still_needed(replace(stored, endpoints=kept), states) if stored.replaced else ()
+    replaced = _still_needed(replace(stored, endpoints=kept)) if stored.replaced else ()
     kept += tuple((row.key, replace(states[row.key], host="", presence="replaced")) for row in replaced)
     keys = {key for key, _ in kept}
     after = replace(
@@ -153,13 +152,12 @@ def _waiting_families(current: Sequence[Row], overrides: Mapping[str, Override])
     return waiting
 
 
-def _still_needed(stored: ServiceState, states: Mapping[str, EndpointState]) -> tuple[Endpoint, ...]:
-    """Return the replaced endpoints that work, and in whose family no other endpoint works yet.
+def _still_needed(stored: ServiceState) -> tuple[Endpoint, ...]:
+    """Return the replaced endpoints in whose family no other endpoint works yet, also if they are down now.
 
     ``stored`` has only the rows of the other endpoints. A family without endpoints waits for the other one.
     """
     overrides, rows = effective_overrides(stored), dict(stored.endpoints)
-    hosts = stored.hosts if has_address_rows(stored) else {}
 
     def works(key: str) -> bool:
         if key in overrides:
@@ -167,18 +165,16 @@ def _still_needed(stored: ServiceState, states: Mapping[str, EndpointState]) -> 
         state = rows[key]
         return state.verdict != "down" and not state.is_new and not rows.get(state.host, state).is_new
 
-    successors = [key for key, state in stored.endpoints if key not in hosts and state.presence == "current"]
-    if not successors and not any(host.lookup for host in hosts.values()):
+    successors = [
+        key for key, state in stored.endpoints if key not in stored.hosts and state.presence == "current"
+    ]
+    if not successors and not any(host.lookup for host in stored.hosts.values()):
         return ()  # there is nothing to wait for
     needed = []
     for is_ipv6 in (False, True):
         if not any(map(works, [key for key in successors if (":" in key) == is_ipv6] or successors)):
             needed += [row for row in stored.replaced if (":" in row.key) == is_ipv6 and row.key not in rows]
-    # If nodes cannot check it, they probably cannot check its successor either, and it would stay for ever.
-    working = [
-        row for row in needed if states[row.key].verdict != "down" and not is_uncheckable(states[row.key])
-    ]
-    return tuple(working[:ENDPOINTS_MAX])
+    return tuple(needed[:ENDPOINTS_MAX])
 
 
 def _limit_former_rows(rows: Sequence[Row], overrides: Mapping[str, Override]) -> tuple[Row, ...]:

@@ -23,7 +23,7 @@ from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft, services_in
-from node.state.endpoints import effective_overrides, has_address_rows, iter_endpoints, iter_voted_endpoints
+from node.state.endpoints import effective_overrides, is_uncheckable, iter_endpoints, iter_voted_endpoints
 from node.state.model.command import (
     CastVotes,
     ClearVotes,
@@ -152,7 +152,7 @@ def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[s
     for endpoint in service.endpoints:
         state = states.get(endpoint.key)
         if state is None or state.presence == "gone":
-            state = EndpointState(is_new=old is not None)
+            state = EndpointState(is_new=old is not None and not _is_beyond_checks(old, endpoint))
         elif state.host or state.presence == "replaced":  # it becomes an endpoint of the definition
             state = msgspec.structs.replace(state, host="", presence="current")
         states[endpoint.key] = state
@@ -164,24 +164,35 @@ def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[s
     )
 
 
-def _find_replaced(draft: Draft, service: Service, old: ServiceState | None) -> tuple[Endpoint, ...]:
-    """Return the endpoints and addresses that may have to stay until those of a new definition are up.
+def _is_beyond_checks(old: ServiceState, endpoint: Endpoint) -> bool:
+    """Return whether this is an IPv6 address, and no node can check those that the service has. It would stay new."""
+    states = [state for key, state in old.endpoints if ":" in key]
+    return ":" in endpoint.key and bool(states) and all(map(is_uncheckable, states))
 
-    An entry that only removes endpoints brings no successor to wait for. It is refused if no healthy one is left.
+
+def _find_replaced(draft: Draft, service: Service, old: ServiceState | None) -> tuple[Endpoint, ...]:
+    """Return the addresses that may have to stay until the endpoints of a new definition are up.
+
+    Where none can stay, ``worse_answers`` refuses an entry that leaves no healthy endpoint.
     """
-    if old is None or old.service.answer != service.answer:  # a CNAME cannot be published beside addresses
+    # The target of a CNAME is not an address, and the old servers may fail a new check although they work.
+    if old is None or "cname" in (old.service.answer, service.answer):
         return ()
     base = draft.base.services.get(service.fqdn, old).service
-    keys, base_keys = ({endpoint.key for endpoint in each.endpoints} for each in (service, base))
-    if keys <= base_keys and service.family == base.family:
-        return old.replaced
-    withdrawn = {key for key, override in effective_overrides(old).items() if override.kind != "up"}
-    names = old.hosts if has_address_rows(old) else {}
+    if {row.key for row in service.endpoints} <= {
+        row.key for row in base.endpoints
+    } and service.family == base.family:
+        return old.replaced  # the entry brings no successor to wait for
+    if service.check != base.check and base.check.kind != "none":
+        return ()
+    overrides = {key: override.kind for key, override in effective_overrides(old).items()}
+    # The drains of an inner service must take effect at once, so its addresses cannot stay here.
+    inner = {key for key, host in old.hosts.items() if host.publisher}
     return tuple(
         endpoint
         for endpoint, state in iter_endpoints(old)
-        if endpoint.key not in names and endpoint.key not in withdrawn
-        if state.presence != "gone" and not state.is_new
+        if endpoint.key not in old.hosts and state.host not in inner and state.presence != "gone"
+        if overrides.get(endpoint.key, state.verdict) in ("up", "undecided") and not state.is_new
     )
 
 

@@ -184,8 +184,8 @@ def _explain_loss(
     noun = f"{family} endpoint" if family else "endpoint"
     detail = f"this would leave {plain(new.service.fqdn)} without a healthy {noun}"
     detail += f": {format_some(texts)}" if texts else ""
-    if old.service.answer != new.service.answer:
-        advice = "change the endpoints and the setting answer one after the other"
+    if states.keys() - dict(old.endpoints).keys() and "undecided" in states.values():
+        advice = "add the new endpoint in a change of its own, and wait until it is up"
     elif "down" in states.values():
         advice = "repair it first" if list(states.values()).count("down") == 1 else "repair one first"
     elif "undecided" in states.values():

@@ -127,7 +127,7 @@ def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluste
     cluster.vote(ONE, True)
     added, replaced, created, unchecked = run_commands(
         "endpoint create www.example.org/192.0.2.13",
-        "service create www.example.org 192.0.2.14 --replace --check tcp://{}:80",
+        "service create www.example.org 192.0.2.14 --replace --check http://{}:80/",
         "service create a.example.org 192.0.2.14 --check tcp://{}:80",
         "service create b.example.org 192.0.2.14 --check none",
     )

@@ -221,12 +221,24 @@ def test_ttl_starts_when_a_node_has_caught_up(
 def test_wait_for_replaced_endpoints(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
     cluster.vote(ENDPOINT, True)
     command = (
-        f"service create www.example.org {SERVER} --replace --ttl 30s --check tcp://{{}}:80 --wait expired"
+        f"service create www.example.org {SERVER} --replace --ttl 30s --check http://{{}}:80/ --wait expired"
     )
     for result in run_commands(command, command):
         assert (13, True) == (result.code, f"it keeps {ENDPOINT}, 192.0.2.11 in DNS until" in result.err)
+        assert 1 == result.err.count("it keeps")
     cluster.vote(SERVER, True)
     assert (0, [31]) == (run_commands(command)[0].code, sleeper.sleeps)
+
+
+def test_wait_fails_if_all_endpoints_were_down_and_the_new_one_is_not_up(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    for address in (ENDPOINT, "192.0.2.11"):
+        cluster.vote(address, False)
+    (result,) = run_commands(
+        f"service create www.example.org {SERVER} --replace --check tcp://{{}}:80 --wait all"
+    )
+    assert (13, True) == (result.code, "no new endpoint is up yet" in result.err)
 
 
 def test_repeated_apply_waits_for_replaced_endpoints(
@@ -241,12 +253,12 @@ def test_repeated_apply_waits_for_replaced_endpoints(
         [[services]]
         fqdn = "www.example.org"
         zone = "example.org"
-        healthcheck = "tcp://{{}}:80"
+        healthcheck = "http://{{}}:80/"
         endpoints = ["{SERVER}"]
     """)
     command = f"apply -f {file} --yes --wait expired"
     for result in run_commands(command, command):
-        assert (13, True) == (result.code, f"it keeps {ENDPOINT}" in result.err), result.err
+        assert (13, True) == (result.code, "service www.example.org: " in result.err), result.err
     cluster.vote(SERVER, True)
     assert 0 == run_commands(command)[0].code
 

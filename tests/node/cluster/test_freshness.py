@@ -1,5 +1,6 @@
 """When a node answers from its data, and for how long."""
 
+import asyncio
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,8 +10,8 @@ import pytest
 import structlog.testing
 
 from node.cluster import freshness, leader_contact
-from node.cluster.freshness import Delay, Freshness
-from node.cluster.leader_contact import LeaderContact
+from node.cluster.freshness import Freshness
+from node.cluster.leader_contact import Delay, LeaderContact
 from node.state.model.command import PutService
 from node.state.state import State
 from node.util.behind import BEHIND_S
@@ -208,10 +209,10 @@ def test_file_is_optional(tmp_path: Path) -> None:
     assert (0, ["leader_contact.not_saved"]) == (contact.age_s(), [line["event"] for line in lines])
 
 
-def test_node_knows_which_changes_it_got_late() -> None:
+def test_node_knows_which_changes_it_got_late(tmp_path: Path) -> None:
     log = Log(PutService(service("192.0.2.1")))
     cluster = cluster_stub(replace(LEADER, stored_commit_index=1))
-    node = Freshness(cluster, lambda: None, None)
+    node = Freshness(cluster, lambda: None, tmp_path / "contact")
 
     def receive(*, late_ms: int) -> None:
         cluster.state, cluster.now_ms = log.state, lambda: 1_000 + late_ms
@@ -226,6 +227,9 @@ def test_node_knows_which_changes_it_got_late() -> None:
         receive(late_ms=40_000)
     first, *others = node.find_delays(log.state)
     assert (Delay(1, 5, 41_000), freshness.DELAYS_MAX - 1) == (first, len(others))
+    asyncio.run(node.save())
+    restarted = Freshness(cluster, lambda: None, tmp_path / "contact")
+    assert first == restarted.find_delays(log.state)[0]
 
 
 @pytest.mark.parametrize(

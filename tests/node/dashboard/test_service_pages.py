@@ -3,12 +3,13 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from node.api.waiting import all_servers
 from node.cluster.peers import PeerAnswer, Peers
 from node.health.check import Check
 from node.health.flap_damping import FlapLimit
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, IpAddress, Service
 from node.health.verdict import Rule
 from node.probe.history import History
 from node.state.apply.push_targets import TARGET
@@ -180,7 +181,7 @@ def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None
 def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     check = {"url": "https://{}/", "headers": {"X": "y"}, "tls": {"warn_expiry": "7d", "verify": False}}
     api.put(
-        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check, "fail_open": 0}
+        f"/v1{SERVICE}", json={"endpoints": ["192.0.2.10"], "healthcheck": check, "fail_open": 0}
     ).raise_for_status()
     form = {
         "kind": "https",
@@ -202,7 +203,7 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
 
 def test_untouched_field_keeps_its_line_breaks(api: Api) -> None:
     check = {"tcp": "{}:6379", "send": "PING\r\n"}
-    api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.1"], "healthcheck": check}).raise_for_status()
+    api.put(f"/v1{SERVICE}", json={"endpoints": ["192.0.2.10"], "healthcheck": check}).raise_for_status()
     send(api, SETTINGS, kind="tcp", port="6380", send="PING")
     assert Check("tcp", 6380, send="PING\r\n") == stored(api).check
 
@@ -339,3 +340,9 @@ def test_a_server_of_several_services_has_one_banner(api: Api) -> None:
     shown = text(api.get("/").text)
     assert 1 == shown.count("now point")
     assert "2 services now point to their other endpoints: new.example.org" in shown
+
+
+def test_replaced_endpoint_has_a_page_without_settings(api: Api) -> None:
+    api.cluster.do(PutService(replace(stored(api), endpoints=(Endpoint(IpAddress("192.0.2.77")),))))
+    page = text(api.get(ENDPOINT).text)
+    assert ("until a new address is up" in page, "Remove endpoint" in page) == (True, False)

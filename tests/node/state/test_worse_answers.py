@@ -23,7 +23,15 @@ from node.state.model.command import (
     PutZone,
     ZoneSettings,
 )
-from node.state.model.command_types import ApplySchedule, ClearOverrides, PutRRset, SetMaintenance, SetOverrides
+from node.state.model.command_types import (
+    ApplySchedule,
+    ClearOverrides,
+    PutRRset,
+    SetMaintenance,
+    SetOverrides,
+    WithdrawnVote,
+    WithdrawVotes,
+)
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
@@ -241,6 +249,33 @@ def test_replaced_endpoint_leaves_when_it_fails() -> None:
     assert (ONE,) == cluster.published
     cluster.cast(ONE, False)
     assert (FIVE,) == cluster.published
+    cluster.cast(ONE, True)
+    assert (ONE,) == cluster.published
+
+
+@pytest.mark.parametrize("change", ["check", "cname", "inner service"])
+def test_replacement_is_refused_if_the_old_addresses_cannot_stay(change: str) -> None:
+    cluster, outer = make_cluster((ONE,)), from_text("outer.example.org")
+    cluster.do(PutZone(ZONE, SETTINGS))
+    command = redefined(cluster, endpoints=endpoints(TWO), check=Check("tcp", 9090))
+    if change != "check":
+        inner = (Endpoint(HostName("www.example.org")),)
+        old = Service(
+            outer, ZONE, Check("tcp", 80), inner, answer="cname" if change == "cname" else "addresses"
+        )
+        cluster.do(PutService(old))
+        command = PutService(
+            replace(old, endpoints=(Endpoint(HostName("lb.example.net")),)),
+            first_addresses=(("lb.example.net", (TWO,)),),
+        )
+    assert cluster.do_refused(command).hint.startswith("add the new endpoint in a change of its own")
+
+
+def test_ipv6_address_can_be_replaced_if_no_node_can_check_it() -> None:
+    cluster = make_cluster((ONE,), endpoints=endpoints(ONE, SIX))
+    cluster.do(WithdrawVotes(cluster.state.members[0].name, (WithdrawnVote(WWW, SIX, "no route"),)))
+    cluster.do(redefined(cluster, endpoints=endpoints(ONE, "2001:db8::7")))
+    assert (ONE, "2001:db8::7") == cluster.published
 
 
 def test_replacement_can_be_taken_back_or_corrected() -> None:

@@ -41,6 +41,8 @@ ENDED_ROUNDS = 720
 It is kept twice as long, or nodes would pass it back and forth.
 """
 SHARED_MAX = 200
+_LAG_ROUNDS = {"ds_mismatch": 18, "name_server_dead": 18}
+"""Rounds for which a node may still see a problem that has ended. Each checks a faulty delegation once a minute."""
 TEXT_CHARACTERS_MAX = 400
 _HAVE_EVENTS = frozenset(
     {
@@ -224,7 +226,7 @@ class Alarms:
         if alarm is None:
             return True
         if alarm.has_ended:  # a node that looked a moment later may have seen the end first
-            return self._age(alarm) > 0
+            return self._age(alarm) > _LAG_ROUNDS.get(problem.code, 0)
         return (alarm.severity, problem.severity) == ("warning", "critical")
 
     def _raise(self, problem: SeenProblem, view: ClusterView) -> None:

@@ -15,6 +15,7 @@ from concurrent.futures import CancelledError
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain, islice
+from math import inf
 from typing import Any, Literal, TypeVar
 
 from node.cluster.cluster import Cluster
@@ -50,12 +51,13 @@ from node.state.name_servers import (
 )
 from node.state.state import State, is_served, parent_zone
 from node.util.addresses import host_of, is_host_name, port_of, source_address
+from node.util.cancellation import require_thread
 from node.util.egress import EgressPolicy, is_own_address
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.name import ROOT, BadName, Name, from_wire, is_within, parent, plain
-from node.zone.rrset import AAAA, NS, SOA, A, BadRdata
+from node.zone.rrset import AAAA, DNSKEY, NS, SOA, A, BadRdata
 
 PERIOD_S = 5.0
 ZONES_PER_ROUND = 8
@@ -65,6 +67,8 @@ RETRY_S = 60.0
 """The same for a zone with a dead name server or a wrong DS."""
 RECHECKS_MAX = 20
 """Maximum number of zones that are being checked on request."""
+RECHECK_PAUSE_S = 1.0
+"""Minimum seconds between two checks of a zone, so that a reader cannot make this node flood other servers."""
 PROBES_MAX = 32
 """Maximum number of addresses that are probed for a zone. Each takes a socket, and a zone could name 300."""
 ATTEMPTS = 3
@@ -175,6 +179,7 @@ class DelegationChecks:
 
         Checks that take longer than ``wait_s`` go on afterwards.
         """
+        require_thread()
         if voter := self._voter:
             loop, egress = voter
             faulty = {apex for apex, view in self.views.items() if view.has_fault}
@@ -184,6 +189,8 @@ class DelegationChecks:
                 asyncio.run_coroutine_threadsafe(self._recheck(state, first, egress), loop).result(wait_s)
 
     async def _recheck(self, state: State, zones: list[Name], egress: EgressPolicy) -> None:
+        checked_s = max((self.views[apex].checked_s for apex in zones if apex in self.views), default=-inf)
+        await asyncio.sleep(checked_s + RECHECK_PAUSE_S - time.monotonic())
         self._forget_shared()
         self._rechecks = {apex: task for apex, task in self._rechecks.items() if not task.done()}
         for apex in zones:
@@ -211,7 +218,7 @@ class DelegationChecks:
         for apex in state.zones:
             view = views.get(apex)
             if view is None or apex in self._outdated:
-                waiting.append((float("-inf"), apex))
+                waiting.append((-inf, apex))
             elif now_s - view.checked_s >= (RETRY_S if view.has_fault else INTERVAL_S):
                 waiting.append((view.checked_s, apex))
         heapq.heapify(waiting)
@@ -226,12 +233,14 @@ class DelegationChecks:
         return views, due
 
     def _note_changes(self, state: State) -> None:
-        """Mark the zones whose name servers or their addresses have changed, and all zones if the nodes have."""
+        """Mark the zones whose keys, name servers or their addresses have changed, and all zones if the nodes have."""
         hosts = frozenset(node_addresses(state).values())
         former_zones, former_hosts, former = self._inputs
         if former_zones is state.zones and former_hosts == hosts:
             return
-        inputs: set[tuple[Name, Hashable]] = set()
+        inputs: set[tuple[Name, Hashable]] = {
+            (apex, keys.rdatas) for apex, zone in state.zones.items() if (keys := zone.get(apex, DNSKEY))
+        }
         for server, zones in self.name_servers(state)[0].items():
             addresses = tuple(own_addresses(state, server) or ())
             inputs.update((apex, (server, addresses, hosts)) for apex in zones)
@@ -255,6 +264,8 @@ class DelegationChecks:
     async def _check(self, state: State, apex: Name, egress: EgressPolicy, now_s: float) -> None:
         """Check a zone, and store the result."""
         former = self.views.get(apex, ParentView())
+        if not former.has_wrong_ds:  # it may have been replaced since, so it says nothing about later keys
+            former = replace(former, ds=frozenset())
         try:
             async with asyncio.timeout(LOOKUP_TIMEOUT_S):
                 view = await self._ask_parents(state, apex, egress)

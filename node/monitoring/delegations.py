@@ -100,10 +100,11 @@ def _leads_here(state: State, apex: Name, view: ParentView) -> bool:
     """Return whether the parent names a server that is known to be of this cluster."""
     # Equal names prove nothing: an imported zone still has those of its former provider.
     defaults = reachable_name_servers(state, apex)
+    addresses = view.nodes.union(*(view.addresses(state.whole, server) or () for server in defaults))
     # With the private addresses, a client could find those of the nodes by trying.
-    nodes = {address for address in view.nodes if ip_address(address).is_global}
+    ours = {address for address in addresses if ip_address(address).is_global}
     return any(
-        server in defaults or not nodes.isdisjoint(glue or view.addresses(state, server) or ())
+        (server in defaults and not glue) or not ours.isdisjoint(glue or view.addresses(state, server) or ())
         for server, glue in view.glue.items()
     )
 
@@ -114,8 +115,10 @@ def find_ds_problems(checks: DelegationChecks, state: State) -> Iterator[StatusP
         zone = state.zones.get(apex) if view.has_wrong_ds else None
         if zone is None or not matches_no_key(zone, view.ds):
             continue
-        # The DS of a zone that is still at its former provider is right for that provider.
-        if apex in state.signing or _leads_here(state, apex, view):
+        # The DS of a zone that is still at its former provider is right for that provider. A zone that the
+        # cluster signs may also be served by secondaries alone.
+        is_elsewhere = _compare_servers(state, zone, view)[0] == "elsewhere"
+        if _leads_here(state, apex, view) or (apex in state.signing and not is_elsewhere):
             name, advice = plain(apex), "replace" if zone.is_signed else "remove"
             text = f"resolvers refuse {name}: the DS in its parent zone matches no key; {advice} it at the registrar"
             command = "qdns dnssec ds" if apex in state.signing else "qdns zone show"

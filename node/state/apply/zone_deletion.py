@@ -16,7 +16,7 @@ def refuse_lost_name_servers(draft: Draft) -> Refused | None:
     scan(draft.state.zones, steps_each=5)
     for server, users in sorted(all_name_servers(draft.state).items()):
         home = draft.base.zones.get(server) or zone_above(draft.base, server)
-        if home is None or home.name in draft.state.zones or not own_addresses(draft.base, server):
+        if home is None or home.name in draft.state.zones or own_addresses(draft.base, server) == []:
             continue
         # A limited client must not learn the names of other zones.
         names = "other zones" if draft.entry.has_small_budget else format_some(sorted(map(plain, users)))
@@ -24,6 +24,6 @@ def refuse_lost_name_servers(draft: Draft) -> Refused | None:
             "conflict",
             f"the zone {plain(home.name)} has the address of {plain(server)}, a name server of {names}",
             f"give them other name servers with qdns zone set ZONE --ns NAME; if {plain(home.name)} has moved "
-            f"to other servers, first delete the address records of {plain(server)} here",
+            f"to other servers, first delete the records for {plain(server)} here",
         )
     return None

@@ -28,6 +28,7 @@ from node.responses.nodes import JoinInfo
 from node.state.model.command import BatchCommand, Command, DeleteZone, Member
 from node.state.name_servers import default_name_servers, node_addresses
 from node.util.addresses import join
+from node.util.cancellation import NeedsThread, run_briefly
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 from tests.node.api.conftest import Api
@@ -599,6 +600,9 @@ def _main_loop(api: Api) -> Iterator[None]:
     yield
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
+    for task in asyncio.all_tasks(loop):
+        task.cancel()
+        loop.run_until_complete(asyncio.wait([task]))
     loop.close()
 
 
@@ -631,3 +635,67 @@ def test_site_that_holds_the_quorum(api: Api, sites: str, expected: list[str]) -
     api.cluster.state = replace(api.cluster.state, members=members)
     rows = api.get("/v1/status").json()["problems"]
     assert expected == [row["subject"] for row in rows if row["code"] == "site_holds_quorum"]
+
+
+@pytest.mark.usefixtures("main_loop", "internet")
+def test_check_on_request_does_not_block_the_event_loop_of_the_api(api: Api) -> None:
+    state = api.cluster.state
+    with pytest.raises(NeedsThread):
+        run_briefly(lambda: api.context.delegations.recheck(state, state.zones, wait_s=1.0), seconds=60.0)
+
+
+@pytest.mark.usefixtures("main_loop")
+def test_requests_cannot_flood_other_servers(
+    api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(delegation_checks, "RECHECK_PAUSE_S", 600.0)
+    internet.running |= {ONE, TWO}
+    for wait_s, is_asked in ((30.0, True), (0.2, False)):
+        internet.asked.clear()
+        api.context.delegations.recheck(api.cluster.state, api.cluster.state.zones, wait_s)
+        assert is_asked == bool(internet.asked)
+
+
+def test_zone_that_is_signed_before_its_move_is_no_problem(api: Api, internet: Internet) -> None:
+    create(api, "signed.com", sign=True)
+    internet.ds, internet.glue = [WRONG_DS], {"ns.other.net.": OTHER}
+    internet.check()
+    assert [] == severities(api, "ds_mismatch")
+
+
+def test_ds_for_former_servers_of_the_same_names_is_no_problem(api: Api, internet: Internet) -> None:
+    internet.ds, internet.glue = [WRONG_DS], dict.fromkeys(SERVERS, OTHER)
+    internet.check()
+    assert [] == severities(api, "ds_mismatch")
+
+
+def test_wrong_ds_with_own_names_for_the_servers_behind_nat(api: Api, internet: Internet) -> None:
+    set_nodes(api, "10.0.0.1", "10.0.0.2")
+    create(api, "brand.com", nameservers=["ns.brand.com"])
+    api.put("/v1/zones/brand.com/rrsets/ns.brand.com/A", json={"rdatas": [ONE]}).raise_for_status()
+    internet.ds, internet.glue = [WRONG_DS], {"ns.brand.com.": ONE}
+    internet.check()
+    assert "resolvers refuse brand.com" in api.get("/v1/status").text
+
+
+@pytest.mark.parametrize("parent_answers", [True, False])
+def test_ds_is_checked_as_soon_as_the_keys_change(api: Api, internet: Internet, parent_answers: bool) -> None:
+    internet.ds = api.put("/v1/zones/signed.com", json={"sign": True}).json()["delegation"]["ds"]
+    internet.check()
+    api.call("DELETE", "/v1/zones/signed.com").raise_for_status()
+    create(api, "signed.com", sign=True)
+    # A silent parent may have got the new DS since, as in a roll-over that another node has watched.
+    internet.running = {PARENT} if parent_answers else set()
+    for after_s in (5, delegation_checks.INTERVAL_S):
+        internet.check(after_s)
+        assert parent_answers == ("resolvers refuse signed.com" in api.get("/v1/status").text)
+
+
+@pytest.mark.parametrize(
+    ("name", "type_", "rdata"), [("*.infra.net", "A", OTHER), ("ns.infra.net", "NS", "ns.other.net.")]
+)
+def test_zone_that_leads_to_a_name_server_is_kept(api: Api, name: str, type_: str, rdata: str) -> None:
+    create(api, "infra.net")
+    api.put(f"/v1/zones/infra.net/rrsets/{name}/{type_}", json={"rdatas": [rdata]}).raise_for_status()
+    create(api, "second.com", nameservers=["ns.infra.net"])
+    assert 409 == api.call("DELETE", "/v1/zones/infra.net").status_code

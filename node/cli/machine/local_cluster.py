@@ -290,7 +290,7 @@ class LocalCluster:
                 "the nodes cannot start: some addresses cannot be used",
                 ExitCode.CONFLICT,
                 facts=unavailable,
-                hint="stop an older cluster: qdns cluster down",
+                hint="take a lost address out of [dns] listen, or stop an older cluster: qdns cluster down",
             )
         for member in members:
             member.program.start(_code_directory(), self._environ)

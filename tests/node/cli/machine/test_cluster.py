@@ -103,6 +103,7 @@ def test_port_in_use(qdns: Qdns, cluster: LocalCluster) -> None:
         result = qdns("cluster", "up", "--detach")
     assert 7 == result.code
     assert f"  ns2  tcp {address}  in use by another program\n" in result.err
+    assert "[dns] listen" in result.err
     assert [None, None] == pids(cluster)
 
 

@@ -3,7 +3,7 @@
 from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
 from node.state.name_servers import all_name_servers, own_addresses
-from node.state.state import Refused, zone_above
+from node.state.state import Refused, is_loaded, zone_above
 from node.zone.budget import scan
 from node.zone.name import plain
 
@@ -16,8 +16,10 @@ def refuse_lost_name_servers(draft: Draft) -> Refused | None:
     scan(draft.state.zones, steps_each=5)
     for server, users in sorted(all_name_servers(draft.state).items()):
         home = draft.base.zones.get(server) or zone_above(draft.base, server)
-        if home is None or home.name in draft.state.zones or own_addresses(draft.base, server) == []:
+        if home is None or home.name in draft.state.zones:
             continue
+        if not is_loaded(draft.base, home.name) or own_addresses(draft.base, server) == []:
+            continue  # the name does not resolve here anyway
         # A limited client must not learn the names of other zones.
         names = "other zones" if draft.entry.has_small_budget else format_some(sorted(map(plain, users)))
         return draft.refused(

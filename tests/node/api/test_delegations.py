@@ -699,3 +699,9 @@ def test_zone_that_leads_to_a_name_server_is_kept(api: Api, name: str, type_: st
     api.put(f"/v1/zones/infra.net/rrsets/{name}/{type_}", json={"rdatas": [rdata]}).raise_for_status()
     create(api, "second.com", nameservers=["ns.infra.net"])
     assert 409 == api.call("DELETE", "/v1/zones/infra.net").status_code
+
+
+def test_secondary_zone_that_was_never_transferred_can_be_deleted(api: Api) -> None:
+    api.put("/v1/zones/infra.net/source", json={"primary": [f"{OTHER}:53"]}).raise_for_status()
+    create(api, "second.com", nameservers=["ns.infra.net"])
+    api.call("DELETE", "/v1/zones/infra.net").raise_for_status()

@@ -71,7 +71,7 @@ def send_until_known(
         except RetryLater as reason:
             passed.append((url, reason))
         except Failure as failure:
-            if hides_cause(failure, [refusal, *(reason for _, reason in passed)]):
+            if hides_cause(failure, [doubt, refusal, *(reason for _, reason in passed)]):
                 continue
             tries += 1
             if failure.code is ExitCode.UNKNOWN:
@@ -85,7 +85,7 @@ def send_until_known(
 
 
 def hides_cause(failure: Failure, earlier: Iterable[Exception | None]) -> bool:
-    """Return whether a node asks for a token, after an earlier one needed none but was not ready or had no quorum.
+    """Return whether a node asks for a token, after an earlier one needed none but could not complete the request.
 
     Root needs no token on its own node, and has none for the others.
     """

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from node.cli.api_errors import PAUSE_S, TRIES_MAX, RetryLater, send_until_known
-from node.cli.errors import ExitCode, Failure
+from node.cli.errors import ExitCode, Failure, NoTokenFailure
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import problem, scene
 
@@ -17,6 +17,7 @@ PATH = "PUT /v1/zones/-/rrsets/www.example.net/A"
 UNKNOWN = Failure("outcome unknown", ExitCode.UNKNOWN)
 NO_LEADER = Failure("no leader", ExitCode.NO_QUORUM)
 GONE = Failure("not found", ExitCode.NOT_FOUND)
+NO_TOKEN = NoTokenFailure("a token is required", ExitCode.FORBIDDEN)
 NOWHERE = Failure("no node answered", ExitCode.UNREACHABLE)
 
 
@@ -48,6 +49,7 @@ def send_with(urls: str, *script: Any) -> tuple[Any, str, list[float]]:
         ("a", [UNKNOWN, RetryLater("refused"), "done"], "done", "aaa"),
         ("ab", [UNKNOWN, NO_LEADER, "done"], "done", "aba"),
         ("ab", [UNKNOWN, GONE], GONE, "ab"),
+        ("abc", [UNKNOWN, NO_TOKEN, NO_TOKEN, "done"], "done", "abca"),
         ("a", [NO_LEADER], NO_LEADER, "a"),
         ("abc", [NO_LEADER, "done"], "done", "ab"),
         ("abc", [NO_LEADER, RetryLater("refused"), NO_LEADER], NO_LEADER, "abc"),

@@ -19,7 +19,10 @@ _FULL_HANDSHAKES_S = 600.0
 """Seconds without TLS session resumption after its first failure; each further failure doubles them."""
 _DOUBLINGS_MAX = 8
 _FAILURE_KEPT_S = 30.0
-"""Minimum seconds between two changes of a vote's evidence: each costs a log entry, and every probe may have another."""
+"""Seconds between the first two changes of a vote's evidence; each further change doubles them.
+
+A change costs a log entry, and every probe of every dead endpoint may have other evidence, for weeks.
+"""
 _LATE_S = 1.0
 """Seconds by which the probes of a busy node may be late before its votes expire."""
 
@@ -96,6 +99,7 @@ class EndpointProbe:
     failure: str = ""
     """The evidence of this node's vote while that is "down"."""
     failure_kept_until_s: float = 0.0
+    failure_changes: int = 0
     silent_since_s: float | None = None
     """Time of the first result without a response since the endpoint was last up for this node."""
     is_blind: bool = False
@@ -148,7 +152,9 @@ class EndpointProbe:
     def update_failure(self, evidence: str, now_s: float) -> None:
         """Let the vote "down" follow the reason for which the probes fail now."""
         if evidence != self.failure and now_s >= self.failure_kept_until_s:
-            self.failure, self.failure_kept_until_s = evidence, now_s + _FAILURE_KEPT_S
+            kept_s = _FAILURE_KEPT_S * 2 ** min(self.failure_changes, _DOUBLINGS_MAX)
+            self.failure, self.failure_kept_until_s = evidence, now_s + kept_s
+            self.failure_changes += 1
             self.is_replicated = False
 
     def require_full_handshakes(self, now_s: float) -> None:

@@ -582,6 +582,7 @@ class Prober:
             probe.streak = ProbeStreak()  # another node has the heartbeat, or none has one yet
         if probe.streak.vote is False and vote_before is not False:
             probe.down_since_s, probe.failure = now_s, result.evidence
+            probe.failure_changes, probe.failure_kept_until_s = 0, now_s
         elif probe.streak.vote is False and result.tried and not result.up:
             probe.update_failure(result.evidence, now_s)
         if result.up and probe.streak.vote is not False:

@@ -122,9 +122,25 @@ def test_down_vote_follows_the_reason_but_not_each_probe():
         for second in range(100):
             world.answers["192.0.2.2"] = ProbeResult(False, 1, f"{second} " + "long " * 100)
             await asyncio.sleep(1)
-        await asyncio.sleep(100)
+        await asyncio.sleep(120)
         assert stored_evidence()[0].startswith("99 long")
-        assert 4 == len(vote_commands(world)) - before
+        assert 3 == len(vote_commands(world)) - before
+
+    run_probers(world, script)
+
+
+def test_changing_evidence_is_written_ever_more_rarely_until_the_next_outage():
+    world = World(service("www", "192.0.2.1", "192.0.2.2"))
+
+    async def script(_):
+        for minute in range(60):
+            world.answers["192.0.2.2"] = ProbeResult(False, 1, f"down for {minute} minutes")
+            await asyncio.sleep(60)
+        assert len(vote_commands(world)) < 12
+        for result in (ProbeResult(True, 1, "HTTP 200"), REFUSED, ProbeResult(False, 1, "HTTP 503")):
+            world.answers["192.0.2.2"] = result
+            await asyncio.sleep(20)
+        assert ["HTTP 503"] == [vote.evidence for vote in vote_commands(world)[-1].votes]
 
     run_probers(world, script)
 

@@ -186,7 +186,8 @@ class Notifier:
         return step, _POLL_S if step.action == "none" else min(max(step.at - now, 0.0), _POLL_S)
 
     async def _send_due(self, schedule: ReceiverSchedule, step: NotificationStep) -> None:
-        name, age_s = schedule.receiver.name, (self._wall_ms() - step.events[0].at_ms) / 1000
+        # A message is abandoned as a whole, so its newest event counts.
+        name, age_s = schedule.receiver.name, (self._wall_ms() - step.events[-1].at_ms) / 1000
         if step.progress.failures and age_s > self._settings.give_up_s:
             await self._report(
                 schedule, "abandoned", step.next, f"not accepted within {age_s / 3600:.0f} hours"

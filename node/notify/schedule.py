@@ -99,11 +99,17 @@ def _is_wanted(
 ) -> bool:
     if event.kind in _ABOUT_RECEIVERS and event.data.get("receiver") == receiver.name:
         return False  # a receiver gets no events about itself
+    if event.kind == "node.votes_cleared" and receiver.is_for_people and _gets_node_alarms(receiver):
+        return False  # an alarm reports the cause, and also its end
     return (
         event.kind not in _SENT_AS_ALARMS
         and is_subscribed(receiver.subscription, event)
         and not _is_muted(state, event, number, maintenances)
     )
+
+
+def _gets_node_alarms(receiver: Receiver) -> bool:
+    return all(matches(receiver.subscription.events, name) for name in ("node.down", "problem.started"))
 
 
 def _is_muted(state: State, event: Event, number: int, maintenances: MaintenanceHistory) -> bool:

@@ -7,7 +7,7 @@ import pytest
 
 from node.notify.schedule import assignment_order
 from node.notify.settings import Chat, Receiver, Subscription
-from node.state.model.command import PutService
+from node.state.model.command import ClearVotes, PutService
 from node.state.notification import NotificationError
 from node.zone.name import from_text
 from tests.node.notify.world import HOOK, MAIL, World
@@ -130,3 +130,40 @@ def test_failed_message_is_sent_again() -> None:
 
     run(world, scenario)
     assert [13] == world.mails
+
+
+@pytest.mark.parametrize("receiver", [CHAT, MAIL])
+def test_new_failure_is_not_abandoned_with_an_old_one(receiver: Receiver) -> None:
+    world = cluster(receiver)
+
+    async def scenario() -> None:
+        world.error = NotificationError("no")
+        await switch(world, A, up=False)
+        await until(lambda: bool(world.attempts), "tried")
+        world.log.at_ms += round(2_000 * world.settings.give_up_s)
+        await switch(world, C, up=False)
+        world.wall_ms = world.log.at_ms
+        await asyncio.sleep(60)
+        world.error = None
+
+    run(world, scenario)
+    assert any(f"{C} is down" in line for message in world.messages for line in message)
+
+
+@pytest.mark.parametrize(
+    ("receiver", "count"),
+    [
+        (CHAT, 0),
+        (MAIL, 0),
+        (HOOK, 1),
+        (Receiver("team", CHAT.channel, Subscription(events=("node.votes_cleared",))), 1),
+    ],
+)
+def test_dead_node_is_reported_to_people_only_by_its_alarm(receiver: Receiver, count: int) -> None:
+    world = cluster(receiver)
+
+    async def scenario() -> None:
+        world.log.do(ClearVotes(NODES[0]))
+
+    run(world, scenario)
+    assert count == len(world.messages)

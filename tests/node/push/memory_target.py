@@ -77,6 +77,7 @@ class Log:
 
     def __init__(self, *commands: Command, zones: bool = False, nodes: Sequence[str] = NODES) -> None:
         self.state = State()
+        self.at_ms = 1_000
         self.entries: list[Command] = []
         self.listeners: list[Any] = []
         own = (PutZone(ZONE, SETTINGS),) if zones else ()
@@ -84,7 +85,7 @@ class Log:
 
     def do(self, *commands: Command) -> Applied:
         for command in commands:
-            data = encode(Entry(command, 1_000 + self.state.index, actor="test"))
+            data = encode(Entry(command, self.at_ms + self.state.index, actor="test"))
             applied = apply(self.state, self.state.index + 1, data)
             self.entries.append(command)
             self.state = applied.state

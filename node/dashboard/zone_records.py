@@ -21,7 +21,7 @@ from node.api.v1.models import COMMENT_CHARACTERS_MAX
 from node.api.v1.responses import write_response
 from node.api.v1.rrsets import alias_addresses
 from node.dashboard import record_fields
-from node.dashboard.badges import Badge, health_badge
+from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page, redirect_after
 from node.dashboard.paging import PAGE_ROWS, read_page
 from node.dashboard.preview import propose_or_preview
@@ -150,8 +150,8 @@ def _row_id(record: IndexedRecord) -> str:
 
 def _record_badges(state: State, zone: Zone, record: IndexedRecord) -> list[Badge]:
     name, type_ = record.rrset.name, record.rrset.type
-    if record.rdata is None:
-        return [health_badge(state.services[name])]
+    if record.rdata is None:  # the page adds the badges of the service
+        return []
     if record.is_disabled:
         return [("Disabled", "")]
     if type_ == ALIAS and not alias_addresses(state, zone, name):

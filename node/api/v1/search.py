@@ -309,6 +309,7 @@ def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMa
         LIMIT,
     ),
     accepts_zone_scopes=True,
+    shows_verdicts=True,
 )
 def get_search(context: ApiContext, request: Request) -> Response:
     """Find zones, records and endpoints of services by any part of them."""

@@ -148,13 +148,20 @@ def test_pages_and_api_say_that_verdicts_are_frozen(api: Api) -> None:
     service = "/services/www.example.org"
     assert "frozen" not in text(api.get(service).text)
     api.context.dns.freshness.frozen_reason = lambda: frozen
-    for path in ("/", "/services", service):
+    for path in ("/", "/services", service, "/zones/example.org"):
         page = text(api.get(path).text)
         assert frozen in page
         assert "1 of 3 up (frozen)" in page
-    assert "Up (frozen)" in text(api.get(service).text)
+    for path in (service, "/query?name=www.example.org"):
+        assert "Up (frozen)" in text(api.get(path).text)
     assert frozen == api.get("/v1/status").json()["frozen"]
-    for path in ("/services", service, f"{service}/endpoints", "/explain?name=www.example.org"):
+    for path in (
+        "/services",
+        service,
+        f"{service}/endpoints",
+        "/explain?name=www.example.org",
+        "/search?q=www",
+    ):
         assert f'["{frozen}"]' == api.get(f"/v1{path}").headers["Qdns-Warning"]
 
 

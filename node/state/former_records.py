@@ -295,11 +295,11 @@ def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int
 
 
 def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord:
-    """Return one row that covers these. The TTL of a row that has ended must not prolong later waits."""
+    """Return one row that covers these. One that has ended must not prolong later waits, by TTL or unknown servers."""
     last = max(rows, key=_end_of)
     ttl = max([row.ttl for row in rows if row.until_ms > now_ms], default=last.ttl)
     filters = (int.from_bytes(row.server) if row.type == ANY else _filter_of(row.server) for row in rows)
-    are_known = all(row.server for row in rows if row.type == ANY)
+    are_known = all(row.server for row in rows if row.type == ANY and row.until_ms > now_ms)
     servers = reduce(or_, filters).to_bytes(_FILTER_BYTES) if are_known else b""
     return FormerRecord(apex, ANY, servers, ttl, max([row.index for row in rows]), last.until_ms)
 

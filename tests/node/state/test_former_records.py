@@ -237,6 +237,19 @@ def test_import_is_compared_or_folded(
     assert 100_000 > log.state.zones[ORG].longest_ttl
 
 
+def test_busy_zone_does_not_prolong_an_import_for_ever(
+    log: HostCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(former_records, "COMPARED_NAMES_MAX", 0)
+    log.do(put("www", SERVER))
+    log.do(StageImport("one", ORG, 0, (DeleteRRset(from_text(WWW), A),)))
+    log.do(CommitImport(ORG, "one", 1))
+    log.now_ms += 1000 * int(cached_s(log, OTHER))
+    for number in range(2 * ROWS_MAX):
+        log.do(put("www", f"10.0.{number // 200}.{number % 200}"))
+    assert 0 == cached_s(log, OTHER)
+
+
 def test_rows_that_do_not_fit_keep_their_ends(log: HostCluster) -> None:
     addresses = [f"10.0.{number // 200}.{number % 200}" for number in range(2 * ROWS_MAX)]
     ends = {}

@@ -258,7 +258,10 @@ def dead_published(stored: ServiceState) -> list[str]:
 def unhealthy_keys(stored: ServiceState) -> set[str]:
     """Return the rows that are down or new, and that no operator has forced up."""
     forced_up = {key for key, override in effective_overrides(stored).items() if override.kind == "up"}
-    return {key for key, state in stored.endpoints if state.verdict == "down" or state.is_new} - forced_up
+    rows = dict(stored.endpoints)
+    keys = {key for key, state in rows.items() if state.verdict == "down" or state.is_new} - forced_up
+    # A host name is not new itself when its addresses are.
+    return keys | {host for key in keys if (host := rows[key].host) and rows[host].verdict != "up"}
 
 
 def keys_of_server(stored: ServiceState, names: set[str]) -> set[str]:
@@ -273,13 +276,20 @@ def why_needed(stored: ServiceState, keys: set[str]) -> str:
     if not keys.isdisjoint(stored.service.fallback_keys):
         return "it is the fallback"
     overrides = {key: override.kind for key, override in effective_overrides(stored).items()}
-    if any(overrides.get(key) not in WITHDRAWN for key in keys.intersection(counted_states(stored))):
+    verdicts = {key: state.verdict for key, state in counted_states(stored).items() if key in keys}
+    if any(overrides.get(key) not in WITHDRAWN for key in verdicts):
         return "it is not drained, so it can return to DNS at any time"
+    if set(verdicts.values()) == {"down"}:
+        return ""  # it could not help, and the repair may need a reboot
     failed = unhealthy_keys(stored)
     # As for the refusal of a drain, a fallback counts as healthy. A host name counts by its addresses.
     healthy = set(stored.published).difference(failed, stored.hosts if has_address_rows(stored) else ())
     for part in split_families(checked_service(stored)):
         part_keys = {*part.fallback_keys, *(endpoint.key for endpoint in part.endpoints)}
+        if verdicts and part_keys.isdisjoint(verdicts):
+            continue  # the server has no address of this family
         if part_keys & (failed - keys) and not part_keys & healthy:
             return "no other endpoint is healthy"
+        if verdicts and current_selection(stored, part).fail_open:
+            return "too few other endpoints are healthy, so the service fails open"
     return ""

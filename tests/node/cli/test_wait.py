@@ -12,6 +12,7 @@ from node.cli import cache_wait
 from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.health.fail_open import FailOpen
 from node.health.hosts import pack_address
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
@@ -303,6 +304,32 @@ def test_other_server_dies_during_the_wait(
     *_, result, found = run_commands(*lines, f"find {ENDPOINT}")
     assert (code, [31]) == (result.code, sleeper.sleeps)
     assert all("no other endpoint is healthy" in text for text in (result.err, found.out))
+
+
+def test_service_that_fails_open_needs_the_server(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    others = ("192.0.2.11", "192.0.2.12", "192.0.2.13")
+    cluster.do(PutService(service(ENDPOINT, *others, ttl=30, fail_open=FailOpen(50))))
+    for address in (ENDPOINT, *others):
+        cluster.vote(address, True)
+    run_commands(DRAIN)
+    for address in others[:2]:
+        cluster.vote(address, False)
+    (result,) = run_commands(f"wait {ENDPOINT}")
+    assert (7, True) == (result.code, "fails open" in result.err)
+
+
+def test_no_service_needs_a_dead_server(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    for address in (ENDPOINT, "192.0.2.11"):
+        cluster.vote(address, False)
+    assert 0 == run_commands(f"endpoint drain */{ENDPOINT} --wait expired")[0].code
+
+
+def test_outage_of_the_other_family_needs_no_server(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    run_commands(
+        "endpoint create www.example.org/2001:db8::1", "service set www.example.org --separate-families"
+    )
+    cluster.vote("2001:db8::1", False)
+    assert 0 == run_commands(f"endpoint drain */{ENDPOINT} --wait expired")[0].code
 
 
 def test_service_that_is_emptied_on_purpose_needs_no_server(run_commands: RunCommands) -> None:

@@ -26,7 +26,7 @@ from node.state.apply.health_evaluation import format_some
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.own_write import services_after_write
 from node.state.endpoints import counted_states, effective_overrides, iter_endpoints, unhealthy_keys
-from node.state.model.command import Command
+from node.state.model.command import BatchCommand, Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, ServiceState, State
 from node.util.cancellation import until_cancelled
@@ -474,7 +474,8 @@ def _overrides_proposal(context: ApiContext, command: Command, keys: Sequence[En
 
 def find_unready(state: State, commands: Sequence[Command]) -> dict[str, str]:
     """Return the endpoints that these commands put back but that are not up, like ``Confirmation.unconfirmed``."""
-    keys = (key for command in commands if isinstance(command, ClearOverrides) for key in command.endpoints)
+    steps = (step for each in commands for step in (each.steps if isinstance(each, BatchCommand) else (each,)))
+    keys = (key for step in steps if isinstance(step, ClearOverrides) for key in step.endpoints)
     return {
         f"endpoint {plain(key.fqdn)}/{key.address}": "it is not up yet"
         for key in keys

@@ -504,6 +504,9 @@ def _update_hold(
     draft: Draft, service_state: ServiceState, address: str, state: EndpointState
 ) -> EndpointState:
     """Start or end the hold that follows from a changed verdict."""
+    override = effective_overrides(service_state).get(address)
+    if override is not None and override.kind == "drain":
+        return state  # the reboot of a drained server is neither a flap nor a recovery
     limit, hold, at_ms = service_state.service.flap_limit, state.hold, draft.entry.at_ms
     changes = () if limit is None else flap_damping.changes_within(limit, state.changes, at_ms)
     is_held = hold is not None and hold.kind == "flapping"

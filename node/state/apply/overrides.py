@@ -13,6 +13,7 @@ import msgspec
 from node.health import flap_damping
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.flap_damping import Hold
+from node.health.selection import WITHDRAWN
 from node.health.service import Maintenance, Override
 from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
 from node.state.apply.hosts import addresses_problem, began_in_future, iter_due_times, refresh_hosts
@@ -131,7 +132,7 @@ def set_overrides(draft: Draft, command: SetOverrides) -> Result:
         for endpoint in draft.state.services[fqdn].service.endpoints if sites else ():
             if endpoint.site in sites and overrides.get(endpoint.key) is not None:
                 overrides[endpoint.key] = msgspec.structs.replace(override, site=endpoint.site)
-        # A failover to a drained endpoint leaves no other one to answer meanwhile, so its verdict decides.
+        # A failover leaves no other endpoint to answer meanwhile, so the verdicts of the chosen ones decide.
         _put_overrides(draft, fqdn, overrides, keeps_verdicts=True)
     return draft.accepted()
 
@@ -385,13 +386,16 @@ def _put_overrides(
 
 
 def _renew_undrained(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
-    """Make the endpoints whose drain has ended new: their votes may be from before the server was changed."""
-    drained = {key for key, override in effective_overrides(before).items() if override.kind == "drain"}
-    undrained = drained.difference(effective_overrides(after))
-    rows = dict(after.endpoints)
+    """Make the endpoints that are put back new: their votes may be from before the server was changed."""
+    remaining, rows = effective_overrides(after), dict(after.endpoints)
+    ended = {
+        key: override.kind for key, override in effective_overrides(before).items() if key not in remaining
+    }
     for endpoint, state in iter_voted_endpoints(after):
+        # After a failover, a server that is still down has an outage, and ``failback`` applies to its end.
+        kinds = WITHDRAWN if state.verdict == "up" else ("drain",)
         # An endpoint that no node can check would stay new for ever.
-        if endpoint.key in undrained and not is_uncheckable(state):
+        if ended.get(endpoint.key) in kinds and not is_uncheckable(state):
             row = msgspec.structs.replace(state, votes=(), is_new=True, undrained_index=draft.index)
             if row.verdict == "up":
                 row = msgspec.structs.replace(row, verdict="undecided", index=0, at_ms=draft.entry.at_ms)

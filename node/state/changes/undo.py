@@ -123,6 +123,7 @@ def _join_overrides(steps: list[Step]) -> list[Step]:
     """Join consecutive steps that differ only in their endpoints.
 
     So one step undoes a command that drained 100 endpoints, although each of them is a change of its own.
+    Steps that set and clear overrides are joined as a failover, which does not wait for fresh probes.
     """
     joined: list[Step] = []
     for step in steps:
@@ -133,6 +134,10 @@ def _join_overrides(steps: list[Step]) -> list[Step]:
             and step == replace(last, endpoints=step.endpoints)
         ):
             joined[-1] = replace(last, endpoints=last.endpoints + step.endpoints)
+        elif isinstance(last, SetOverrides) and isinstance(step, ClearOverrides):
+            joined[-1] = replace(last, cleared=last.cleared + step.endpoints)
+        elif isinstance(last, ClearOverrides) and isinstance(step, SetOverrides):
+            joined[-1] = replace(step, cleared=last.endpoints)
         else:
             joined.append(step)
     return joined

@@ -1,16 +1,19 @@
 """With ``--wait``, ``qdns endpoint create`` and ``undrain`` return when the endpoint is up and in DNS."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import count
 from types import SimpleNamespace
 
 import pytest
 
+from node.api.v1.overrides import find_unready
 from node.api.waiting import all_servers
 from node.cli import endpoint_wait
 from node.cluster.peers import PeerAnswer, Peers
 from node.state.apply.push_targets import TARGET
+from node.state.model.command import Command
 from node.state.model.command_types import Target
+from node.state.state import State
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.cli.conftest import RunCommands
 
@@ -108,6 +111,67 @@ def test_undrain_waits_for_a_fresh_verdict(
     on_pause(lambda: cluster.vote("192.0.2.11", is_up))
     _, *results = run_commands("endpoint drain */192.0.2.11", *["endpoint undrain */192.0.2.11 --wait all"] * 2)
     assert [(code, is_up)] * 2 == [(result.code, "is up and in DNS" in result.out) for result in results]
+
+
+@pytest.mark.parametrize(("is_up", "code"), [(True, 0), (False, 13)])
+def test_end_of_force_down_waits_for_a_fresh_verdict(
+    run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause, is_up: bool, code: int
+) -> None:
+    cluster.vote("192.0.2.11", True)
+    on_pause(lambda: cluster.vote("192.0.2.11", is_up))
+    _, result = run_commands("endpoint force */192.0.2.11 down", "endpoint force */192.0.2.11 auto --wait all")
+    assert code == result.code
+
+
+def test_undo_of_a_drain_is_not_confirmed_before_the_verdict(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands("endpoint drain */192.0.2.11")
+    (result,) = run_commands(f"undo {cluster.state.index} --yes --wait all")
+    assert (13, True) == (result.code, "it is not up yet" in result.err)
+
+
+@pytest.mark.parametrize("targets", [("10", "11"), ("11", "10")])
+def test_undo_of_a_failover_takes_effect_at_once(
+    run_commands: RunCommands, cluster: FakeCluster, targets: tuple[str, str]
+) -> None:
+    cluster.vote("192.0.2.11", True)
+    run_commands(*(f"service failover www.example.org --to 192.0.2.{target}" for target in targets))
+    assert 0 == run_commands(f"undo {cluster.state.index} --yes --wait all")[0].code
+
+
+def test_reboot_during_a_drain_starts_no_hold(
+    run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause
+) -> None:
+    run_commands("service set www.example.org --failback manual", "endpoint drain */192.0.2.11")
+    for is_up in (True, False, True):
+        cluster.vote("192.0.2.11", is_up)
+    on_pause(lambda: cluster.vote("192.0.2.11", True))
+    assert 0 == run_commands("endpoint undrain */192.0.2.11 --wait all")[0].code
+
+
+def test_api_does_not_confirm_a_host_name_before_the_verdict(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    run_commands("record add web.example.org A 192.0.2.2", "endpoint create www.example.org/web.example.org")
+    cluster.vote("192.0.2.2", True)
+    api, path = Api(cluster), "/v1/services/www.example.org/endpoints/web.example.org/drain?wait=all"
+    statuses = [api.call(method, path).status_code for method in ("PUT", "DELETE")]
+    cluster.vote("192.0.2.2", True)
+    assert [200, 202, 200] == [*statuses, api.call("DELETE", path).status_code]
+
+
+def test_api_waits_for_the_verdict(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def vote_afterwards(state: State, commands: Sequence[Command]) -> dict[str, str]:
+        unready = find_unready(state, commands)
+        cluster.vote("192.0.2.11", True)
+        return unready
+
+    api, path = Api(cluster), "/v1/services/www.example.org/endpoints/192.0.2.11/drain"
+    api.call("PUT", path)
+    monkeypatch.setattr(all_servers, "WAIT_S", 60.0)
+    monkeypatch.setattr("node.api.dispatch.find_unready", vote_afterwards)
+    assert 200 == api.call("DELETE", path + "?wait=all").status_code
 
 
 def test_api_does_not_confirm_an_undrain_before_the_verdict(cluster: FakeCluster) -> None:

@@ -146,6 +146,7 @@ def test_failover_to_an_address_and_to_its_host_name(run_commands: RunCommands, 
         (result,) = run_commands(f"service failover {NAME} --to {target}")
         assert (0, expected) == (result.code, answer(cluster)), result
     run_commands(f"service failover {NAME} --auto")
+    cluster.vote(FAR, True, fqdn=FQDN)
     assert (set(), {ONE, TWO, FAR}) == (overridden(cluster), answer(cluster))
 
 

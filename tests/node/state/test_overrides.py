@@ -44,6 +44,8 @@ def test_forced_verdict_overrides_votes() -> None:
     assert (ONE, THREE) == cluster.published
     cluster.cast(ONE, True)
     cluster.do(ClearOverrides(endpoint_keys(ONE, TWO)))
+    assert (ONE, THREE) == cluster.published
+    cluster.cast(TWO, True)
     assert ADDRESSES == cluster.published
 
 

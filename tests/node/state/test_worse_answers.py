@@ -104,7 +104,7 @@ def test_failover_to_a_drained_endpoint_goes_by_its_verdict() -> None:
 def test_batch_counts_as_a_whole() -> None:
     cluster = make_cluster((ONE, TWO))
     cluster.do(SetOverrides(endpoint_keys(TWO), "down"))
-    cluster.do(BatchCommand((drain(ONE), ClearOverrides(endpoint_keys(TWO)))))
+    cluster.do(BatchCommand((drain(ONE), SetOverrides(endpoint_keys(TWO), "up"))))
     assert (TWO,) == cluster.published
 
 

@@ -86,12 +86,6 @@ def _find_endpoint(state: State, fqdn: Name, address: str) -> EndpointState | No
     return None if endpoint is None or endpoint.presence == "gone" else endpoint
 
 
-def _is_from_before_undrain(state: State, probe: EndpointProbe) -> bool:
-    """Return whether a drain has just ended, and the prober has yet to replace this probe."""
-    endpoint = _find_endpoint(state, probe.fqdn, probe.address)
-    return endpoint is not None and endpoint.undrained_index != probe.undrained_index
-
-
 def _is_obsolete(state: State, command: Command) -> bool:
     """Return whether all endpoints of these votes are gone, as when a host name has lost its addresses meanwhile."""
     if not isinstance(command, CastVotes | WithdrawVotes):
@@ -122,8 +116,9 @@ def health_vote(probe: EndpointProbe) -> HealthVote:
     """Return this node's vote on an endpoint, with the evidence of the last probe."""
     latency_ms = probe.last.latency_ms if probe.last else 0
     evidence = probe.last.evidence if probe.last else ""
+    is_up = probe.streak.vote is True
     return HealthVote(
-        probe.fqdn, probe.address, probe.streak.vote is True, latency_ms, evidence, probe.is_blind
+        probe.fqdn, probe.address, is_up, latency_ms, evidence, probe.is_blind, probe.undrained_index
     )
 
 
@@ -242,7 +237,7 @@ class Voter:
                 is_any_held = True
             elif probe.streak.vote and self._isolation.is_retrying(probe.fqdn):
                 continue
-            elif limit.take(probe.fqdn) and not _is_from_before_undrain(state, probe):
+            elif limit.take(probe.fqdn):
                 votes.append(health_vote(probe))
         if is_any_held:
             self._on_held()

@@ -532,6 +532,8 @@ def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | 
         before = endpoints[vote.address]
         if isinstance(vote, WithdrawnVote):
             after = _with_withdrawn_vote(draft, node, vote, before)
+        elif vote.if_undrained_index not in (None, before.undrained_index):
+            continue
         else:
             after = _with_vote(draft, node, vote, before)
             if vote.up and service_state.service.check.kind == "push":

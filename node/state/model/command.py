@@ -349,6 +349,8 @@ class HealthVote(msgspec.Struct, frozen=True, omit_defaults=True):
     evidence: str = ""
     is_blind: bool = False
     """For a down vote: nothing else answers the node either, so its own network may be at fault."""
+    if_undrained_index: int | None = None
+    """A condition: the ``EndpointState.undrained_index`` when the probes began. Otherwise the vote is void."""
 
 
 class CastVotes(BaseCommand, frozen=True):

@@ -286,7 +286,7 @@ def test_probes_from_before_an_undrain_do_not_count():
     assert "down" == run_probers(world, script, "ns1", "ns2", "ns3")
 
 
-def test_old_vote_is_not_repeated_before_the_prober_has_seen_an_undrain():
+def test_vote_from_before_an_undrain_is_void():
     world = World(service("www", "192.0.2.1", "192.0.2.2"))
     fqdn = from_text("www.example.test")
     keys = (EndpointKey(fqdn, "192.0.2.1"),)
@@ -297,9 +297,10 @@ def test_old_vote_is_not_repeated_before_the_prober_has_seen_an_undrain():
         world.do(ClearOverrides(keys))
         prober = world.probers["ns1"]
         prober._voter.compare(prober._probed.endpoints())
-        return prober._voter.next_command()
+        world.do(prober._voter.next_command())
+        return dict(world.state.services[fqdn].endpoints)["192.0.2.1"].votes
 
-    assert run_probers(world, script) is None
+    assert () == run_probers(world, script)
 
 
 def test_probe_from():

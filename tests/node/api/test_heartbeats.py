@@ -16,7 +16,7 @@ from node.daemon import outer_routes  # noqa: F401 (registers their routes)
 from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.state.apply.tokens import TOKEN
-from node.state.model.command import Member, PutService
+from node.state.model.command import DeleteService, Member, PutService
 from node.state.model.command_types import ApiToken
 from node.zone.name import Name
 from tests.node.api.conftest import WWW, Api, FakeCluster, service
@@ -36,6 +36,7 @@ def api(cluster: FakeCluster, *scopes: str, **fields: Any) -> tuple[Api, list[tu
     digest = hashlib.sha256(SECRET.encode()).digest()
     cluster.do(TOKEN.put(ApiToken("jobs", digest, scopes), force=True))
     definition = service("192.0.2.1", "192.0.2.2", fail_open=FailOpen(0))
+    cluster.do(DeleteService(WWW))
     cluster.do(PutService(msgspec.structs.replace(definition, check=Check("push", 0, lease_s=30), **fields)))
     return Api(cluster, prober__record_heartbeat=hear), heard
 

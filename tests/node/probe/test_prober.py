@@ -122,9 +122,25 @@ def test_down_vote_follows_the_reason_but_not_each_probe():
         for second in range(100):
             world.answers["192.0.2.2"] = ProbeResult(False, 1, f"{second} " + "long " * 100)
             await asyncio.sleep(1)
-        await asyncio.sleep(100)
+        await asyncio.sleep(120)
         assert stored_evidence()[0].startswith("99 long")
-        assert 4 == len(vote_commands(world)) - before
+        assert 3 == len(vote_commands(world)) - before
+
+    run_probers(world, script)
+
+
+def test_changing_evidence_is_written_ever_more_rarely_until_the_next_outage():
+    world = World(service("www", "192.0.2.1", "192.0.2.2"))
+
+    async def script(_):
+        for minute in range(60):
+            world.answers["192.0.2.2"] = ProbeResult(False, 1, f"down for {minute} minutes")
+            await asyncio.sleep(60)
+        assert len(vote_commands(world)) < 12
+        for result in (ProbeResult(True, 1, "HTTP 200"), REFUSED, ProbeResult(False, 1, "HTTP 503")):
+            world.answers["192.0.2.2"] = result
+            await asyncio.sleep(20)
+        assert ["HTTP 503"] == [vote.evidence for vote in vote_commands(world)[-1].votes]
 
     run_probers(world, script)
 
@@ -312,7 +328,7 @@ def test_probes_from_before_an_undrain_do_not_count():
     assert "down" == run_probers(world, script, "ns1", "ns2", "ns3")
 
 
-def test_old_vote_is_not_repeated_before_the_prober_has_seen_an_undrain():
+def test_vote_from_before_an_undrain_is_void():
     world = World(service("www", "192.0.2.1", "192.0.2.2"))
     fqdn = from_text("www.example.test")
     keys = (EndpointKey(fqdn, "192.0.2.1"),)
@@ -323,9 +339,10 @@ def test_old_vote_is_not_repeated_before_the_prober_has_seen_an_undrain():
         world.do(ClearOverrides(keys))
         prober = world.probers["ns1"]
         prober._voter.compare(prober._probed.endpoints())
-        return prober._voter.next_command()
+        world.do(prober._voter.next_command())
+        return dict(world.state.services[fqdn].endpoints)["192.0.2.1"].votes
 
-    assert run_probers(world, script) is None
+    assert () == run_probers(world, script)
 
 
 def test_probe_from():

@@ -20,6 +20,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from node.api.auth.authentication import BadToken, cookie_secret
 from node.api.context import ApiContext
+from node.api.http.field_limits import check_fields
 from node.api.http.http_types import LOCAL, FormHandling, Proposal, Request, index_headers
 from node.api.http.problem_details import Problem, Unconfirmed
 from node.api.http.routes import ROUTES, Route
@@ -183,6 +184,7 @@ def read_form(context: ApiContext, request: Request) -> None:
         fields = parse_qs(request.body.decode(), keep_blank_values=True, max_num_fields=_FIELDS_MAX)
     except ValueError:
         raise Problem("bad_request", "this is not a form of the dashboard") from None
+    check_fields(fields)
     sent = {key: values[-1].strip() for key, values in fields.items()}
     if not hmac.compare_digest(sent.get(FIELD, "").encode(), form_token(context, request).encode()):
         detail = "this form has expired because the node restarted"

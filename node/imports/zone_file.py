@@ -352,7 +352,7 @@ def _change(difference: RRsetDifference) -> Change:
 def pause() -> None:
     """Let other threads run; end when the client has disconnected."""
     raise_if_cancelled()
-    # Imports run outside the worker pools, where the call above neither sleeps nor raises.
+    # Some steps of an import run outside the worker threads, where the call above neither sleeps nor raises.
     time.sleep(_PAUSE_S)
 
 

@@ -69,6 +69,11 @@ def start_work(cancelled: threading.Event | None) -> None:
     _thread.ends_s = inf if cancelled is None else time.thread_time() + WORK_S_MAX
 
 
+def lift_time_limit() -> None:
+    """Let the running work of this thread take longer than ``WORK_S_MAX``."""
+    _thread.ends_s = inf
+
+
 def run_briefly(work: Callable[[], T], seconds: float) -> T:
     """Do work in an event loop. Raises ``NeedsThread`` between two rows once these seconds have elapsed."""
     _thread.cancelled, _thread.is_brief = _NEVER, True

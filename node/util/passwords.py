@@ -11,6 +11,8 @@ from typing import Any
 
 CHARACTERS_MIN = 12
 BYTES_MAX = 1_024
+"""Check it before ``_encode``, whose time grows with the square of the number of combining marks."""
+TOO_LONG = f"a password can have at most {BYTES_MAX} bytes"
 HASH = re.compile(r"\$argon2id\$v=19\$m=19456,t=2,p=1\$[A-Za-z0-9+/]{22}\$[A-Za-z0-9+/]{43}")
 _NOBODY = f"$argon2id$v=19$m=19456,t=2,p=1${'A' * 22}${'A' * 43}"
 
@@ -19,8 +21,8 @@ def password_problem(password: str) -> str | None:
     """Return why this cannot be a password, or None."""
     if len(password.strip()) < CHARACTERS_MIN:
         return f"a password must have at least {CHARACTERS_MIN} characters"
-    if len(_encode(password)) > BYTES_MAX:
-        return f"a password can have at most {BYTES_MAX} bytes"
+    if len(password) > BYTES_MAX or len(_encode(password)) > BYTES_MAX:
+        return TOO_LONG
     return None
 
 
@@ -35,6 +37,8 @@ def is_password(password: str, hashed: str) -> bool:
     """Return whether the password matches the hash. The check takes just as long if the hash is empty."""
     from cryptography.exceptions import InvalidKey  # noqa: PLC0415
 
+    if len(password) > BYTES_MAX:
+        return False
     try:
         _argon2().Argon2id.verify_phc_encoded(_encode(password), hashed or _NOBODY)
     except InvalidKey:

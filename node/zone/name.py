@@ -13,6 +13,8 @@ Name = NewType("Name", bytes)
 
 LABEL_BYTES_MAX = 63
 NAME_BYTES_MAX = 255
+TEXT_CHARACTERS_MAX = 1_024
+"""Enough for the longest name with every byte escaped."""
 ROOT = Name(b"\x00")
 
 _PLAIN = re.compile(rb"[A-Za-z0-9_*-]+")
@@ -35,9 +37,16 @@ def from_text(text: str, origin: Name | None = None) -> Name:
         raise BadName("a name cannot be empty")
     if text == ".":
         return ROOT
+    require_short_text(text)
     labels, absolute = _split(text)
     tail = ROOT if absolute or origin is None else origin
     return from_labels([*labels, *iter_labels(tail)])
+
+
+def require_short_text(text: str) -> None:
+    """Raise ``BadName`` for a text that is too long for a name, before IDNA spends time on it."""
+    if len(text) > TEXT_CHARACTERS_MAX:
+        raise BadName(f"the name has {len(text)} characters; the limit is {TEXT_CHARACTERS_MAX}")
 
 
 def from_labels(labels: list[bytes]) -> Name:

@@ -20,6 +20,7 @@ import dns.rdatatype
 import dns.rdtypes.ANY.LOC
 import dns.tokenizer
 import dns.ttl
+import dns.ttl
 import msgspec
 
 from node.util.addresses import write_address
@@ -27,7 +28,7 @@ from node.zone import address_hints
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.budget import charge
 from node.zone.files.fast_records import plain_address, plain_text
-from node.zone.name import Name
+from node.zone.name import Name, require_short_text
 from node.zone.rdata_formats import count_listed_types, format_problem
 
 A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
@@ -60,6 +61,9 @@ TTL_MAX = 2**31 - 1
 DEFAULT_TTL = 3600
 """The TTL in seconds of new records in a zone without its own default. Services change faster and have their own."""
 RDATA_BYTES_MAX = 65_535
+RDATA_CHARACTERS_MAX = 300_000
+"""Enough for the longest record with every byte escaped."""
+TTL_CHARACTERS_MAX = 64
 RDATAS_MAX = 1_000
 WRITTEN_BYTES_MAX = 256 * 1024
 """Limit of the encoded ``WrittenForm`` of an RRset."""
@@ -484,6 +488,13 @@ def _syntax_of(type_: int) -> dns.rdatatype.RdataType:
     return dns.rdatatype.RdataType.make(CNAME if type_ == ALIAS else type_)
 
 
+def ttl_from_text(text: str) -> int:
+    """Parse a TTL such as ``300`` or ``1h30m``. Raises ``dns.exception.DNSException`` and ``ValueError``."""
+    if len(text) > TTL_CHARACTERS_MAX:  # dnspython would build a number of any length, digit by digit
+        raise ValueError(f"a ttl can have at most {TTL_CHARACTERS_MAX} characters")
+    return dns.ttl.from_text(text)
+
+
 class RecordReader(dns.tokenizer.Tokenizer):
     """Parses a record in zone file syntax; it remembers what is stored differently."""
 
@@ -504,10 +515,15 @@ class RecordReader(dns.tokenizer.Tokenizer):
         relativize_to: dns.name.Name | None = None,
     ) -> dns.name.Name:
         """Parse a name. dnspython calls this for the names in all record types."""
+        require_short_text(token.value)
         name = super().as_name(token, origin, relativize, relativize_to)
         if not token.value.isascii():
             self.encoded_names[token.value] = name
         return name
+
+    def get_ttl(self) -> int:
+        """Parse a time. dnspython calls this for the times in SOA and RRSIG records."""
+        return ttl_from_text(self.get_identifier())
 
     def read_strings(self) -> list[dns.tokenizer.Token]:
         """Return the character strings up to the end of the line."""
@@ -601,6 +617,8 @@ def rdata_from_input(type_: int, text: str, origin: Name | None) -> bytes:
     A name with a dot is absolute; others end with ``origin``. A text without quotes is one string. Without ``origin``
     names need a final dot and strings need quotes, as in the PowerDNS API.
     """
+    if len(text) > RDATA_CHARACTERS_MAX:
+        raise BadRdata(f"the record has {len(text)} characters; the limit is {RDATA_CHARACTERS_MAX}")
     if type_ in _TEXT_TYPES and is_plain_text(text):
         if origin is None:
             raise BadRdata(f'{_shorten(text)!r} is not in quotes; write "{_shorten(text)}"')

@@ -44,7 +44,7 @@ from node.state.apply.users import token_rights
 from node.state.model.command_types import ApiToken, RecordTokenUses
 from node.state.model.token_scopes import Need, zones_of
 from node.state.state import Accepted, UserState
-from node.util.passwords import is_password
+from node.util.passwords import BYTES_MAX, TOO_LONG, is_password
 from node.util.text import format_seconds
 from raft.proposal import Committed
 
@@ -442,6 +442,8 @@ def find_user_by_password(context: ApiContext, request: Request, name: str, pass
 
     While many addresses guess the password of a user, each has one try a minute. So nobody can lock the user out.
     """
+    if len(password) > BYTES_MAX:
+        raise Problem("invalid", TOO_LONG)
     attempts, now_s = context.login_attempts, time.monotonic()
     # Failures are counted twice: for the user from all addresses, and for the user from this one.
     user_key, user_and_network_key = f"wrong {name[:100]}", f"{request.network} {name[:100]}"

@@ -2,6 +2,7 @@
 
 from node.api.http.holding import take_or_refuse
 from node.api.http.http_types import Identity, Operation
+from node.api.http.problem_details import Problem
 from node.util.capacity import Capacity, Holder
 
 FREE_BYTES = 64 * 1024
@@ -11,8 +12,8 @@ FREE_BYTES = 64 * 1024
 PUBLIC_BYTES_MAX = 4_096
 """The limit for requests that need no token; it is enough for a login form."""
 FORM_BYTES_MAX = 64 * 1024
-READER_BYTES_MAX = 1024 * 1024
-"""The limit for clients that may only read, on routes that accept longer bodies."""
+LIMITED_BYTES_MAX = 1024 * 1024
+"""The limit for limited clients, on routes that accept longer bodies from administrators."""
 
 
 def body_bytes_max(route: Operation, identity: Identity) -> int | None:
@@ -21,9 +22,19 @@ def body_bytes_max(route: Operation, identity: Identity) -> int | None:
         return PUBLIC_BYTES_MAX
     if route.is_form:
         return route.body_bytes_max or FORM_BYTES_MAX
-    if route.body_bytes_max is None or identity.may_write:
+    if route.body_bytes_max is None or not identity.is_limited:
         return route.body_bytes_max
-    return min(route.body_bytes_max, READER_BYTES_MAX)
+    return min(route.body_bytes_max, LIMITED_BYTES_MAX)
+
+
+def long_body_problem(bytes_max: int) -> Problem:
+    """Return the refusal of a body that exceeds this limit."""
+    hint = "send less at once"
+    if bytes_max == LIMITED_BYTES_MAX:
+        hint += (
+            "; to load a larger file, an administrator must run qdns import, or qdns apply for a configuration"
+        )
+    return Problem("too_large", f"the body is longer than {bytes_max} bytes", hint)
 
 
 class BodyMemory:
@@ -33,8 +44,6 @@ class BodyMemory:
         self._capacity = capacity
         self._holder = holder
         self._held = 0
-        self.bytes_max = FREE_BYTES + capacity.share_of(holder)
-        """A longer body would never fit, so its client must not be told to try again."""
 
     def grow(self, length: int) -> None:
         """Count the length of the body that was read so far. Raises ``Problem``."""

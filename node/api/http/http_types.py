@@ -7,7 +7,7 @@ Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutin
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, Literal
+from typing import Any, Literal, NoReturn
 
 from starlette.responses import Response
 
@@ -39,10 +39,8 @@ SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 """Methods that change nothing (RFC 9110 section 9.2.1)."""
 
 
-async def _submit_nothing(
-    _request: "Request", _command: Command, _purpose: Purpose | None
-) -> Accepted | Refused:
-    raise RuntimeError("only a request that the dispatcher serves can write")
+async def _not_served(*_arguments: object) -> NoReturn:
+    raise RuntimeError("the dispatcher does not serve this request")
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,9 +230,11 @@ class Request:
     admit: Callable[[Holder], object] = lambda _holder: None
     """Counts the request and its connection for its client, as soon as that is authenticated. Raises ``Problem``."""
     submit: "Callable[[Request, Command, Purpose | None], Awaitable[Accepted | Refused]]" = field(
-        default=_submit_nothing, repr=False
+        default=_not_served, repr=False
     )
     """``Dispatcher._submit``, for handlers that write several entries. Others return a ``Proposal``."""
+    run: "Callable[[Request, Callable[[], Any]], Awaitable[Any]]" = field(default=_not_served, repr=False)
+    """``Dispatcher._run``, for coroutines: does work in a thread, and ends it when the client disconnects."""
     is_write: bool = field(init=False)
     """Whether it may change something."""
 

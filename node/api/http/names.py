@@ -11,6 +11,7 @@ from node.state.model.command import ZoneSettings
 from node.state.state import State, ZoneView
 from node.state.zone_defaults import initial_settings
 from node.zone.name import (
+    TEXT_CHARACTERS_MAX,
     BadName,
     Name,
     from_labels,
@@ -36,7 +37,7 @@ def read_name(text: str, origin: Name | None = None) -> Name:
     try:
         return from_text(text, origin) if text == "@" else from_text(text)
     except BadName as error:
-        raise Problem("invalid", f"{text!r} is not a valid name: {error}") from None
+        raise Problem("invalid", f"{text[:TEXT_CHARACTERS_MAX]!r} is not a valid name: {error}") from None
 
 
 def require_zone_name(state: State, apex: Name) -> None:

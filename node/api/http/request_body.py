@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from node.api.http.body_data import read_data
+from node.api.http.field_limits import check_fields, nesting_problem
 from node.api.http.http_types import Request, etag
 from node.api.http.problem_details import Problem, invalid_body
 from node.util import validation
@@ -27,10 +28,6 @@ class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
 
 
 Model = TypeVar("Model")
-
-_PART_BYTES_MAX = 64 * 1024
-_VALUES_MAX = 300_000
-"""Maximum number of values in a body; ten thousand changes of records have fewer."""
 
 
 def read_model(model: type[Model], request: Request) -> Model:
@@ -53,30 +50,16 @@ def read_named(request: Request, name: str) -> dict[str, Any]:
 
 def _read_json(body: bytes) -> object:
     """Read JSON (RFC 8259). Raises ``Problem``."""
-    # Counting commas bounds the number of objects before any of them is built.
-    if body.count(b",") >= _VALUES_MAX:
-        raise Problem("bad_request", f"the body has more than {_VALUES_MAX} values")
     try:
-        return _decode(body.removeprefix(codecs.BOM_UTF8))
-    except (msgspec.MsgspecError, RecursionError) as error:
+        data = msgspec.json.decode(body.removeprefix(codecs.BOM_UTF8))
+    except RecursionError:
+        raise nesting_problem() from None
+    except msgspec.MsgspecError as error:
         text = str(error).removeprefix("JSON is malformed: ")
         text = re.sub(r"\(byte (\d+)\)", lambda match: _line_and_column(body, int(match[1])), text)
         raise Problem("bad_request", f"the body is not JSON: {text}") from None
-
-
-def _decode(text: bytes | msgspec.Raw) -> object:
-    """Decode a long text in parts, as no other thread runs during each."""
-    raise_if_cancelled()
-    if len(memoryview(text)) > _PART_BYTES_MAX:
-        first = bytes(text).lstrip()[:1]
-        if first == b"[":
-            return [_decode(item) for item in msgspec.json.decode(text, type=list[msgspec.Raw])]
-        if first == b"{":
-            return {
-                key: _decode(member)
-                for key, member in msgspec.json.decode(text, type=dict[str, msgspec.Raw]).items()
-            }
-    return msgspec.json.decode(text)
+    check_fields(data)
+    return data
 
 
 def _line_and_column(body: bytes, position: int) -> str:

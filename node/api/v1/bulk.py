@@ -21,6 +21,7 @@ from node.api.auth.confirmation import require_confirmation
 from node.api.auth.zone_access import identity_on
 from node.api.changed_answers import find_changed_answers
 from node.api.context import ApiContext
+from node.api.http.field_limits import check_fields
 from node.api.http.http_types import SAFE_METHODS, Download, Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict, encode
 from node.api.http.problem_details import Problem, refusal_problem
@@ -441,6 +442,7 @@ def _read(request: Request) -> wire.PlanRequest:
             raise Problem("invalid", f"{invalid_name[:20].hex()} is not a name in its canonical form")
     # The log validates all services, but their host names are looked up before that.
     for service in until_cancelled(plan_request.desired.services):
+        check_fields(msgspec.to_builtins(service, builtin_types=(bytes,)))
         if host_names(service) and (problem := service_problem(service)):
             raise Problem("invalid", f"{plain(service.fqdn)}: {problem}")
     return plan_request

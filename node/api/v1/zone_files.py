@@ -2,10 +2,11 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import chain, islice
+from typing import TypeVar
 
 import msgspec
 from starlette.responses import Response
@@ -44,6 +45,7 @@ from node.state.model.token_scopes import Need, includes_in_zone
 from node.state.shares import client_of
 from node.state.state import Accepted, Refused, State, is_served
 from node.state.wildcard_fallthrough import describe_fallthrough, iter_fallthroughs, publishers_in
+from node.util.cancellation import lift_time_limit
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.dnssec.signatures import Finding
 from node.zone.files.zone_file import iter_lines
@@ -51,9 +53,9 @@ from node.zone.name import Name, plain
 from node.zone.rrset import AAAA, ALIAS, SOA, A, RRset, served_rrset, type_to_text
 from node.zone.zone import Zone, free_gradually
 
+T = TypeVar("T")
+
 FILE_BYTES_MAX = 256 * 1024 * 1024
-
-
 ZONE_FILE_TYPE = "text/dns"
 """RFC 4027."""
 SMALL_FILE_BYTES = 64 * 1024
@@ -200,7 +202,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
             state = context.state()
             generated, servers = start_counting(state, request.identity), context.default_name_servers(apex)
             with translate_import_refusal():
-                plan = await asyncio.to_thread(plan_file, state, apex, request.body, generated, servers)
+                plan = await run_step(request, plan_file, state, apex, request.body, generated, servers)
             if if_serial is not None and plan.base_serial != int(if_serial):
                 now = "does not exist" if plan.base_serial is None else f"has serial {plan.base_serial}"
                 raise Problem(
@@ -209,7 +211,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
                     "check the current version, then try again",
                 )
             if read_flag(request, "dry_run"):
-                plan = await asyncio.to_thread(try_import, plan, request, context)
+                plan = await run_step(request, try_import, plan, request, context)
                 row = await asyncio.to_thread(plan.row)
                 await release_plan(plan)
                 return json_response(row, state.index)
@@ -228,6 +230,18 @@ async def import_slot(context: ApiContext, request: Request) -> AsyncIterator[No
     wait_s = IMPORT_WAIT_S if len(request.body) <= SMALL_FILE_BYTES else 0.0
     async with hold_when_free(context.imports, request.holder, wait_s):
         yield
+
+
+async def run_step(request: Request, step: Callable[..., T], *arguments: object) -> T:
+    """Do a step that prepares an import in a thread, until the client disconnects. Raises ``Problem``."""
+
+    def work() -> T:
+        if not request.identity.is_limited:  # an administrator's file can take minutes
+            lift_time_limit()
+        return step(*arguments)
+
+    result: T = await request.run(request, work)
+    return result
 
 
 def start_counting(state: State, identity: Identity) -> GeneratedRecords:

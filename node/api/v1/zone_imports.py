@@ -14,6 +14,7 @@ from starlette.responses import Response
 from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.context import ApiContext
+from node.api.http.field_limits import check_fields
 from node.api.http.http_types import Parameter, Request, json_response
 from node.api.http.names import read_name, require_zone_name
 from node.api.http.problem_details import Problem, refusal_problem, translate_import_refusal
@@ -40,6 +41,7 @@ from node.responses.writes import MissingAddresses
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.model.command import BatchCommand, Purpose, StageImport
 from node.state.state import Refused, State
+from node.util.cancellation import raise_if_cancelled
 from node.zone.name import Name, plain
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
@@ -65,7 +67,7 @@ async def put_files(context: ApiContext, request: Request) -> Response:
     """
     async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))
-        plans, refused = await asyncio.to_thread(_plan_all, context, context.state(), request)
+        plans, refused = await zone_files.run_step(request, _plan_all, context, context.state(), request)
         try:
             return await _apply_all(context, request, plans, refused, is_dry_run=is_dry_run)
         finally:
@@ -86,7 +88,7 @@ async def _apply_all(
         zone, reason = next(iter(refused.items()))
         raise Problem("invalid", f"{zone}: {reason}", "send the other zones without it")
     if is_dry_run:
-        plans = await asyncio.to_thread(_try_all, context, request, plans, refused)
+        plans = await zone_files.run_step(request, _try_all, context, request, plans, refused)
     changed = select_changed(plans)
     body = ImportReports(await asyncio.to_thread(build_reports, plans), refused)
     if is_dry_run:
@@ -171,11 +173,12 @@ def _plan_all(
     generated = zone_files.start_counting(state, request.identity)
     planner = ZonesPlanner(state, generated, _read_service_names(request.body), context.default_name_servers)
     for number, line in enumerate(_iter_lines(request.body), 1):
-        time.sleep(0)  # lets other threads run
+        raise_if_cancelled()
         try:
             given = msgspec.json.decode(line, type=ZoneFile)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise Problem("bad_request", f"line {number}: {error}") from None
+        check_fields(msgspec.structs.asdict(given))
         apex = read_name(given.zone)
         zone_files.require_any_scope(request.identity, apex)
         require_zone_name(state, apex)

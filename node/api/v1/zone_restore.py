@@ -17,7 +17,7 @@ from node.api.http.routes import FLAG, Route
 from node.api.record_index import count_records
 from node.api.v1.bulk import try_commands
 from node.api.v1.service_tests import run_on_voters
-from node.api.v1.zone_files import FILE_BYTES_MAX, import_slot
+from node.api.v1.zone_files import FILE_BYTES_MAX, import_slot, run_step
 from node.cluster.cluster import NO_AGREED_TIME
 from node.cluster.parent_ds import DsUnknown, find_parent_ds
 from node.cluster.restore import serial_step
@@ -51,7 +51,7 @@ async def put_backup(context: ApiContext, request: Request) -> Response:
     """Restore a deleted zone from its part of a backup, as qdns restore --zone sends it."""
     apex = read_name(request.values["zone"])
     async with import_slot(context, request):
-        restore = await asyncio.to_thread(_plan, context, request, apex)
+        restore = await run_step(request, _plan, context, request, apex)
         await _check_ds(request, restore, apex)
         state, zone = restore.state, restore.state.zones[apex]
         body = ZoneRestored(

@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl
 import msgspec
 from starlette.responses import Response
 
+from node.api.http.field_limits import check_fields
 from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
@@ -138,6 +139,7 @@ def read_form(request: Request) -> Form:
     except ValueError as error:
         raise EtcdProblem(INVALID_FORM, f"the body is not a form: {error}") from None
     fields = {**request.query, **dict(pairs)}  # the body has priority
+    check_fields(fields)
     refresh = _flag(fields, "refresh") or False
     if refresh and fields.get("value"):
         raise EtcdProblem(VALUE_ON_REFRESH, "a refresh cannot change the value")

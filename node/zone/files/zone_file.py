@@ -17,7 +17,6 @@ from typing import TextIO
 import dns.exception
 import dns.name
 import dns.rdataclass
-import dns.ttl
 import msgspec
 
 from node.zone.files.fast_records import PlainReader
@@ -52,6 +51,7 @@ from node.zone.rrset import (
     rdata_to_text,
     rrset_problem,
     split_records,
+    ttl_from_text,
     type_from_text,
     type_to_text,
     with_records,
@@ -406,7 +406,7 @@ class _ZoneFileParser:
             case "$ORIGIN" if len(words) == 1:
                 self._read_origin(words[0])
             case "$TTL" if len(words) == 1:
-                self.default_ttl = self._limited(dns.ttl.from_text(words[0]))
+                self.default_ttl = self._limited(ttl_from_text(words[0]))
                 self.has_ttl_directive = True
             case "$DATE":
                 pass  # the time at which BIND wrote the file
@@ -419,7 +419,7 @@ class _ZoneFileParser:
         records, lines = read_generate(without_comments(entry))
         self.before_generate(records)
         for number, line in enumerate(lines):
-            if number % PAUSE_LINES == 0 or len(line) > PAUSE_CHARACTERS:
+            if number % PAUSE_LINES == 0:
                 self.pause()
             self.generated += len(line)
             if self.generated > GENERATED_CHARACTERS_MAX:
@@ -452,7 +452,7 @@ class _ZoneFileParser:
                 )
             head += 1
             if ttl is None and token.value[0].isdigit():
-                ttl = self._limited(dns.ttl.from_text(token.value))
+                ttl = self._limited(ttl_from_text(token.value))
             elif class_ is None and (stated_class := _class_of(token.value)) is not None:
                 class_ = stated_class
             else:

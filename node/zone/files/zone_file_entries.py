@@ -115,10 +115,13 @@ class IncludeLimit:
 
 GENERATED_MAX = 1_000_000
 """Limit of records from one $GENERATE."""
+GENERATE_CHARACTERS_MAX = 2_048
+"""Maximum length of a $GENERATE, and of each line that it makes."""
 WIDTH_MAX = 255
 _RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?")
-_NUMBER = re.compile(r"\\.|\$\$|\$(?:\{([^}]*)\})?")
-_FORMAT = re.compile(r"([+-]?\d{1,10})(?:,(\d{1,3})(?:,([doxXnN]))?)?")
+_NUMBER = re.compile(r"\\.|\$\$|\$(\{[^}]*\}?)?")
+"""It also matches an unclosed brace. Otherwise each of many would be followed to the end of the line."""
+_FORMAT = re.compile(r"\{([+-]?\d{1,10})(?:,(\d{1,3})(?:,([doxXnN]))?)?\}")
 _QUOTED = re.compile(r'([^"]*)"((?:[^"\\]|\\.)*)"')
 
 
@@ -127,7 +130,7 @@ def read_generate(directive: str) -> tuple[int, Iterator[str]]:
 
     Raises ``ValueError``.
     """
-    words = directive.split(maxsplit=3)
+    words = _require_short(directive).split(maxsplit=3)
     match = _RANGE.fullmatch(words[1]) if len(words) == 4 else None
     if match is None:
         raise ValueError("write $GENERATE START-STOP[/STEP] NAME TYPE DATA")
@@ -141,8 +144,17 @@ def read_generate(directive: str) -> tuple[int, Iterator[str]]:
     record = quoted[1] + quoted[2].replace('\\"', '"') if quoted else words[3]
     numbers = range(start, stop + 1, step)
     return len(numbers), (
-        f"{_fill_template(owner, number)} {_fill_template(record, number)}" for number in numbers
+        _require_short(f"{_fill_template(owner, number)} {_fill_template(record, number)}")
+        for number in numbers
     )
+
+
+def _require_short(line: str) -> str:
+    if len(line) > GENERATE_CHARACTERS_MAX:
+        raise ValueError(
+            f"a $GENERATE and each of its records can have at most {GENERATE_CHARACTERS_MAX} characters"
+        )
+    return line
 
 
 def _fill_template(template: str, number: int) -> str:
@@ -161,7 +173,7 @@ def _format_number(number: int, form: str | None) -> str:
         return str(number)
     match = _FORMAT.fullmatch(form)
     if match is None or int(match[2] or 0) > WIDTH_MAX:
-        raise ValueError(f"${{{form}}} is not ${{OFFSET,WIDTH,BASE}}")
+        raise ValueError(f"${form[:40]} is not ${{OFFSET,WIDTH,BASE}}")
     value, width, base = number + int(match[1]), int(match[2] or 0), match[3] or "d"
     if base == "d":
         return f"{value:0{width}d}"

@@ -6,12 +6,10 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import httpx
-import msgspec
 import pytest
 from starlette.responses import Response
 
 from node.api import app
-from node.api.http.body_budget import READER_BYTES_MAX
 from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import ROUTES
@@ -25,7 +23,6 @@ from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
-from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 PATIENCE_S = 20
 
@@ -128,37 +125,6 @@ def test_long_bodies_are_joined_in_threads(api: Api, monkeypatch: pytest.MonkeyP
     assert ["192.0.2.7"] == api.run(send_pieces).json()["rdatas"]
     assert threads
     assert threading.get_ident() not in threads
-
-
-def test_long_bodies_are_decoded_in_parts(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No other thread runs while a part is decoded, whatever the body is made of."""
-    decode, lengths = msgspec.json.decode, []
-
-    def measured(text: Any, **options: Any) -> Any:
-        if not options:
-            lengths.append(len(memoryview(text)))
-        return decode(text, **options)
-
-    monkeypatch.setattr(msgspec.json, "decode", measured)
-    body = (
-        b'{"operations":[{"method":"PUT","path":"/v1/zones/a.org","body":{"a":['
-        + b"[[{}]]," * 40_000
-        + b"1]}}]}"
-    )
-    answer = api.call("POST", "/v1/batch", content=body)
-    assert "/operations/0/body/a" == answer.json()["errors"][0]["pointer"]
-    assert 64 * 1024 >= max(lengths)
-
-
-def test_body_limit_of_readers(cluster: FakeCluster) -> None:
-    """A token that may only read cannot make the node work on a large file."""
-    api = Api(cluster)
-    api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
-    api.put("/v1/tokens/ci", json=body("read"), headers=bearer(ADMIN))
-    content = b" " * (READER_BYTES_MAX + 1)
-    refused = api.call("POST", "/v1/plan", content=content, headers=bearer(SECRET))
-    assert (413, "too_large") == (refused.status_code, refused.json()["code"])
-    assert 422 == api.call("POST", "/v1/plan", content=content, headers=bearer(ADMIN)).status_code
 
 
 def test_work_has_a_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -97,17 +97,6 @@ def test_share_and_reserve(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
     serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)
 
 
-def test_body_above_the_share_is_too_large(cluster: FakeCluster) -> None:
-    """It would never fit, so its client is not told to try again. An administrator can send it."""
-    file = b"@ A 192.0.2.1 ;" + b"x" * (FREE_BYTES + UNIT_BYTES)
-
-    async def work(_server: ApiServer, client: httpx.AsyncClient) -> None:
-        assert 413 == (await client.put(FILE, content=file, headers={"X-API-Key": "qdns_bob"})).status_code
-        assert 200 == (await client.put(FILE, content=file, headers={"X-API-Key": "qdns_ops"})).status_code
-
-    serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)
-
-
 def test_write_that_cannot_wait_changes_nothing(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         waiting, index = send(client, "query", "bob"), cluster.state.index

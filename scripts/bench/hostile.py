@@ -11,6 +11,7 @@ import hashlib
 import json
 import os
 import random
+import re
 import resource
 import socket
 import statistics
@@ -26,6 +27,7 @@ import dns.tsig
 import dns.update
 import requests
 
+from node.util.passwords import hash_password
 from scripts.bench.failover import ADDRESSES, Poller, measure_round, wait_all_present
 from scripts.bench.support import failover_systems as systems
 from scripts.bench.support.http_client import HttpConnection, RequestFailed
@@ -52,6 +54,8 @@ class Attack(NamedTuple):
     method: str
     path: str
     body: object = None
+    """JSON, or the bytes to send."""
+    token: str = _CLIENT
 
 
 _CHANGES = [
@@ -69,7 +73,23 @@ _REPEATED = (
     Attack("changes a full RRset 41 times", 4, "POST", "/v1/batch", {"operations": (_CHANGES * 21)[:41]}),
     Attack("writes a wildcard", 4, "PUT", f"{_ZONE}/rrsets/*.hostile.test/A", {"rdatas": ["192.0.2.1"]}),
 )
-_HTTP_ATTACKS = (_WAITING, *_REPEATED)
+_MARKS = "\u0315\u0316"
+"""Combining marks in the wrong order. Normalization sorts them in quadratic time."""
+_GENERATE = b"$GENERATE 1-9 g$ TXT " + b"${" * 250_000
+_OVERSIZED = (
+    Attack("$GENERATE with 500 KB of ${", 1, "PUT", f"{_ZONE}/file?dry_run=true", _GENERATE),
+    Attack(
+        "dry run of an import of 60 MiB",
+        1,
+        "PUT",
+        "/v1/zone-files?dry_run=true",
+        b'{"zone": "hostile.test", "file": "", "services": [' + b"{}," * (20 * 1024 * 1024) + b"{}]}",
+    ),
+)
+_CONFIRMATION = Attack("confirms with 1 MB of combining marks", 1, "POST", "/new-zone")
+"""Its session and its form differ from node to node."""
+_PASSWORD = "a hostile password"
+_HTTP_ATTACKS = (_WAITING, *_REPEATED, *_OVERSIZED)
 _UPDATES = Attack(f"changes {len(_UPDATED_NAMES)} full RRsets by a dynamic update", 20, "UPDATE", "")
 
 
@@ -97,6 +117,11 @@ def run(arguments: argparse.Namespace) -> int:
         cluster.start()
         systems.wait_until(lambda: systems.is_serving(cluster), "the cluster", 120)
         _prepare(cluster.api)
+        api_port = cluster.api.rpartition(":")[2]
+        attacks = {
+            address: (*_HTTP_ATTACKS, _confirmation_attack(f"http://{address}:{api_port}"))
+            for address, _ in cluster.servers
+        }
         pollers = {"ours": [Poller(server) for server in cluster.servers]}
         for poller in pollers["ours"]:
             stack.callback(poller.stop)
@@ -110,7 +135,7 @@ def run(arguments: argparse.Namespace) -> int:
             measure_round(endpoint, pollers, quiet, is_hung=False)
         for endpoint, pause_s in rounds:
             time.sleep(_REST_S)
-            with _attacking(cluster, outcomes):
+            with _attacking(cluster, attacks, outcomes):
                 time.sleep(pause_s)
                 measure_round(endpoint, pollers, attacked, is_hung=False)
     return _show(list(map(max, quiet["ours"])), list(map(max, attacked["ours"])), outcomes)
@@ -138,6 +163,8 @@ def _prepare(api: str) -> None:
 
     call("", "PUT", "/v1/tokens/admin", token(_ADMIN, "admin"))
     call(_ADMIN, "PUT", "/v1/tokens/hostile", token(_CLIENT, "write zone=hostile.test"))
+    user = {"password_hash": hash_password(_PASSWORD), "scopes": ["write zone=hostile.test"]}
+    call(_ADMIN, "PUT", "/v1/users/customer", user)
     call(_CLIENT, "PUT", _ZONE, {"nameservers": ["ns.example."]})
     full_rrset = {"rdatas": [f"{number} mail.example." for number in range(999)]}
     for name in ("full", *_UPDATED_NAMES):
@@ -151,6 +178,17 @@ def _prepare(api: str) -> None:
         call(_ADMIN, "PUT", f"/v1/services/s{number}.hostile.test", service)
     for attack in _REPEATED:  # a request that is always refused would attack nothing
         call(_CLIENT, attack.method, attack.path, attack.body)
+
+
+def _confirmation_attack(api: str) -> Attack:
+    """Log in to a node, and return a form of the session with a very long confirmation."""
+    with requests.Session() as browser:
+        browser.post(f"{api}/login", {"user": "customer", "password": _PASSWORD}, timeout=30).raise_for_status()
+        page = browser.get(api + _CONFIRMATION.path, timeout=30).text
+        session = browser.cookies["qdns_token"]
+    form_token = re.findall(r'name="form_token" value="(\w+)"', page)[0]
+    body = f"form_token={form_token}&confirmation={_MARKS * 250_000}".encode()
+    return _CONFIRMATION._replace(body=body, token=session or "")
 
 
 async def _repeat_update(server: tuple[str, int], outcomes: Counter[tuple[str, bool]]) -> None:
@@ -175,15 +213,18 @@ async def _repeat_update(server: tuple[str, int], outcomes: Counter[tuple[str, b
 
 
 @contextlib.contextmanager
-def _attacking(cluster: systems.System, outcomes: Counter[tuple[str, bool]]) -> Iterator[None]:
-    """Send all attacks during the block, and count the responses by title and success."""
+def _attacking(
+    cluster: systems.System, attacks: dict[str, tuple[Attack, ...]], outcomes: Counter[tuple[str, bool]]
+) -> Iterator[None]:
+    """Send each node its attacks during the block, and count the responses by title and success."""
     has_ended, port = threading.Event(), int(cluster.api.rpartition(":")[2])
 
     async def repeat(address: str, attack: Attack, delay_s: float) -> None:
-        body = b"" if attack.body is None else json.dumps(attack.body).encode()
+        given = attack.body or b""
+        body = given if isinstance(given, bytes) else json.dumps(given).encode()
         await asyncio.sleep(delay_s)
         while True:
-            with contextlib.closing(HttpConnection(address, port, _CLIENT)) as connection:
+            with contextlib.closing(HttpConnection(address, port, attack.token)) as connection:
                 try:
                     while True:
                         await connection.request(attack.method, attack.path, body)
@@ -197,7 +238,7 @@ def _attacking(cluster: systems.System, outcomes: Counter[tuple[str, bool]]) -> 
         tasks = [
             asyncio.create_task(repeat(address, attack, number / attack.connections))
             for address, _ in cluster.servers
-            for attack in _HTTP_ATTACKS
+            for attack in attacks[address]
             for number in range(attack.connections)
         ]
         tasks += [
@@ -223,7 +264,7 @@ def _show(quiet_s: list[float], attacked_s: list[float], outcomes: Counter[tuple
     for title, times_s in (("without the client", quiet_s), ("with the client", attacked_s)):
         print(f"| {title} | {len(times_s)} | {statistics.median(times_s):.2f} | {max(times_s):.2f} |")
     print("\n| request | connections to each node | answered | refused |\n|---|---|---|---|")
-    for title, connections, *_ in (*_HTTP_ATTACKS, _UPDATES):
+    for title, connections, *_ in (*_HTTP_ATTACKS, _CONFIRMATION, _UPDATES):
         print(f"| {title} | {connections} | {outcomes[title, True]} | {outcomes[title, False]} |")
     delay_s = max(max(attacked_s) - max(quiet_s), statistics.median(attacked_s) - statistics.median(quiet_s))
     print(f"\nfailover took {delay_s:.2f} s more; the goal is at most {DELAY_S_MAX:g} s")

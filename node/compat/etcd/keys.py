@@ -84,6 +84,7 @@ def render_etcd_problem(problem: Problem, state: State) -> Response:
     # internal error.
     if problem.code in (
         "forbidden",
+        "too_large",
         "too_many",
         "too_many_at_once",
         "too_many_writes",

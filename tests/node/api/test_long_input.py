@@ -128,7 +128,6 @@ def send_all(api: Api, cases: Iterator[Case], check: Callable[[Route, httpx.Resp
             if not check(route, response) or (response.is_error and has_changed):
                 failures.append(f"{route.method} {url[:80]}: {response.status_code} {response.text[:200]}")
             api.cluster.state = state
-        print(*failures, sep="\n")
         return failures
 
     return list(api.run(walk))

@@ -20,7 +20,6 @@ import dns.rdatatype
 import dns.rdtypes.ANY.LOC
 import dns.tokenizer
 import dns.ttl
-import dns.ttl
 import msgspec
 
 from node.util.addresses import write_address
@@ -63,7 +62,7 @@ DEFAULT_TTL = 3600
 RDATA_BYTES_MAX = 65_535
 RDATA_CHARACTERS_MAX = 300_000
 """Enough for the longest record with every byte escaped."""
-TTL_CHARACTERS_MAX = 64
+TTL_CHARACTERS_MAX = 20
 RDATAS_MAX = 1_000
 WRITTEN_BYTES_MAX = 256 * 1024
 """Limit of the encoded ``WrittenForm`` of an RRset."""
@@ -411,11 +410,11 @@ def _ttl_problem(ttl: int) -> str | None:
 
 def ttl_from_text(text: str) -> int | None:
     """Parse seconds as zone files write them, such as ``300`` or ``1h30m``; None if the text is no valid TTL."""
-    if not text.isascii() or len(text) > 20:
+    if not text.isascii():
         return None
     try:
-        seconds = dns.ttl.from_text(text)
-    except dns.exception.DNSException:
+        seconds = parse_ttl(text)
+    except (dns.exception.DNSException, ValueError):
         return None
     return seconds if seconds <= TTL_MAX else None
 
@@ -488,7 +487,7 @@ def _syntax_of(type_: int) -> dns.rdatatype.RdataType:
     return dns.rdatatype.RdataType.make(CNAME if type_ == ALIAS else type_)
 
 
-def ttl_from_text(text: str) -> int:
+def parse_ttl(text: str) -> int:
     """Parse a TTL such as ``300`` or ``1h30m``. Raises ``dns.exception.DNSException`` and ``ValueError``."""
     if len(text) > TTL_CHARACTERS_MAX:  # dnspython would build a number of any length, digit by digit
         raise ValueError(f"a ttl can have at most {TTL_CHARACTERS_MAX} characters")
@@ -523,7 +522,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
 
     def get_ttl(self) -> int:
         """Parse a time. dnspython calls this for the times in SOA and RRSIG records."""
-        return ttl_from_text(self.get_identifier())
+        return parse_ttl(self.get_identifier())
 
     def read_strings(self) -> list[dns.tokenizer.Token]:
         """Return the character strings up to the end of the line."""

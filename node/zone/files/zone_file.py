@@ -47,11 +47,11 @@ from node.zone.rrset import (
     RRset,
     dnspython_name,
     make_rrset,
+    parse_ttl,
     rdata_error,
     rdata_to_text,
     rrset_problem,
     split_records,
-    ttl_from_text,
     type_from_text,
     type_to_text,
     with_records,
@@ -406,7 +406,7 @@ class _ZoneFileParser:
             case "$ORIGIN" if len(words) == 1:
                 self._read_origin(words[0])
             case "$TTL" if len(words) == 1:
-                self.default_ttl = self._limited(ttl_from_text(words[0]))
+                self.default_ttl = self._limited(parse_ttl(words[0]))
                 self.has_ttl_directive = True
             case "$DATE":
                 pass  # the time at which BIND wrote the file
@@ -452,7 +452,7 @@ class _ZoneFileParser:
                 )
             head += 1
             if ttl is None and token.value[0].isdigit():
-                ttl = self._limited(ttl_from_text(token.value))
+                ttl = self._limited(parse_ttl(token.value))
             elif class_ is None and (stated_class := _class_of(token.value)) is not None:
                 class_ = stated_class
             else:

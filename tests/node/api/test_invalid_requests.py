@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.api.http.field_limits import FIELD_CHARACTERS_MAX
 from node.api.http.routes import ROUTES
 from tests.node.api.conftest import SEED, Api, FakeCluster
 
@@ -116,17 +117,19 @@ def test_many_errors(api: Api) -> None:
     assert 2 > time.process_time() - began_s
     assert "the body has 20000 keys" in answer.json()["detail"]
     many = api.call("PATCH", path, content=b'{"rrsets":[' + b"1," * 1_000_000 + b"1]}")
-    assert (400, True) == (many.status_code, "more than 300000 values" in many.json()["error"])
+    assert (422, True) == (many.status_code, "a length of at most" in many.json()["error"])
 
 
 def test_long_keys(api: Api) -> None:
     """Neither the answer nor the search for a similar key grows with a key or a value of the body."""
     began_s = time.process_time()
-    answer = api.call("POST", "/v1/batch", json={"x" * 3_000_000: 1})
+    answer = api.call("POST", "/v1/batch", json={"x" * FIELD_CHARACTERS_MAX: 1})
     assert 2 == len(answer.json()["errors"])
     assert 10_000 > len(answer.content)
     assert 1 > time.process_time() - began_s
-    answer = api.put("/v1/zones/a.org", json={"nameservers": ["a"], "serial_policy": "x" * 400_000})
+    answer = api.put(
+        "/v1/zones/a.org", json={"nameservers": ["a"], "serial_policy": "x" * FIELD_CHARACTERS_MAX}
+    )
     assert (422, True) == (answer.status_code, 10_000 > len(answer.content))
 
 

@@ -148,8 +148,9 @@ def test_bad_json(api: Api) -> None:
 
 def test_invalid_utf8(api: Api) -> None:
     """A body that is not UTF-8, a number without end and deep nesting are refused as well."""
-    for body in (b"\xff\xfe\xfa", b"[" * 100_000, b'{"ttl": NaN}', b'{"ttl": ' + b"9" * 5000 + b"}"):
+    for body in (b"\xff\xfe\xfa", b'{"ttl": NaN}', b'{"ttl": ' + b"9" * 5000 + b"}"):
         assert 400 == api.put(PATH, content=body).status_code
+    assert 413 == api.put(PATH, content=b"[" * 100_000).status_code
 
 
 def test_condition_is_checked_when_applied(api: Api) -> None:

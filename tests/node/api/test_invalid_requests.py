@@ -117,7 +117,7 @@ def test_many_errors(api: Api) -> None:
     assert 2 > time.process_time() - began_s
     assert "the body has 20000 keys" in answer.json()["detail"]
     many = api.call("PATCH", path, content=b'{"rrsets":[' + b"1," * 1_000_000 + b"1]}")
-    assert (422, True) == (many.status_code, "a length of at most" in many.json()["error"])
+    assert (422, True) == (many.status_code, "(and 5001 more)" in many.json()["error"])
 
 
 def test_long_keys(api: Api) -> None:

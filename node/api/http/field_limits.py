@@ -12,8 +12,11 @@ HEAD_CHARACTERS_MAX = 16 * 1024
 FIELD_CHARACTERS_MAX = 64 * 1024
 """The limit for each string of a JSON body, and each field of a form."""
 DEPTH_MAX = 32
-_LONG_FIELDS = frozenset({"rdatas", "disabled_rdatas", "add", "remove", "targets", "file", "data"})
-"""Records, files and maps of classes may be longer. Their parsers have limits of their own."""
+_LONG_FIELDS = frozenset({"rdatas", "disabled_rdatas", "add", "remove", "targets", "file", "zone", "data"})
+"""Records, files and maps of classes may be longer. Their parsers have limits of their own.
+
+In the PowerDNS API, ``zone`` is a zone file. Elsewhere it is a name, whose parser checks the length first.
+"""
 
 
 def check_head(request: Request) -> None:

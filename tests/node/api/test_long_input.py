@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import threading
 import unicodedata
 from collections.abc import Callable, Iterator
@@ -58,6 +59,8 @@ FORM_FIELDS = (
     "name", "zone", "fqdn", "type", "ttl", "rdatas", "address", "endpoints", "nameservers", "contact", "scopes",
     "record", "value", "user", "password", "token", "code", "confirmation",
 )  # fmt: skip
+LONG_FIELD = re.compile(rb'(rdatas|add|remove|targets|zone|data)(":|=)')
+"""Records and files have higher limits."""
 WRITES = [route for route in ROUTES if route.method != "GET"]
 WAIT_S = 30
 
@@ -214,11 +217,8 @@ def iter_bodies(api: Api, values: Iterator[str]) -> Iterator[Case]:
 def test_long_fields_are_refused(api: Api) -> None:
     def is_refused(route: Route, response: httpx.Response) -> bool:
         content = response.request.content
-        if any(
-            key in content
-            for key in (b'rdatas":', b'"add":', b'"remove":', b'"data":', b'"targets":', b"rdatas=")
-        ):
-            return response.status_code != 500  # records have a higher limit
+        if LONG_FIELD.search(content):
+            return response.status_code != 500
         limit = body_bytes_max(route, Identity("admin", ("admin",))) or api.settings.body_bytes_max
         return names_limit(response, limit if len(content) > limit else FIELD_CHARACTERS_MAX)
 
@@ -295,6 +295,13 @@ def test_refusal_of_a_large_file_says_what_to_do(api: Api, method: str, path: st
 def test_administrator_may_send_a_large_file(api: Api) -> None:
     file = b"; a comment\n" * 100_000 + b"a A 192.0.2.1\n"
     assert 200 == api.put(FILE, content=file, headers=bearer(ADMIN)).status_code
+
+
+def test_powerdns_client_may_send_a_long_zone_file(api: Api) -> None:
+    file = "; a comment\n" * 10_000 + "@ 60 NS ns.example.\n"
+    body = {"name": "new.test.", "kind": "Native", "zone": file}
+    response = api.call("POST", "/api/v1/servers/localhost/zones", json=body, headers=bearer(SECRET))
+    assert 201 == response.status_code, response.text
 
 
 def test_longest_records_are_accepted(api: Api) -> None:

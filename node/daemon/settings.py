@@ -37,6 +37,7 @@ from node.push.settings import PusherSettings
 from node.state.node_tags import NodeTags
 from node.util.addresses import certified_hosts, host_of, is_assigned, is_loopback
 from node.util.faults import Fault, faults
+from node.util.memory_limit import read_memory_limit
 from node.util.replica_secret import is_replica_secret, replica_secret
 from node.util.version import program_id, version
 from node.zone.dnssec.keys import Keyring
@@ -118,6 +119,7 @@ class NodeSettings:
             dns=node.dns,
             # In a cluster on one machine, loopback is where the clients are.
             is_witness=not any(is_local or not is_loopback(host_of(address)) for address in node.dns),
+            memory_bytes=read_memory_limit(),
         )
 
 

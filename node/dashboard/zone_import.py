@@ -48,7 +48,7 @@ _readers_lock = threading.Lock()
 def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal | Response:
     """Preview or make the changes of the file in the form's field ``file``. Raises ``Problem``."""
     zone_files.require_any_scope(request.identity, apex)
-    generated = zone_files.start_counting(context.state(), request.identity)
+    generated = zone_files.start_counting(context, request.identity)
     with _reader_slot(request.holder):
         upload = _convert(_read_form(context.state(), request, apex, generated.allowance(apex)))
     with translate_import_refusal():
@@ -104,7 +104,7 @@ def _plan(
     """Return the plan of the records, all commands, the changes of services, and the conflicts with the cluster."""
     state = context.state()
     given = msgspec.convert(upload.zone_file, ZoneFile)
-    generated = zone_files.start_counting(state, request.identity)
+    generated = zone_files.start_counting(context, request.identity)
     if upload.is_zone_file:  # it may be the zone's own export, so all services stay
         records = plan_file(
             state, apex, given.file.encode(), generated, context.default_name_servers(apex), shows_lines=False

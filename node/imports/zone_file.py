@@ -18,6 +18,7 @@ from node.responses.plans import AnswerChange
 from node.state.apply.quotas import find_excess, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
+from node.state.memory import MEMORY_HINT, SIGNED_FACTOR, MemoryUse, data_bytes, rrsets_bytes, zone_bytes
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
@@ -43,6 +44,7 @@ SIGNATURES_MAX = 1_000
 """Maximum number of signatures that are verified before an import; ``qdns zone check FILE`` verifies all."""
 SINGLE_ENTRY_CHANGES_MAX = 2_000
 """Maximum size of an import that is written as one ordinary change with history. Larger ones are staged."""
+_LARGE_IMPORT_BYTES = 5_000_000
 _PAUSE_S = 0.0005
 
 _UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
@@ -147,13 +149,14 @@ class ImportPlan:
 
 
 class GeneratedRecords:
-    """Counts the records that $GENERATE makes in one request, before they are made.
+    """Counts the records that $GENERATE makes in one request, before they are made, and the memory for all its files.
 
     ``client`` is the client whose quota applies; None if it has none.
     """
 
-    def __init__(self, state: State, client: str | None) -> None:
-        self._state, self._client = state, client
+    def __init__(self, state: State, client: str | None, memory: MemoryUse) -> None:
+        self._state, self._client, self._memory = state, client, memory
+        self._planned_bytes = 0
         self._by_zone: Counter[Name] = Counter()
         self._total = 0
 
@@ -179,6 +182,21 @@ class GeneratedRecords:
             hint = f"qdns quota set --client {client} --generated-records NUMBER"
             raise ImportRefused("forbidden", f"{detail}; an administrator can raise it", hint)
 
+    def add_plan(self, plan: ImportPlan) -> None:
+        """Count the memory for a zone's changes, before any of them goes into the log. Raises ``ImportRefused``."""
+        new_bytes = rrsets_bytes(difference.after for difference in plan.differences)
+        # The old records of a large import stay in memory until all new ones are there.
+        if new_bytes < _LARGE_IMPORT_BYTES:
+            new_bytes -= rrsets_bytes(difference.before for difference in plan.differences)
+        new_bytes = max(0, new_bytes) * (1 if plan.signing is None else SIGNED_FACTOR)
+        self.require_memory(new_bytes)
+        self._planned_bytes += new_bytes
+
+    def require_memory(self, new_bytes: int) -> None:
+        """Refuse data that does not fit beside the plans so far. Raises ``ImportRefused``."""
+        if refusal := self._memory.refusal(self._planned_bytes + new_bytes):
+            raise ImportRefused("conflict", refusal, MEMORY_HINT)
+
 
 def _require_quota(state: State, zone: Name, records: int) -> None:
     """Refuse a file with too many records before any of it goes into the log. Raises ``ImportRefused``."""
@@ -203,6 +221,7 @@ def plan_file(
     if find_cloudflare_zone(open_text(file).read(HEADER_CHARACTERS)) is not None:
         detail = "the file is a Cloudflare export, whose TTLs and comments have special meanings"
         raise ImportRefused("invalid", detail, "qdns import FILE")
+    present_bytes = zone_bytes(state.zones.get(apex))
     try:
         contents = parse(
             open_text(file),
@@ -210,6 +229,7 @@ def plan_file(
             default_ttl(state, apex),
             pause=pause,
             before_generate=partial(generated.add, apex),
+            on_progress=lambda *counts: generated.require_memory(data_bytes(*counts) - present_bytes),
         )
     except BadZoneFile as bad:
         errors = [(str(problem.place), problem.text) for problem in bad.problems]
@@ -229,7 +249,9 @@ def plan_file(
     _require_quota(state, apex, sum(len(rrset.rdatas) for rrset in rrsets if rrset.type not in GENERATED_TYPES))
     findings = _findings(contents, rrsets, apex, is_signed_here=apex in state.signing, shows_lines=shows_lines)
     free_gradually(contents.places, pause)
-    return _plan(state, apex, rrsets, (*key_warnings, *findings))
+    plan = _plan(state, apex, rrsets, (*key_warnings, *findings))
+    generated.add_plan(plan)
+    return plan
 
 
 def _findings(

@@ -26,6 +26,7 @@ from node.monitoring.node_problems import (
     find_clock_problems,
     find_config_problems,
     find_fault_problems,
+    find_memory_problems,
     find_node_problems,
 )
 from node.monitoring.problem_rows import problem_row
@@ -112,6 +113,7 @@ def find_problems(
         *find_replication_problems(nodes),
         *find_quorum_problems(replica, own),
         *find_site_problems(state),
+        *find_memory_problems(context.cluster.memory_use()),
         *member_problems,
         *(_summarize(replica_problems) if is_for_people else replica_problems),
         *fault_problems,

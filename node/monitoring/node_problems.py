@@ -9,12 +9,14 @@ from node.monitoring.context import NodeContext
 from node.monitoring.problem_rows import problem_row
 from node.responses.node_status import NodeStatus, ProberStatus
 from node.responses.problems import StatusProblem
+from node.state.memory import MEMORY_HINT, MemoryUse
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name, port_of
 from node.util.text import describe_halt, format_seconds, pluralize
 from raft.consensus.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
 
+MEMORY_WARNING_SHARE = 0.8
 DISK_WRITE_MS_MAX = 250
 LAG_ENTRIES_MAX = 100
 """Maximum number of log entries that a node may be behind before it is reported."""
@@ -106,6 +108,13 @@ def _probe_problems(name: str, probes: ProberStatus, *, is_replica: bool) -> Ite
         why = f": {probes.why_stale}" if probes.why_stale else ""
         text = f"{name} cannot check {pluralize(probes.stale, 'endpoint')} and does not vote on them{why}"
         yield problem_row("probes_stale", "warning", text, "qdns node show", name)
+
+
+def find_memory_problems(memory: MemoryUse) -> Iterator[StatusProblem]:
+    """Report data that needs most of the memory of the smallest voter."""
+    if memory.needed_bytes >= MEMORY_WARNING_SHARE * memory.limit_bytes:
+        text = f"{memory.describe()}; writes that do not fit are refused: {MEMORY_HINT}"
+        yield problem_row("memory_low", "warning", text, "qdns zone list")
 
 
 def find_clock_problems(status: RaftStatus) -> Iterator[StatusProblem]:

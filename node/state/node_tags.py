@@ -3,6 +3,7 @@
 Unlike the status over HTTP they need no token, so the cluster's decisions may depend on them.
 """
 
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -10,6 +11,7 @@ from raft.formats import FORMAT
 from raft.settings import PROGRAM_TAG, WITNESS_TAG
 
 API_TOKEN_TAG = "api_token"  # noqa: S105 - the name of a tag
+_MEMORY_TAG = "memory"
 _TAG_CHARACTERS_MAX = 255
 """Other nodes refuse a connection with a longer tag."""
 
@@ -35,6 +37,8 @@ class NodeTags:
     """Its DNS addresses as ``ip:port``, as many as fit into a tag. Nobody has checked them."""
     is_witness: bool = False
     """It answers no DNS queries of other machines."""
+    memory_bytes: int = sys.maxsize
+    """Its memory limit when it started. An unknown limit restricts nothing."""
 
     def encode(self) -> dict[str, str]:
         """Return the tags for ``raft``."""
@@ -46,6 +50,7 @@ class NodeTags:
             "secret_id": self.secret_id,
             "api_url": self.api_url if len(self.api_url) <= _TAG_CHARACTERS_MAX else "",
             PROGRAM_TAG: self.program,
+            _MEMORY_TAG: str(self.memory_bytes),
             "dns": f"{' '.join(self.dns)} "[:_TAG_CHARACTERS_MAX].rpartition(" ")[0],
         } | ({WITNESS_TAG: "yes"} if self.is_witness else {})
 
@@ -66,8 +71,14 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
         tags.get(PROGRAM_TAG, ""),
         tuple(tags.get("dns", "").split()),
         WITNESS_TAG in tags,
+        decode_memory(tags),
     )
 
 
-def _number(text: str) -> int:
-    return int(text) if text.isascii() and text.isdecimal() and len(text) < 4 else 0
+def decode_memory(tags: Mapping[str, str]) -> int:
+    """Return only ``NodeTags.memory_bytes``, which is faster than ``decode``."""
+    return _number(tags.get(_MEMORY_TAG, ""), digits_max=20) or sys.maxsize
+
+
+def _number(text: str, digits_max: int = 3) -> int:
+    return int(text) if text.isascii() and text.isdecimal() and len(text) <= digits_max else 0

@@ -324,8 +324,8 @@ def with_new_rrsets(zone: Zone, rrsets: Collection[RRset], index: int) -> Zone:
 def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
     """Return the zone with the editor's changes, but the same serial and history."""
     removed, added, nodes = editor.removed, editor.added, editor.finish()
-    records_added, bytes_added = _measure(added)
-    records_removed, bytes_removed = _measure(removed)
+    records_added, bytes_added = measure_rrsets(added)
+    records_removed, bytes_removed = measure_rrsets(removed)
     charge(15 + 2 * (len(removed) + len(added)))
     return msgspec.structs.replace(
         zone,
@@ -392,7 +392,7 @@ def _change_aliases(aliases: "Map[Name, RRset]", nodes: Nodes, changed: list[RRs
     return aliases
 
 
-def _measure(rrsets: list[RRset]) -> tuple[int, int]:
+def measure_rrsets(rrsets: list[RRset]) -> tuple[int, int]:
     """Return what RRsets add to ``Zone.record_count`` and ``Zone.byte_count``."""
     records = size = 0
     for rrset in rrsets:

@@ -198,7 +198,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
     async with import_slot(context, request):
         for attempt in range(ATTEMPTS_MAX):
             state = context.state()
-            generated, servers = start_counting(state, request.identity), context.default_name_servers(apex)
+            generated, servers = start_counting(context, request.identity), context.default_name_servers(apex)
             with translate_import_refusal():
                 plan = await asyncio.to_thread(plan_file, state, apex, request.body, generated, servers)
             if if_serial is not None and plan.base_serial != int(if_serial):
@@ -230,9 +230,10 @@ async def import_slot(context: ApiContext, request: Request) -> AsyncIterator[No
         yield
 
 
-def start_counting(state: State, identity: Identity) -> GeneratedRecords:
-    """Return the counter for the $GENERATE lines of one request of this client."""
-    return GeneratedRecords(state, client_of(identity.name) if identity.is_limited else None)
+def start_counting(context: ApiContext, identity: Identity) -> GeneratedRecords:
+    """Return the counter for the $GENERATE lines and the memory of one request of this client."""
+    client = client_of(identity.name) if identity.is_limited else None
+    return GeneratedRecords(context.state(), client, context.cluster.memory_use())
 
 
 def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> ImportPlan:

@@ -168,7 +168,7 @@ def _plan_all(
     context: ApiContext, state: State, request: Request
 ) -> tuple[list[ZoneImportPlan], dict[str, str]]:
     """Compare all zones with their files; return the reasons for those that cannot be imported. Raises ``Problem``."""
-    generated = zone_files.start_counting(state, request.identity)
+    generated = zone_files.start_counting(context, request.identity)
     planner = ZonesPlanner(state, generated, _read_service_names(request.body), context.default_name_servers)
     for number, line in enumerate(_iter_lines(request.body), 1):
         time.sleep(0)  # lets other threads run

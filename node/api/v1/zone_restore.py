@@ -27,6 +27,7 @@ from node.imports.zone_restore import ZoneRestore
 from node.probe.trials import Trial
 from node.responses.imports import ZoneRestored
 from node.state.apply.health_evaluation import format_some
+from node.state.memory import MEMORY_HINT, zone_bytes
 from node.state.model.command import BatchCommand, FirstHealth, Purpose, PutService, Step
 from node.state.state import Refused, State, addresses_of, parent_zone
 from node.zone.dnssec.delegation_signer import matches_no_key
@@ -54,6 +55,9 @@ async def put_backup(context: ApiContext, request: Request) -> Response:
         restore = await asyncio.to_thread(_plan, context, request, apex)
         await _check_ds(request, restore, apex)
         state, zone = restore.state, restore.state.zones[apex]
+        # Check the whole zone, as a refused part would leave the earlier ones behind.
+        if refusal := context.cluster.memory_use().refusal(zone_bytes(zone)):
+            raise Problem("conflict", refusal, MEMORY_HINT)
         body = ZoneRestored(
             zone=plain(apex),
             records=await asyncio.to_thread(count_records, state, zone),

@@ -11,6 +11,7 @@ import ssl
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from itertools import islice
 from uuid import uuid4
 from weakref import WeakValueDictionary
@@ -30,6 +31,7 @@ from node.dns.tsig import SharedKey
 from node.state.apply import secondary_zones
 from node.state.apply.health_evaluation import format_some
 from node.state.changes.staging import stage_changes
+from node.state.memory import MemoryUse
 from node.state.model.command import Command, StageImport
 from node.state.model.command_types import Change, DeleteRRset
 from node.state.model.secondary_types import (
@@ -83,7 +85,7 @@ class _NotCommitted(Exception):
 
 
 class Refresher:
-    """``keys`` returns the TSIG keys, ``tls`` the context for primaries. ``propose`` and ``now_ms`` are those of ``Cluster``."""
+    """``keys`` returns the TSIG keys, ``tls`` the context for primaries. The others are those of ``Cluster``."""
 
     def __init__(
         self,
@@ -93,7 +95,9 @@ class Refresher:
         keys: Callable[[], Mapping[Name, SharedKey]],
         tls: Callable[[], ssl.SSLContext],
         now_ms: Callable[[], int],
+        memory_use: Callable[[], MemoryUse] = MemoryUse,
     ) -> None:
+        self._memory_use = memory_use
         self._state = state
         self._propose = propose
         self._is_leader = is_leader
@@ -355,14 +359,12 @@ class Refresher:
         tls = await asyncio.to_thread(self._tls) if source.tls else None
         is_forced = bool(secondary.forced) or secondary.status == "expired"  # its serial no longer counts
         limits = zone_limits(state, zone.name)
+        start = partial(IncomingTransfer, zone, key, limits=limits, memory=self._memory_use())
         if not is_forced:
             # Try IXFR first, and AXFR if the primary cannot give the differences.
             with contextlib.suppress(BadTransferResponse):
-                return await receive(
-                    IncomingTransfer(zone, key, is_whole=False, limits=limits), primary, tls, source.tls
-                )
-        whole = IncomingTransfer(zone, key, is_whole=True, is_forced=is_forced, limits=limits)
-        return await receive(whole, primary, tls, source.tls)
+                return await receive(start(is_whole=False), primary, tls, source.tls)
+        return await receive(start(is_whole=True, is_forced=is_forced), primary, tls, source.tls)
 
 
 def _client_of(secondary: SecondaryState) -> str:

@@ -9,6 +9,7 @@ from node.dns.query import IN
 from node.dns.tsig import SharedKey
 from node.state.apply.quotas import Excess, zone_size
 from node.state.apply.zone_import import IMPORT_RRSETS_MAX
+from node.state.memory import NO_LIMIT, MemoryUse, data_bytes, zone_bytes
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.quota_types import DEFAULTS
 from node.util.addresses import host_of, port_of
@@ -51,7 +52,7 @@ class BadTransferResponse(TransferFailed):
 class IncomingTransfer:
     """The records of one transfer so far. Unless ``is_forced``, it ends at once if the serial is not newer.
 
-    ``limits`` is the zone's quota: the transfer ends as soon as it is too large for that.
+    ``limits`` is the zone's quota: the transfer ends as soon as it is too large for that, or for ``memory``.
     """
 
     def __init__(
@@ -62,6 +63,7 @@ class IncomingTransfer:
         is_whole: bool,
         is_forced: bool = False,
         limits: Mapping[str, int] = DEFAULTS["zone"],
+        memory: MemoryUse = NO_LIMIT,
     ) -> None:
         import dns.message  # noqa: PLC0415 - few nodes need its memory
         import dns.rrset  # noqa: PLC0415
@@ -77,6 +79,7 @@ class IncomingTransfer:
         """The serial that the differences have led to."""
         self._records = self._unsigned = 0
         self._limits, self._present = limits, zone_size(zone)
+        self._memory, self._present_bytes = memory, zone_bytes(zone)
         self._received = {"records": 0, "bytes": 0}
         self._rrsets: dict[tuple[Name, int], tuple[int, dict[bytes, bytes]]] = {}
         """TTL and records of each RRset that the transfer touched; the keys of records ignore case."""
@@ -148,11 +151,14 @@ class IncomingTransfer:
     def _count(self, record: RRset) -> None:
         self._received["records"] += record.type not in GENERATED_TYPES
         self._received["bytes"] += len(record.name) + len(record.rdatas[0])
+        # After ``BadTransferResponse`` the caller tries AXFR: the zone may be smaller than its differences.
+        error = TransferFailed if self._is_whole else BadTransferResponse
         for limit, amount in self._received.items():
             if amount > self._limits[limit] and amount > self._present[limit]:
-                # After ``BadTransferResponse`` the caller tries AXFR: the zone may be smaller than its differences.
-                error = TransferFailed if self._is_whole else BadTransferResponse
                 raise error(Excess(self.zone.name, limit, amount, self._limits[limit]).detail)
+        received_bytes = data_bytes(len(self._rrsets), self._received["records"], self._received["bytes"])
+        if refusal := self._memory.refusal(received_bytes - self._present_bytes):
+            raise error(refusal)
 
     def _handle_soa(self, serial: int) -> None:
         """Handle an SOA after the first: it ends the transfer, or starts the deleted or added records of a difference.

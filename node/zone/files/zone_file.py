@@ -237,6 +237,7 @@ def parse(
     include: Include | None = None,
     pause: Pause = lambda: None,
     before_generate: Callable[[int], None] = lambda _records: None,
+    on_progress: Callable[[int, int, int], None] | None = None,
     problems_max: int = PROBLEMS_MAX,
     dialect: Dialect = Dialect.BIND,
 ) -> ZoneFileContents:
@@ -247,9 +248,11 @@ def parse(
     ``pause`` is called every thousand lines, so that other threads can run. ``before_generate`` gets the number
     of records of each $GENERATE before they are made, and may raise. ``problems_max`` limits the errors, and
     the warnings of each kind. In other dialects than BIND's, ``default_ttl`` always holds.
+    ``on_progress`` gets the numbers of RRsets, records and bytes so far after every thousand records, and may raise.
     """
     parser = _ZoneFileParser(origin, default_ttl, include, pause, before_generate, problems_max)
     parser.dialect = dialect
+    parser.on_progress = on_progress
     parser.has_ttl_directive = holds or dialect is not Dialect.BIND
     parser.read(text, file, depth=0)
     parser.add_commented_aliases()
@@ -307,7 +310,8 @@ class _ZoneFileParser:
         self.groups: dict[RRsetKey, _RecordGroup] = {}
         self.is_incomplete = False
         """Whether more than single records are missing."""
-        self.records = 0
+        self.records = self.record_bytes = 0
+        self.on_progress: Callable[[int, int, int], None] | None = None
         self.generated = 0
         """Number of characters from $GENERATE."""
         self.place = ZoneFilePosition("", 0)
@@ -512,6 +516,9 @@ class _ZoneFileParser:
             self.owner = owner
         name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
         self.records += 1
+        self.record_bytes += len(name) + len(rdata)
+        if self.on_progress is not None and self.records % PAUSE_LINES == 0:
+            self.on_progress(len(self.groups), self.records, self.record_bytes)
         if self.records > RECORDS_MAX:
             raise _BadEntry(f"there are more than {RECORDS_MAX} records")
         if not is_within(name, self.zone):

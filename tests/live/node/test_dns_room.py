@@ -187,6 +187,7 @@ def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
         blocked_s=lambda: 0.0,
         now_ms=lambda: 0,
         latest_ms=lambda: 0,
+        memory_use=None,
         keyring=None,
         signer=None,
     )

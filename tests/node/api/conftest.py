@@ -19,6 +19,7 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service, parse_endpoint
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.machine import apply
+from node.state.memory import NO_LIMIT, MemoryUse
 from node.state.model.command import (
     CastVotes,
     Command,
@@ -100,6 +101,7 @@ class FakeCluster:
     now_ms: int = NOW_MS
     before: Callable[[], None] | None = None
     """Done right before the next proposal is applied: another writer, faster."""
+    memory: MemoryUse = NO_LIMIT
 
     def do(
         self,
@@ -217,6 +219,9 @@ class _ClusterStub:
         self.signing_problem = lambda **_: ""
         self.skipped_index = lambda: None
         self.change_nodes = returning(NotCommitted("refused", "the nodes of this cluster cannot change"))
+
+    def memory_use(self) -> MemoryUse:
+        return self._fake.memory
 
     @property
     def state(self) -> State:

@@ -20,6 +20,7 @@ from node.state.apply.classes import CLASS
 from node.state.apply.quotas import QUOTA
 from node.state.backup import BackupReader
 from node.state.changes.audit_log import find_entry
+from node.state.memory import MemoryUse
 from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import (
     AddressReport,
@@ -166,6 +167,14 @@ def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent
     assert ["office"] == [row.class_name for row in again.class_rrsets]
     assert ("192.0.2.10",) == again.services[0].published
     assert is_newer(api.cluster.state.zones[ZONE].serial, 2_000_000_001)
+
+
+def test_zone_that_does_not_fit_into_memory(api: Api) -> None:
+    saved = back_up(api)
+    delete(api)
+    api.cluster.memory, index = MemoryUse(100_000_000, 100_001_000, "ns2"), api.cluster.state.index
+    assert "not enough memory" in restore(api, saved, 409)["detail"]
+    assert index == api.cluster.state.index
 
 
 def test_zones_above_and_below_are_linked(api: Api) -> None:

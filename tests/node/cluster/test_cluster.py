@@ -6,10 +6,12 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from ipaddress import IPv4Address
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, patch
 
+import msgspec
 import pytest
 from structlog.testing import capture_logs
 
@@ -17,13 +19,28 @@ from node.cluster.cluster import APPLIED_MAX, Cluster, Machine
 from node.cluster.proposer import QUEUE_FULL
 from node.state import machine
 from node.state.apply import members
-from node.state.model.command import Entry, Member, PutZone, Seed, encode
-from node.state.model.command_types import RollKey, SignZone, UnsignZone
+from node.state.memory import MemoryEstimate, added_bytes, zone_bytes
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    CommitImport,
+    Entry,
+    Member,
+    PutService,
+    PutZone,
+    Seed,
+    StageImport,
+    encode,
+)
+from node.state.model.command_types import AddRdatas, DeleteRRset, PutRRset, RollKey, SignZone, UnsignZone
+from node.state.model.secondary_types import FinishRefresh
 from node.state.state import Accepted, Changed, Refused, State
 from node.util import cancellation
 from node.util.faults import faults
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
+from node.zone.rrset import A, RRset
 from raft.consensus.clocks import ClockStatus
 from raft.errors import RaftError
 from raft.future import RaftFuture
@@ -453,3 +470,76 @@ def test_a_full_queue_does_not_hide_a_lost_majority(has_quorum: bool, reason: st
         assert reason == outcome.reason
 
     with_cluster(scenario)
+
+
+def host(label: str, address: str = "192.0.2.1") -> RRset:
+    return RRset(from_text(label, ZONE), A, 60, (IPv4Address(address).packed,))
+
+
+async def seed_and_fill(cluster: Cluster) -> None:
+    """Seed the cluster, and lower its limit to what it needs."""
+    await cluster.propose(SEED)
+    await cluster.propose(ChangeZone(ZONE, (PutRRset(host("old")),)))
+    cluster.tags = replace(cluster.tags, memory_bytes=cluster.memory_use().needed_bytes)
+
+
+NEW = (PutRRset(host("new")),)
+OTHER_ZONE = from_text("other.test")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ChangeZone(ZONE, NEW),
+        ChangeZone(ZONE, (AddRdatas(host("old", "192.0.2.2")),)),
+        ChangeZone(ZONE, (*NEW, PutRRset(host("two")), *[DeleteRRset(host("old").name, A)] * 2)),
+        BatchCommand((ChangeZone(ZONE, NEW),)),
+        StageImport("id", ZONE, 0, NEW),
+        FinishRefresh(ZONE, 1, 1, 2, NEW),
+        PutZone(OTHER_ZONE, SETTINGS),
+        PutService(msgspec.structs.replace(service("192.0.2.1"), fqdn=from_text("new", ZONE))),
+    ],
+)
+def test_full_cluster_refuses_new_data(command: Command) -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await seed_and_fill(cluster)
+        state = cluster.state
+        outcome = await cluster.propose(command)
+        assert isinstance(outcome, Committed)
+        assert isinstance(outcome.result, Refused)
+        assert "the limit of solo is 150.0 MB" in outcome.result.detail
+        assert state is cluster.state
+
+    with_cluster(scenario)
+
+
+def test_full_cluster_replaces_and_deletes_data() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await seed_and_fill(cluster)
+        for change in (PutRRset(host("old", "192.0.2.2")), DeleteRRset(host("old").name, A), *NEW):
+            outcome = await cluster.propose(ChangeZone(ZONE, (change,)))
+            assert isinstance(outcome, Committed)
+            assert isinstance(outcome.result, Accepted)
+
+    with_cluster(scenario)
+
+
+def test_memory_of_an_import_counts_once() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.propose(SEED)
+        before = cluster.memory_use().needed_bytes
+        await cluster.propose(StageImport("id", ZONE, 0, NEW))
+        staged = cluster.memory_use().needed_bytes
+        await cluster.propose(CommitImport(ZONE, "id", 1))
+        assert before < staged == cluster.memory_use().needed_bytes
+        from_snapshot = MemoryEstimate()
+        from_snapshot.state_changed(cluster.state, None)
+        assert staged == from_snapshot.needed_bytes
+
+    with_cluster(scenario)
+
+
+def test_signing_needs_memory() -> None:
+    state = machine.apply_entry(State(), 1, Entry(SEED, 0)).state
+    command = SignZone(ZONE, Keyring(b"s" * 40).new_key(ZONE), 1_800_000_000)
+    assert added_bytes(state, command) > 2 * zone_bytes(state.zones[ZONE])

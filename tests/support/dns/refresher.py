@@ -10,6 +10,7 @@ from node.dns.query_types import RespondSettings, View
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import Refresher
 from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.memory import MemoryUse
 from node.state.model.command import Command, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import SecondaryState, SecondaryZone
@@ -38,6 +39,7 @@ class Pair:
         self.primary, self.ours, self.address = seeded(), seeded(), f"127.0.0.1:{free_port()}"
         self.source = SecondaryZone(SHOP, ("127.0.0.1:1", self.address), "xfr")
         self.types: list[str] = []
+        self.memory = MemoryUse()
         accept(self.primary, PutZone(SHOP, SETTINGS, tuple(put(f"n{each}").rrset for each in range(20))))
 
     def refresh(self, zone: Name = SHOP, now_s: int = 1, *, is_up: bool = True) -> SecondaryState:
@@ -55,6 +57,7 @@ class Pair:
                 lambda: KEYS,
                 ssl.create_default_context,
                 lambda: 1000 * now_s,
+                lambda: self.memory,
             )
             assert await refresher.refresh(self.ours.state, zone)
             self.types = [type_ for _, type_ in server.counters.queries]

@@ -9,6 +9,7 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.refresher import CONFIRMATIONS_S, GRACE_S, Refresher
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.quotas import zone_usage
+from node.state.memory import MemoryUse
 from node.state.model.command import ChangeZone, Command, StageImport
 from node.state.model.command_types import DeleteRRset
 from node.state.model.secondary_types import RequestRefresh
@@ -120,6 +121,16 @@ def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
     index = pair.ours.state.index
     assert "would have 101 records" in pair.refresh().problem
+    assert index + 1 == pair.ours.state.index
+
+
+def test_transfer_that_outgrows_memory_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
+    pair.memory = MemoryUse(100_000_000, 100_000_000, "ns2")
+    accept(pair.primary, ChangeZone(SHOP, (put("n1", "b"),)))
+    assert ("", True) == (pair.refresh().problem, pair.is_equal())
+    accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
+    index = pair.ours.state.index
+    assert "not enough memory" in pair.refresh().problem
     assert index + 1 == pair.ours.state.index
 
 

@@ -183,8 +183,11 @@ def is_https(request: Request) -> bool:
 
 def asked_page(request: Request) -> str:
     """Return the page that showed the login form."""
+    referer = request.headers.get("referer", "")
+    if not referer.isascii():  # no browser sends that, and ``urlsplit`` would normalize it in quadratic time
+        return "/"
     try:
-        came_from = urlsplit(request.headers.get("referer", ""))
+        came_from = urlsplit(referer)
     except ValueError:
         return "/"
     path = came_from.path + (f"?{came_from.query}" if came_from.query else "")

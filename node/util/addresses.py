@@ -108,6 +108,8 @@ def parse_url(text: str) -> str:
     Raises ``ValueError``, whose text does not have the URL: that of a webhook can be a secret.
     """
     wrong = 'this is not a URL; write "https://host.example.net:8081"'
+    if not re.fullmatch(r"[!-~]+", text):  # ``urlsplit`` would normalize other characters in quadratic time
+        raise ValueError(wrong)
     try:
         parts = urlsplit(text)
         host, _ = parts.hostname, parts.port
@@ -115,7 +117,7 @@ def parse_url(text: str) -> str:
         raise ValueError(wrong) from None
     if parts.username or parts.password or parts.query or parts.fragment:
         raise ValueError("the URL must not have a password, query or fragment")
-    if parts.scheme not in ("http", "https") or not host or not re.fullmatch(r"[!-~]+", text):
+    if parts.scheme not in ("http", "https") or not host:
         raise ValueError(wrong)
     return text.rstrip("/")
 

@@ -28,7 +28,6 @@ import secrets
 import time
 from dataclasses import replace
 from functools import lru_cache
-from urllib.parse import urlsplit
 
 from node.api.auth.authorization import missing_scope
 from node.api.auth.token_sessions import find_token_session, hash_secret
@@ -153,7 +152,9 @@ def require_same_site(request: Request) -> None:
     if not request.is_write:
         return
     origin = request.headers.get("origin")
-    is_foreign = origin is not None and _host_of(origin) != request.headers.get("host", "").lower()
+    host = request.headers.get("host", "").lower()
+    # ``urlsplit`` would normalize the host, which takes seconds for a long run of combining marks.
+    is_foreign = origin is not None and origin.partition("://")[2].lower() != host
     # "same-site" is refused, too: it covers other subdomains and ports, which may belong to somebody else.
     if is_foreign or request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
         raise Problem("forbidden", "cross-site requests are not allowed")
@@ -169,13 +170,6 @@ def _is_browser(request: Request) -> bool:
     The name alone is not enough, as simple clients may also call themselves Mozilla.
     """
     return request.headers.get("user-agent", "").startswith("Mozilla/") and "accept-encoding" in request.headers
-
-
-def _host_of(origin: str) -> str | None:
-    try:
-        return urlsplit(origin).netloc.lower()
-    except ValueError:
-        return None
 
 
 def require_leader_for_local_write(context: ApiContext, request: Request) -> None:

@@ -69,7 +69,8 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     make the nodes send requests, and secrets, to any address that they reach.
     """
     check = request.check
-    host = next((value for name, value in check.headers if name.lower() == "host"), None)
+    host = next((value for name, value in check.headers if name.lower() == "host"), "")
+    host = quote(host, safe=_PRINTABLE)  # ``urlsplit`` would normalize other characters in quadratic time
     try:
         origin = urlsplit(f"{check.kind}://{host or authority(request.host, check.port, _PORTS[check.kind])}")
         target = urlsplit(urljoin(origin.geturl() + check.path, _quote_location(location)))

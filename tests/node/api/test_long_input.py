@@ -24,10 +24,12 @@ from node.api.http.http_types import Identity
 from node.api.http.routes import ROUTES, Route
 from node.api.v1 import zone_files, zone_imports
 from node.health.check import Check
+from node.probe.protocols.http_request import HttpRequest, follow_redirect
 from node.state.apply.tokens import TOKEN
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command_types import ApiToken, PutUser
 from node.util import cancellation, passwords
+from node.util.addresses import parse_url
 from node.zone.files import zone_file_entries
 from node.zone.files.zone_file_entries import GENERATE_CHARACTERS_MAX
 from node.zone.rrset import RDATA_CHARACTERS_MAX
@@ -348,3 +350,20 @@ def test_only_imports_of_limited_clients_have_a_time_limit(api: Api, monkeypatch
     monkeypatch.setattr(cancellation, "WORK_S_MAX", 0.0)
     assert "processor time" in api.put(FILE, content="a A 192.0.2.1", headers=bearer(SECRET)).text
     assert 200 == api.put(FILE, content="a A 192.0.2.1", headers=bearer(ADMIN)).status_code
+
+
+@pytest.mark.parametrize(("header", "status"), [("Origin", 403), ("Referer", 303)])
+def test_long_host_in_a_header_is_not_normalized(api: Api, header: str, status: int) -> None:
+    url = f"http://{long_value('combining marks', 3_000)}"
+    response = api.call("POST", "/login", data={"token": SECRET}, headers={header: url.encode()})
+    assert status == response.status_code
+
+
+def test_long_host_in_a_url_is_not_normalized() -> None:
+    with pytest.raises(ValueError, match="not a URL"):
+        parse_url(f"http://{long_value('combining marks', 3_000)}")
+
+
+def test_long_host_header_of_a_check_is_not_normalized_after_a_redirect() -> None:
+    check = Check("http", 80, headers=(("Host", long_value("combining marks", 3_000)),))
+    assert "/new" == follow_redirect(HttpRequest(check, "example.org"), 302, "/new", "192.0.2.1").check.path

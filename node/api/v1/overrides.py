@@ -3,7 +3,6 @@
 import ipaddress
 from collections.abc import Iterator, Sequence
 from datetime import datetime
-from fnmatch import fnmatchcase
 from typing import Annotated, Literal, TypeVar
 
 from msgspec import Meta
@@ -30,6 +29,7 @@ from node.state.model.command import BatchCommand, Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, ServiceState, State
 from node.util.cancellation import until_cancelled
+from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.util.validation import Require
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -49,6 +49,8 @@ def _require_timestamp(text: str) -> None:
 
 _DurationSeconds = Annotated[float, Meta(gt=0, le=DURATION_S_MAX)]
 _Timestamp = Annotated[str, Require(_require_timestamp)]
+_Pattern = Annotated[str, Meta(max_length=2 * PATTERN_CHARACTERS_MAX)]
+"""Long enough for the name of a service and a host name."""
 
 
 class TimedBody(Body):
@@ -81,7 +83,7 @@ class OverridesBody(DrainBody, kw_only=True):
     """One action on many endpoints, all or nothing."""
 
     endpoints: Annotated[
-        list[str],
+        list[_Pattern],
         Meta(
             min_length=1,
             max_length=ENDPOINTS_MAX,
@@ -109,7 +111,7 @@ class MaintenanceBody(TimedBody):
 class FailoverBody(TimedBody, kw_only=True):
     """The endpoints to fail over to: an address, a name, a pattern of these, a network, tag:TAG or site:SITE."""
 
-    to: Annotated[str, Meta(examples=["198.51.100.20"])]
+    to: Annotated[_Pattern, Meta(examples=["198.51.100.20"])]
 
 
 def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]:
@@ -132,16 +134,16 @@ def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
     """Return whether an address, a name, a pattern of these, a network, ``tag:`` or ``site:`` matches the endpoint."""
     kind, colon, value = pattern.partition(":")
     if colon and kind == "tag":
-        return any(fnmatchcase(tag.lower(), value.lower()) for tag in endpoint.tags)
+        return any(map(Glob(value.lower()).matches, map(str.lower, endpoint.tags)))
     if colon and kind == "site":
-        return bool(endpoint.site) and fnmatchcase(endpoint.site.lower(), value.lower())
+        return bool(endpoint.site) and Glob(value.lower()).matches(endpoint.site.lower())
     if "/" in pattern:
         return _is_in_network(endpoint.key, pattern)
     try:
         pattern = endpoint_key(pattern.removeprefix("[").removesuffix("]"))
     except ValueError:
         pattern = pattern.lower()
-    return fnmatchcase(endpoint.key, pattern) or fnmatchcase(endpoint.name.lower(), pattern)
+    return any(map(Glob(pattern).matches, (endpoint.key, endpoint.name.lower())))
 
 
 def _is_in_network(address: str, text: str) -> bool:
@@ -170,9 +172,9 @@ def _matching(services: list[ServiceState], pattern: str) -> Iterator[EndpointKe
             f"{pattern!r} is not a valid endpoint pattern",
             'write it like "www.example.org/192.0.2.*"',
         )
-    service_pattern = service_pattern.lower().removesuffix(".")
+    service_glob = Glob(service_pattern.lower().removesuffix("."))
     for stored in until_cancelled(services):
-        if fnmatchcase(plain(stored.service.fqdn), service_pattern):
+        if service_glob.matches(plain(stored.service.fqdn)):
             yield from (
                 EndpointKey(stored.service.fqdn, key) for key in _matching_keys(stored, endpoint_pattern)
             )

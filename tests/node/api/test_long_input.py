@@ -367,3 +367,11 @@ def test_long_host_in_a_url_is_not_normalized() -> None:
 def test_long_host_header_of_a_check_is_not_normalized_after_a_redirect() -> None:
     check = Check("http", 80, headers=(("Host", long_value("combining marks", 3_000)),))
     assert "/new" == follow_redirect(HttpRequest(check, "example.org"), 302, "/new", "192.0.2.1").check.path
+
+
+def test_long_patterns_of_endpoints_are_refused(api: Api) -> None:
+    pattern, headers = long_value("brackets", 600), bearer(SECRET)
+    body = {"endpoints": [f"{pattern}/*"], "action": "drain"}
+    assert "at most 510" in api.call("POST", "/v1/overrides", json=body, headers=headers).text
+    failover = api.put("/v1/services/www.example.org/failover", json={"to": pattern}, headers=headers)
+    assert "at most 510" in failover.text

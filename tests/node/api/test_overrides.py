@@ -257,6 +257,7 @@ def test_scope(api: Api, scope: str, status: int) -> None:
         ("2001:db8::/32", "6"),
         ("192.0.2.0/99", ""),
         ("tag:", ""),
+        ("tag:rack[0-9]", ""),  # wide ranges of characters would take long to compile
     ],
 )
 def test_endpoint_patterns(pattern: str, meant: str) -> None:

@@ -13,8 +13,9 @@ from typing import Any
 import httpx
 import pytest
 from starlette.responses import Response
+from starlette.types import Message
 
-from node.api import client_time, dispatch
+from node.api import app, client_time, dispatch
 from node.api.http.http_types import Download
 from node.api.http.routes import find_route
 from node.api.loop_thread import LoopThread
@@ -233,6 +234,43 @@ def test_an_administrator_who_holds_back_the_body_loses_the_rights_too(
         return (await client.put(f"/v1/tokens/new{query}", content=body(), headers=headers)).status_code
 
     assert (401, False) == (api.run(ask), "new" in api.cluster.state.tokens)
+
+
+def test_a_token_that_is_revoked_while_it_waits_for_an_index_gets_no_backup(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def revoke(_index: int, _timeout_s: float) -> bool:
+        api.cluster.do(TOKEN.delete("thief"))
+        return True
+
+    api.cluster.do(TOKEN.put(ApiToken("thief", bytes.fromhex(digest_of("qdns_thief_1")), ("admin",))))
+    monkeypatch.setattr(api.context.cluster, "wait_applied", revoke)
+    # A step that is known to be quick runs without a thread, and so without the check that follows one.
+    monkeypatch.setattr(
+        client_time.QuickSteps, "run", lambda _self, _request, _step, work, _run: asyncio.sleep(0, work())
+    )
+    assert 401 == api.get("/v1/backup?min_index=1", headers=bearer("qdns_thief_1")).status_code
+
+
+def test_a_download_is_cut_off_when_its_token_is_revoked(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    messages: list[Message] = []
+
+    async def send(message: Message) -> None:
+        messages.append(message)
+        if message.get("body") == b"first":
+            api.cluster.do(TOKEN.delete("shop"))
+
+    async def ask() -> None:
+        headers = [(b"authorization", SHOP["Authorization"].encode())]
+        scope = {"type": "http", "method": "GET", "path": RRSETS, "query_string": b"", "headers": headers}
+        await app.ApiApp(api.settings, api.context)(scope, asyncio.Queue[Message]().get, send)
+
+    download = Download(lambda: iter([b"first", b"second"]), "text/plain", "zone", 1)
+    monkeypatch.setattr(find_route("GET", RRSETS)[0], "handler", lambda _context, _request: download)
+    monkeypatch.setattr(app, "CHUNK_BYTES", 1)
+    asyncio.run(ask())
+    # The response has no end, so the client cannot take a part for the whole file.
+    assert [(b"first", True)] == [(message["body"], message["more_body"]) for message in messages[1:]]
 
 
 @pytest.mark.parametrize(("scope", "status"), [("write", 200), ("write zone=example.com", 403)])

@@ -7,6 +7,7 @@ does not use dnspython: all nodes must agree on its result, whatever version of 
 import io
 import itertools
 import re
+import struct
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache, partial
@@ -559,7 +560,10 @@ class RecordReader(dns.tokenizer.Tokenizer):
             rest, auto_keys = address_hints.hide_auto_in_text(self.file.read())
             self.file = io.StringIO(rest)
         rdata = dns.rdata.from_text(dns.rdataclass.IN, _syntax_of(type_), self, origin, relativize=False)
-        wire = rdata.to_wire() or b""
+        try:
+            wire = rdata.to_wire() or b""
+        except (OverflowError, struct.error):  # dnspython does not check the altitude of a LOC
+            raise ValueError("a number is out of range") from None
         if isinstance(rdata, dns.rdtypes.ANY.LOC.LOC):
             # dnspython truncates the altitude: 0.29 m are 28.999... cm. It is the last field (RFC 1876 section 2).
             wire = wire[:-4] + (round(rdata.altitude) + _LOC_SEA_LEVEL_CM).to_bytes(4, "big")

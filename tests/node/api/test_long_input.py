@@ -375,3 +375,8 @@ def test_long_patterns_of_endpoints_are_refused(api: Api) -> None:
     assert "at most 510" in api.call("POST", "/v1/overrides", json=body, headers=headers).text
     failover = api.put("/v1/services/www.example.org/failover", json={"to": pattern}, headers=headers)
     assert "at most 510" in failover.text
+
+
+@pytest.mark.parametrize("altitude", ["inf", "1e30"])
+def test_huge_number_in_a_record_is_refused(api: Api, altitude: str) -> None:
+    assert 422 == api.put(FILE, content=f"a LOC 1 N 1 E {altitude}", headers=bearer(SECRET)).status_code

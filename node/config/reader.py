@@ -65,11 +65,11 @@ def load_source(
     own, node_source = _choose(draft, source, members, node, environ, in_file, needs_node=needs_node)
     rules.check_shared_paths(draft)
     root = draft.root = _with_environment(draft, localized(written, source.base, own.name), environ)
-    if file.credentials is not None:
-        secret = Secret(rrdnsd.CREDENTIALS, file.credentials)
-        root.tsig = [msgspec.structs.replace(key, secret=secret) for key in root.tsig]
+    inline_secret = None if file.credentials is None else Secret(rrdnsd.CREDENTIALS, file.credentials)
+    if inline_secret is not None:
+        root.tsig = [msgspec.structs.replace(key, secret=inline_secret) for key in root.tsig]
 
-    objects = _build_objects(draft, members, own, source.base, environ)
+    objects = _build_objects(draft, members, own, environ, inline_secret)
     diagnostics = _located(draft, source)
     sources = {source.name: source.text, **draft.sources}
     if draft.has_errors:
@@ -128,14 +128,19 @@ class _Objects(NamedTuple):
 
 
 def _build_objects(
-    draft: ConfigDraft, members: Sequence[Node], own: Node, base: Path, environ: Mapping[str, str]
+    draft: ConfigDraft, members: Sequence[Node], own: Node, environ: Mapping[str, str], inline: Secret | None
 ) -> _Objects:
-    """Build the objects, and check the rules that span several tables. Errors are added to the draft."""
+    """Build the objects, and check the rules that span several tables. Errors are added to the draft.
+
+    ``inline`` is the secret that rrdnsd's JSON has in place of a reference.
+    """
     zones = seed.build_zones(draft)
     services_with_paths = build_services(draft, members)
     services = [service for service, _ in services_with_paths]
     targets = seed.build_targets(draft, members)
-    tokens = localized(seed.read_push_tokens(draft, targets), base, own.name)
+    tokens = localized(seed.read_push_tokens(draft, targets), draft.base, own.name)
+    if inline is not None:
+        tokens = dict.fromkeys(tokens, inline)
     rules.check_dns(draft, members)
     rules.check_signing(draft)
     rules.check_classes(draft, services_with_paths)

@@ -62,8 +62,8 @@ class RootObject(Table, kw_only=True):
     nodes_protocol: Literal["http", "https"] = "http"
     probe_interval_ms: _INTERVAL = 1000
     services: list[ServiceObject]
-    update_method: Literal["nsupdate", "knsupdate"] = "nsupdate"
-    """Both mean RFC 2136, which quorumdns speaks itself."""
+    update_method: Literal["nsupdate", "knsupdate", "dynu"] = "nsupdate"
+    """The first two mean RFC 2136, which quorumdns speaks itself."""
     update_credentials: str = ""
     update_resolvers: list[str] = field(default_factory=list)
     enable_fail_open: bool = False
@@ -77,7 +77,7 @@ class ParsedFile:
 
     data: dict[str, Any]
     credentials: bytes | None = dataclasses.field(default=None, repr=False)
-    """The TSIG secret in the file; ``data`` refers to it."""
+    """The TSIG secret or the token in the file; ``data`` refers to it."""
     local_node: str = ""
     warnings: tuple[Diagnostic, ...] = ()
     comments: Mapping[str, str] = dataclasses.field(default_factory=dict)
@@ -92,12 +92,17 @@ def read(source: Source) -> ParsedFile:
     root = read_table(RootObject, data, findings, DocumentErrors())
     if root is None or findings.has_errors:
         _refuse(source, findings)
-    tsig = _tsig(root, findings)
+    if root.update_method == "dynu":
+        tsig, secret = [], root.update_credentials
+        if not secret:
+            findings.error(("update_credentials",), "for dynu this must be the API key", code="bad-secret")
+    else:
+        tsig, secret = _tsig(root, findings), root.update_credentials.rpartition(":")[2]
     if any(port_of(address) + RAFT_PORT_OFFSET > 65_535 for address in root.nodes):
         findings.error(("nodes",), f"Raft uses this port plus {RAFT_PORT_OFFSET}, which must be at most 65535")
     if findings.has_errors:
         _refuse(source, findings)
-    credentials = root.update_credentials.rpartition(":")[2].encode() if tsig else None
+    credentials = secret.encode() if root.update_credentials else None
     comments = {key: text for key, text in given.items() if key.startswith("_") and isinstance(text, str)}
     return ParsedFile(_data(root, tsig), credentials, root.local_node, tuple(_warnings(root, source)), comments)
 
@@ -131,10 +136,10 @@ def json_path(path: KeyPath) -> KeyPath:
             return ("services", number, "probe_interval_ms")
         case ("services", int(number), str(key), *_):
             return ("services", number, key)
+        case ("tsig", *_) | ("push", _, "token"):
+            return ("update_credentials",)
         case ("push", int(number), *_):
             return ("update_resolvers", number)
-        case ("tsig", *_):
-            return ("update_credentials",)
         case ("health", *_):
             return ("probe_interval_ms",)
         case ("log", *_):
@@ -193,6 +198,11 @@ def _tsig(root: RootObject, findings: Findings) -> list[dict[str, Any]]:
 
 
 def _data(root: RootObject, tsig: list[dict[str, Any]]) -> dict[str, Any]:
+    zones = list(dict.fromkeys(service.zone for service in root.services))
+    if root.update_method == "dynu":
+        push = [{"type": "dynu", "zones": zones, "token": CREDENTIALS}]
+    else:
+        push = [_push(server, zones, tsig) for server in root.update_resolvers]
     data: dict[str, Any] = {
         "cluster": {"name": "rrdnsd"},
         "nodes": [_node(number, address, root) for number, address in enumerate(root.nodes, start=1)],
@@ -205,14 +215,10 @@ def _data(root: RootObject, tsig: list[dict[str, Any]]) -> dict[str, Any]:
         },
         "services": [_service(service) for service in root.services],
         "log": {"level": _LOG_LEVELS[root.loglevel]},
+        "push": push if zones else [],
+        "tsig": tsig,
     }
-    zones = list(dict.fromkeys(service.zone for service in root.services))
-    push = [_push(server, zones, tsig) for server in root.update_resolvers if zones]
-    if push:
-        data["push"] = push
-    if tsig:
-        data["tsig"] = tsig
-    return data
+    return {section: value for section, value in data.items() if value}
 
 
 def _node(number: int, address: str, root: RootObject) -> dict[str, Any]:
@@ -255,6 +261,8 @@ def _warnings(root: RootObject, source: Source) -> list[Diagnostic]:
     ]
     if not root.api.enabled:
         texts.append(("api.enabled is false, but the API stays on: nodes and qdns use it", "api", ""))
+    if root.update_method == "dynu" and root.update_resolvers:
+        texts.append(("update_resolvers has no effect: the updates go to Dynu", "unused", ""))
     return [
         Diagnostic(text, code, source.name, suggestion=suggestion, level="warning")
         for text, code, suggestion in texts

@@ -68,8 +68,9 @@ def _check(source: Source, *, with_json: bool) -> None:
 def _with_references(parsed: ParsedFile, credentials_file: str) -> dict[str, Any]:
     """Replace secrets by references, and add the secrets that addresses outside loopback need."""
     data = dict(parsed.data)
-    if parsed.credentials is not None:
-        data["tsig"] = [{**key, "secret": f"file:{credentials_file}"} for key in data["tsig"]]
+    for section, key in (("tsig", "secret"), ("push", "token")):
+        if any(key in table for table in data.get(section, ())):
+            data[section] = [{**table, key: f"file:{credentials_file}"} for table in data[section]]
     if not all(is_loopback(host_of(node["raft"])) for node in data["nodes"]):
         data["cluster"] = {**data["cluster"], "secret": "env:QDNS_RAFT_SECRET"}
         data["api"] = {"tokens": [{"name": "admin", "token": "env:QDNS_ADMIN_TOKEN"}]}

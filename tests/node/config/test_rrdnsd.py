@@ -1,20 +1,32 @@
 """Configuration files of rrdnsd (JSON)."""
 
+import asyncio
+import contextlib
 import json
 from pathlib import Path
+from unittest import mock
 
 import pytest
 import tomli
 
+from node.cluster.cluster_tables import token_key
 from node.config.errors import ConfigError, path_text
 from node.config.origin import dump_with_origin
 from node.config.parse import read
 from node.config.reader import load, loads
 from node.config.rrdnsd_convert import convert
 from node.health.check import Check
+from node.push.clients import create_client
+from node.push.delivery import DeliveryOptions, deliver
+from node.push.desired_rrsets import DesiredRRset, ZonePlan
+from node.push.providers.dynu import Dynu
+from node.push.settings import PusherSettings
+from tests.node.push.fakes import FakeDynu
+from tests.node.push.memory_target import WWW, A, addresses, replaced_or_raise
 from tests.support.secrets import CLUSTER_SECRET
 
 SEED = Path(__file__).parent / "data" / "rrdnsd.json"
+SERVICE = json.loads(SEED.read_text())["services"][0]
 
 
 @pytest.fixture
@@ -91,6 +103,67 @@ def test_credentials_become_tsig_key(write_with, credentials, name, algorithm):
     assert "c2VjcmV0" not in repr((config, origins))
 
 
+@pytest.mark.parametrize("is_converted", [False, True])
+def test_dynu(write_with, tmp_path, is_converted):
+    fake = FakeDynu()
+    fake.header = ("API-Key", "key:with-a-colon")
+    service = SERVICE | {"fqdn": "www.example.org", "zone": "example.org"}
+    path = write_with(update_method="dynu", update_credentials="key:with-a-colon", services=[service])
+    if is_converted:
+        converted = convert(read(path))
+        assert "with-a-colon" not in converted.text
+        (tmp_path / "update-credentials").touch(0o600)
+        (tmp_path / "update-credentials").write_bytes(converted.credentials)
+        path = tmp_path / "cluster.toml"
+        path.write_text(converted.text)
+    config = load(path, {"LOCAL_NODE": "127.0.0.1:3333"})
+    assert "with-a-colon" not in repr((config, dump_with_origin(config, {})))
+    assert is_converted or any("update_resolvers has no effect" in each.message for each in config.warnings)
+    (target,) = config.targets
+    plan = ZonePlan(target.zones[0], (DesiredRRset(WWW, A, 5, addresses("192.0.2.1"), addresses("192.0.2.1")),))
+    settings = PusherSettings(tokens={token_key(target): config.push_tokens[target.name].read_text({})})
+
+    async def always_current():
+        pass
+
+    async def push():
+        with contextlib.closing(create_client(target, settings)) as client:
+            replaced_or_raise(await deliver(client, plan, DeliveryOptions(plan=1), always_current))
+
+    with fake.running() as url, mock.patch.object(Dynu, "url", url):
+        asyncio.run(push())
+    assert ["192.0.2.1"] == list(fake.rrsets["www.example.org", "A"][1])
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"update_method": "nsupdate", "update_credentials": None},
+        {"update_method": "dynu", "update_credentials": "key", "update_resolvers": None},
+        {"update_method": "dynu", "update_credentials": "key", "update_resolvers": [], "services": []},
+        {"nodes": ["127.0.0.1:3333"]},
+        {"nodes": ["[::1]:3333"], "local_node": "[::1]:3333"},
+        {"nodes_protocol": "https"},
+        {"probe_interval_ms": None, "services": [SERVICE | {"probe_interval_ms": 5000}]},
+        {"enable_fail_open": False, "api": {"enabled": True}},
+        *({"loglevel": level} for level in ("trace", "debug", "info", "warn", "error", "off")),
+        {"services": [SERVICE | {"ipaddrs": ["127.0.0.1", "::1"]}]},
+        {"services": [SERVICE | {"ipaddrs": ["127.0.0.1"]}], "enable_fail_open": True},
+        {"services": [SERVICE, SERVICE | {"fqdn": "WWW.rrdnsd.test.", "zone": "rrdnsd.test."}]},
+        *(
+            {"services": [SERVICE | {"healthcheck": url}]}
+            for url in ("http://{}", "https://{}/health?full=1", "http://{}:80/{id}", "tcp://{}:5432")
+        ),
+    ],
+    ids=str,
+)
+def test_documented_values(write_with, keys):
+    path = write_with(**keys)
+    config = load(path, {})
+    assert len(keys.get("services", [SERVICE])) == len(config.services)
+    assert convert(read(path))
+
+
 def test_errors_do_not_show_credentials(write_with):
     path = write_with(update_credentials="hunter2")
     with pytest.raises(ConfigError) as caught:
@@ -100,7 +173,7 @@ def test_errors_do_not_show_credentials(write_with):
 
 
 def test_optional_keys(write_with):
-    service = json.loads(SEED.read_text())["services"][0] | {"probe_interval_ms": 5000}
+    service = SERVICE | {"probe_interval_ms": 5000}
     config = load(
         write_with(services=[service], enable_fail_open=True, loglevel="warn", api={"enabled": False}), {}
     )
@@ -125,7 +198,12 @@ def test_comment_keys_are_ignored(write_with):
         ({"conf_version": 2}, "conf_version", "2 is not allowed here"),
         ({"conf_version": None}, "conf_version", 'missing required key "conf_version"'),
         ({"nodse": []}, "nodse", 'unknown key "nodse"'),
-        ({"update_method": "dynu"}, "update_method", '"dynu" is not allowed here'),
+        ({"update_method": "gandi"}, "update_method", '"gandi" is not allowed here'),
+        ({"nodes": ["127.0.0.1:3333", "127.0.0.1:3333"]}, "nodes[1]", "another node"),
+        ({"services": [SERVICE, SERVICE | {"fqdn": "RRDNSD.test."}]}, "services[1].fqdn", "another service"),
+        ({"services": [SERVICE | {"zone": "other.test"}]}, "services[0].zone", "not inside the zone"),
+        ({"services": [SERVICE | {"ipaddrs": ["::1", "::0001"]}]}, "services[0].ipaddrs[1]", "already"),
+        ({"update_method": "dynu"}, "update_credentials", "must be the API key"),
         ({"nodes": ["127.0.0.1"]}, "nodes[0]", "has no port"),
         ({"nodes": ["127.0.0.1:65000"]}, "nodes", "must be at most 65535"),
         ({"nodes": ["10.0.0.1:3333"], "local_node": "10.0.0.1:3333"}, "nodes[0]", "secret is required"),
@@ -142,13 +220,13 @@ def test_errors_have_json_path(write_with, keys, path, fragment):
 
 
 def test_host_name_becomes_an_endpoint(write_with):
-    service = json.loads(SEED.read_text())["services"][0] | {"ipaddrs": ["127.0.0.1", "LB.example.net."]}
+    service = SERVICE | {"ipaddrs": ["127.0.0.1", "LB.example.net."]}
     config = load(write_with(services=[service]), {"LOCAL_NODE": "127.0.0.1:3334"})
     assert ["127.0.0.1", "lb.example.net"] == [endpoint.key for endpoint in config.services[0].endpoints]
 
 
 def test_error_after_conversion_has_position(write_with):
-    service = json.loads(SEED.read_text())["services"][0] | {"ipaddrs": ["127.0.0.1", "127.0.0.300"]}
+    service = SERVICE | {"ipaddrs": ["127.0.0.1", "127.0.0.300"]}
     path = write_with(services=[service])
     line = next(n for n, each in enumerate(path.read_text().split("\n"), 1) if "127.0.0.300" in each)
     (error,) = errors_in(path)

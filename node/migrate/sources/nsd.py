@@ -135,9 +135,10 @@ def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
     zone_list = next((candidate for candidate in candidates if candidate.is_file()), None)
     added = [] if zone_list is None or not server.patterns else list(_iter_added_zones(server, zone_list))
     if zone_list is None and server.patterns:
-        yield Skipped(
-            str(candidates[0]), "it is missing: copy it if you use nsd-control addzone", is_error=False
-        )
+        # NSD creates the list with the first added zone, so a server with other primary zones may have none.
+        has_primary_zones = any(not _value(settings, "request-xfr") for settings in server.zones)
+        reason = "it is missing: copy it if you use nsd-control addzone"
+        yield Skipped(str(candidates[0]), reason, is_error=not has_primary_zones)
     for settings in server.zones + added:
         name = source.plain_name(_value(settings, "name"))
         if options.wants(name):

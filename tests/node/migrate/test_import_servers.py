@@ -7,6 +7,8 @@ import pytest
 from node.cli.errors import Failure
 from node.migrate.sources.detect import read_source
 from node.migrate.sources.source import RESTRICTED, SIGNED, UNREAD_SETTINGS, Skipped, SourceOptions, SourceZone
+from tests.node.cli.conftest import RunCommands
+from tests.support.import_sources import HEAD, write
 
 ZONE = "@ 3600 IN SOA ns1 host 7 3600 600 604800 60\n@ 3600 IN NS ns1\n"
 PRIMARY = 'zone a.test { type master; file "db"; };\n'
@@ -91,3 +93,10 @@ def test_updates_in_the_journal_of_knot() -> None:
     acl = "acl:\n  - id: dhcp\n    action: [transfer, update]\n"
     text = f"{acl}zone:\n  - domain: a.test\n    file: db\n    acl: dhcp\n    zonefile-sync: -1\n"
     assert ["knot.conf, line 8"] == [loss.place for loss in read_zone("knot.conf", text).losses]
+
+
+@pytest.mark.parametrize(("zones", "code"), [("", 3), ("zone:\n  name: a.test\n  zonefile: a\n", 0)])
+def test_nsd_without_its_zone_list(run_commands: RunCommands, zones: str, code: int) -> None:
+    write({"nsd.conf": f"server:\n  zonelistfile: gone\npattern:\n  name: all\n{zones}", "a": HEAD})
+    (result,) = run_commands("import nsd.conf --yes")
+    assert (code, True) == (result.code, "it is missing" in result.out), result

@@ -10,3 +10,5 @@ OUTER_COMMANDS = {
 """Entries of ``node.cli.main.SECTIONS``."""
 ETCD_IMPORT = "node.migrate.etcd_import:import_tree"
 """The function behind ``qdns zone import --etcd``."""
+OTHER_FORMAT_IMPORT = "node.migrate.import_zones:import_other_format"
+"""The function behind ``qdns zone import`` for a file that is not a plain zone file."""

@@ -13,6 +13,7 @@ import msgspec
 from node.health.selection import SERVICE_TYPES
 from node.imports.errors import ImportRefused
 from node.imports.keys import without_signatures
+from node.imports.name_servers import with_nameservers
 from node.responses.imports import ImportReport
 from node.responses.plans import AnswerChange
 from node.state.apply.quotas import find_excess, zone_size
@@ -22,6 +23,7 @@ from node.state.memory import MEMORY_HINT, SIGNED_FACTOR, MemoryUse, data_bytes,
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
+from node.state.name_servers import zone_name_servers
 from node.state.quota_limits import limits_of, zone_limits
 from node.state.state import State, ZoneSigning, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
@@ -48,6 +50,7 @@ _LARGE_IMPORT_BYTES = 5_000_000
 _PAUSE_S = 0.0005
 
 _UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
+_NO_DEFAULT_SERVERS = "the cluster has no default name servers yet: create the zone first, then import it"
 TRIED_CHANGES_MAX = 100_000
 """A preview runs an import of up to this number of RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
 _UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; the import may still be refused"
@@ -213,10 +216,12 @@ def plan_file(
     default_servers: tuple[Name, ...],
     *,
     shows_lines: bool = True,
+    replaces_servers: bool = False,
 ) -> ImportPlan:
     """Read a zone file and compare it with the zone. Raises ``ImportRefused`` with every bad line.
 
     A new zone gets ``default_servers`` if the file has no NS records. Without ``shows_lines`` the findings do not name lines.
+    With ``replaces_servers`` the name servers in the file do not count.
     """
     if find_cloudflare_zone(open_text(file).read(HEADER_CHARACTERS)) is not None:
         detail = "the file is a Cloudflare export, whose TTLs and comments have special meanings"
@@ -241,7 +246,10 @@ def plan_file(
         raise ImportRefused("invalid", "the file contains no records")
     rrsets = contents.rrsets
     is_new_without_servers = apex not in state.zones and (apex, NS) not in contents.places
-    if is_new_without_servers and default_servers:
+    notes: list[str] = []
+    if replaces_servers:
+        rrsets, notes = _with_cluster_servers(state, apex, rrsets, default_servers)
+    elif is_new_without_servers and default_servers:
         rrsets = (*rrsets, make_rrset(apex, NS, default_ttl(state, apex), default_servers))
     key_warnings: list[str] = []
     if apex in state.signing:
@@ -249,9 +257,26 @@ def plan_file(
     _require_quota(state, apex, sum(len(rrset.rdatas) for rrset in rrsets if rrset.type not in GENERATED_TYPES))
     findings = _findings(contents, rrsets, apex, is_signed_here=apex in state.signing, shows_lines=shows_lines)
     free_gradually(contents.places, pause)
-    plan = _plan(state, apex, rrsets, (*key_warnings, *findings))
+    plan = _plan(state, apex, rrsets, (*notes, *key_warnings, *findings))
     generated.add_plan(plan)
     return plan
+
+
+def _with_cluster_servers(
+    state: State, apex: Name, rrsets: tuple[RRset, ...], default_servers: tuple[Name, ...]
+) -> tuple[tuple[RRset, ...], list[str]]:
+    """Return the RRsets with the zone's present or default name servers, and a note. Raises ``ImportRefused``."""
+    zone = state.zones.get(apex)
+    servers = default_servers if zone is None else zone_name_servers(state, apex)
+    if not servers:
+        raise ImportRefused("invalid", _NO_DEFAULT_SERVERS)
+    rrsets = tuple(with_nameservers(rrsets, apex, servers))
+    if zone is not None:
+        # Name servers inside the zone cannot be found without their addresses, which the provider does not know.
+        unlisted = {*servers} - {rrset.name for rrset in rrsets} - {*state.services, *zone.aliases}
+        addresses = (zone.get(server, type_) for server in sorted(unlisted) for type_ in (A, AAAA))
+        rrsets += tuple(filter(None, addresses))
+    return rrsets, [f"the name servers will be {', '.join(map(plain, servers))}"]
 
 
 def _findings(

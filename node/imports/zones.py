@@ -44,6 +44,8 @@ class ZoneFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """In the form of ``[[services]]``. They replace those of an earlier import."""
     classes: Annotated[list[dict[str, Any]], Meta(max_length=CLASSES_MAX)] = []
     """The client classes that the zone needs, in the form of ``[[classes]]`` without ``networks``."""
+    replace_nameservers: bool = False
+    """Whether the zone keeps its name servers, or gets the default ones, in place of those in the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +96,7 @@ class ZonesPlanner:
                 self._generated,
                 self._default_servers(apex),
                 shows_lines=False,
+                replaces_servers=given.replace_nameservers,
             )
             plan = _add_services(
                 self._services, _follow_serial(self._state, records), given, self._service_names

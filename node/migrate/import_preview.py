@@ -7,6 +7,7 @@ from node.cli.errors import usage
 from node.cli.output import Json
 from node.cli.zone_files import FILE_BYTES_MAX
 from node.health.service import Service, service_problem
+from node.imports.name_servers import with_nameservers
 from node.migrate.sources.providers import is_private_soa, is_provider_server
 from node.migrate.sources.source import RESTRICTED, SIGNED, Loss, Skipped, SourceZone
 from node.responses.imports import ImportReport
@@ -23,7 +24,7 @@ from node.zone.files.zone_file import (
 )
 from node.zone.files.zone_file_outline import iter_included_files, outline
 from node.zone.name import BadName, Name, from_text, is_wildcard, plain, to_text
-from node.zone.rrset import DS, NS, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset, type_from_text, type_to_text
+from node.zone.rrset import DS, NS, RRSIG, SIGNING_STATE, SOA, RRset, type_from_text, type_to_text
 
 PROBLEMS_MAX = 100_000
 """After this number of invalid records, the rest of a zone is not read."""
@@ -61,6 +62,13 @@ class Preview:
     """The commands that load the networks of locations."""
     missing_maps: list[str] = field(default_factory=list)
     """The maps of ``commands`` that the cluster lacks, or has without one of their classes."""
+    with_cluster_servers: set[str] = field(default_factory=set)
+    """The zones in which the cluster replaces a provider's name servers with its own."""
+
+    def zone_file(self, zone: str) -> Json:
+        """Return the fields of a zone's ``ZoneFile``."""
+        fields = {"zone": zone, "file": self.files[zone], **_routing_of(self.sources[zone])}
+        return fields | {"replace_nameservers": zone in self.with_cluster_servers}
 
     def add_note(self, subject: str, text: str) -> None:
         subjects = self.notes.setdefault(text, [])
@@ -100,7 +108,7 @@ def read_zones(
             if text is not None:
                 preview.files[name] = text
                 size += len(text)
-        elif text != preview.files.get(name) or routing_of(zone) != routing_of(preview.sources[name]):
+        elif text != preview.files.get(name) or _routing_of(zone) != _routing_of(preview.sources[name]):
             # One of them may be an old copy, and nothing says which.
             preview.files.pop(name, None)
             preview.skipped.append(Skipped(name, f"{places[name]} and {place} differ: import one of them"))
@@ -120,7 +128,7 @@ def read_zones(
     return preview
 
 
-def routing_of(zone: SourceZone) -> Json:
+def _routing_of(zone: SourceZone) -> Json:
     return {"services": [service.table for service in zone.services], "classes": zone.classes}
 
 
@@ -210,7 +218,12 @@ def _convert(
     if not rrsets and not zone.services:  # with --ns, it would replace all records of the zone
         preview.skipped.append(Skipped(name, "it has no records"))
         return None
-    rrsets, notes = _adapt_apex(rrsets, apex, nameservers)
+    # Name servers that are not the provider's were put into its export on purpose.
+    if zone.is_provider_export and not nameservers and (not servers or any(map(is_provider_server, servers))):
+        preview.with_cluster_servers.add(name)
+        notes = []
+    else:
+        rrsets, notes = _adapt_apex(rrsets, apex, nameservers)
     if zone.is_name_guessed:
         notes.append(_GUESSED)
     for note in (*notes, *zone.notes):
@@ -229,7 +242,7 @@ def _adapt_apex(rrsets: list[RRset], apex: Name, nameservers: tuple[str, ...]) -
         rrsets = [rrset for rrset in rrsets if rrset is not at_apex[SIGNING_STATE]]
         notes.append(_SIGNING_STATE)
     if nameservers:
-        return list(_with_nameservers(rrsets, apex, nameservers)), notes
+        return list(with_nameservers(rrsets, apex, [*map(from_text, nameservers)])), notes
     if NS not in at_apex:
         notes.append(_NO_NAMESERVERS)
     elif any(
@@ -277,25 +290,6 @@ def _place_of(position: ZoneFilePosition, zone: SourceZone, lines: list[str]) ->
     if zone.place:
         return str(position)
     return lines[position.line - 1][:RECORD_CHARACTERS_MAX]
-
-
-def _with_nameservers(rrsets: Iterable[RRset], apex: Name, nameservers: tuple[str, ...]) -> Iterator[RRset]:
-    """Replace the zone's NS records and the primary server in its SOA record."""
-    names: list[bytes] = [from_text(name) for name in nameservers]
-    ttl = 86_400
-    for rrset in rrsets:
-        if rrset.name != apex or rrset.type not in (NS, SOA):
-            yield rrset
-        elif rrset.type == SOA:
-            # The data begins with the name of the primary server: labels after their lengths, up to a zero.
-            rdata = rrset.rdatas[0]
-            end = 0
-            while rdata[end]:
-                end += 1 + rdata[end]
-            yield make_rrset(apex, SOA, rrset.ttl, [names[0] + rdata[end + 1 :]])
-        else:
-            ttl = rrset.ttl
-    yield make_rrset(apex, NS, ttl, names)
 
 
 def add_shadowed(preview: Preview, name: str, shadowed: list[str]) -> None:

@@ -8,6 +8,13 @@ from pathlib import Path
 
 SOA = "ns1.example.net. host.example.net. 7 3600 600 604800 60"
 HEAD = f"$TTL 300\n@ SOA {SOA}\n@ NS ns1.example.net.\n"
+CLOUDFLARE_EXPORT = """\
+;; Domain:     new.test.
+;; Exported:   2026-11-05 23:01:03
+new.test 3600 IN SOA ada.ns.cloudflare.com. dns.cloudflare.com. 1 10000 2400 604800 3600
+new.test. 86400 IN NS ada.ns.cloudflare.com.
+www.new.test. 1 IN A 192.0.2.1 ; cf_tags=cf-proxied:false
+"""
 
 
 def write(files: dict[str, str]) -> None:

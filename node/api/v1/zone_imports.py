@@ -63,7 +63,8 @@ async def put_files(context: ApiContext, request: Request) -> Response:
     """Replace many zones with zone files at once.
 
     Each line is a JSON object with ``zone``, ``file`` and perhaps ``if_serial``, ``accepted_conflicts``,
-    ``services`` and ``classes``. Services of an earlier import are deleted if the line lacks them.
+    ``services`` and ``classes``. Services of an earlier import are deleted if the line lacks them. With
+    ``replace_nameservers``, a zone keeps its name servers, and a new one gets the default ones.
     """
     async with zone_files.import_slot(context, request):
         is_dry_run = bool(read_flag(request, "dry_run"))

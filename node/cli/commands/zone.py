@@ -25,8 +25,8 @@ from node.cli.decoding import as_sent, decode, decode_result
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine.atomic_files import is_standard_output, replacing, unwritable
 from node.cli.main import Command, Group
-from node.cli.options import Seconds, client_options, combine_options, complete_zones
-from node.cli.outer_commands import ETCD_IMPORT
+from node.cli.options import Seconds, accept_loss_option, client_options, combine_options, complete_zones
+from node.cli.outer_commands import ETCD_IMPORT, OTHER_FORMAT_IMPORT
 from node.cli.output import Column, Json, Printer, field_column, report
 from node.cli.session import Session
 from node.cli.spec_options import require_changes
@@ -67,12 +67,10 @@ zone_option = click.option("--zone", "zone", metavar="ZONE", help="Zone name ($O
 @click.argument("what", metavar="[ZONE] FILE", nargs=-1)
 @zone_option
 @click.option("--etcd", metavar="URL|FILE", help="URL of an etcd v2 API with HelixDNS data, or a dump of it.")
+@accept_loss_option
 @write_options
 def import_zone(
-    session: Session,
-    what: tuple[str, ...],
-    zone: str | None,
-    etcd: str | None,
+    session: Session, what: tuple[str, ...], zone: str | None, etcd: str | None, accept_loss: bool
 ) -> None:
     """Replace a zone with a zone file.
 
@@ -81,15 +79,18 @@ def import_zone(
 
     A missing zone is created with the SOA and NS records of the file. $INCLUDE reads files in the directory of
     the zone file and below it. qdns import takes several zones.
+
+    Other formats, such as an export of Cloudflare or Route 53, are imported as by qdns import. So is every file with
+    --accept-loss.
     """
     if etcd is not None:
-        if what:
-            raise usage("--etcd cannot be combined with FILE", _IMPORT.splitlines()[-1])
+        if what or accept_loss:
+            raise usage("--etcd cannot be combined with FILE or --accept-loss", _IMPORT.splitlines()[-1])
         pkgutil.resolve_name(ETCD_IMPORT)(session, etcd, zone)
         return
     if any(Path(name).is_dir() for name in what) or len(_files(what, zone)) > 1:
         raise usage("specify one zone file", "qdns import FOLDER")
-    _import_all(session, what, zone)
+    _import_all(session, what, zone, accept_loss=accept_loss)
 
 
 @click.command("diff", cls=Command, example="qdns zone diff example.org ./example.org.zone")
@@ -102,17 +103,20 @@ def diff_zone(session: Session, what: tuple[str, ...], zone: str | None) -> None
     Exit code 12 if they differ.
     """
     session.settings.dry_run = True
-    _import_all(session, what, zone)
+    _import_all(session, what, zone, accept_loss=False)
 
 
-def _import_all(session: Session, what: tuple[str, ...], zone: str | None) -> None:
+def _import_all(session: Session, what: tuple[str, ...], zone: str | None, *, accept_loss: bool) -> None:
     """Import or compare all files. Raises ``Failure``."""
 
     def import_file(path: Path, given: str | None) -> None:
-        text = read_text(path)
-        name = zone_of(path, text, given, warns=True)
-        whole = _with_includes(session, path, text, name)
-        import_text(session, name, path, whole)
+        code = pkgutil.resolve_name(OTHER_FORMAT_IMPORT)(session, path, given, accept_loss=accept_loss)
+        if code is None:
+            text = read_text(path)
+            name = zone_of(path, text, given, warns=True)
+            import_text(session, name, path, _with_includes(session, path, text, name))
+        elif code != ExitCode.DONE:
+            raise click.exceptions.Exit(code)
 
     _for_each(_files(what, zone), import_file)
 

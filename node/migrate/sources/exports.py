@@ -37,9 +37,9 @@ def read_export(
         return Skipped(str(path), "the transfer is not complete: run dig again")
     try:
         if route53.is_listing(text):
-            return route53.read_listing(path, text, options.health_checks)
+            return replace(route53.read_listing(path, text, options.health_checks), is_provider_export=True)
         if cloudflare.is_export(text):
-            return cloudflare.read_export(path, text, given)
+            return replace(cloudflare.read_export(path, text, given), is_provider_export=True)
         named = given or outline(text, include).zone
         name = zone_of(path, text, named)
     except Failure as failure:

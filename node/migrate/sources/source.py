@@ -81,6 +81,8 @@ class SourceZone:
     dialect: Dialect = Dialect.BIND
     default_ttl: int = 5
     """Seconds for records without a TTL, unless the dialect takes one from the file."""
+    is_provider_export: bool = False
+    """Whether the format is that of a hosted provider, whose name servers the zone is about to leave."""
     reads_health_checks: bool = False
     """Whether --health-checks applies to this format."""
     services: tuple[SourceService, ...] = ()

@@ -18,6 +18,7 @@ from node.migrate import import_preview, upload
 from node.migrate.sources import exports, route53
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
+from node.state.name_servers import zone_name_servers
 from node.util.capacity import Holder
 from node.util.processor_time import TimeAccount
 from node.zone.name import from_text
@@ -25,7 +26,7 @@ from node.zone.rrset import A
 from tests.node.api.conftest import Api
 from tests.support.api.forms import fields, send
 from tests.support.api.previews import commit
-from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, listing, record_set
+from tests.support.import_sources import CLOUDFLARE_EXPORT, HEAD, UNSUPPORTED_FILES, listing, record_set
 
 APEX, WWW = from_text("new.test"), from_text("www.new.test")
 FORM = {"name": "new.test", "new_nameservers": "ns1.example.net"}
@@ -61,6 +62,18 @@ FILES = {
 def test_format(api: Api, kind: str) -> None:
     assert 303 == send(api, "/new-zone", **FORM, file=FILES[kind], step="commit").status_code
     assert (bytes((192, 0, 2, 1)),) == api.cluster.state.zones[APEX].get(WWW, A).rdatas
+
+
+def test_export_gets_default_name_servers(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    servers = (from_text("ns1.example.net"),)
+    monkeypatch.setattr("node.api.context.default_name_servers", lambda *_: servers)
+    commit(api, "/new-zone", "name servers will be ns1.example.net", name="new.test", file=CLOUDFLARE_EXPORT)
+    assert servers == zone_name_servers(api.cluster.state, APEX)
+
+
+def test_export_is_not_taken_for_a_zone_file_by_the_api(api: Api) -> None:
+    response = api.call("PUT", "/v1/zones/new.test/file", content=CLOUDFLARE_EXPORT.encode())
+    assert "is a Cloudflare export" in response.text
 
 
 def test_weights_become_a_service(api: Api) -> None:

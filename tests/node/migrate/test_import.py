@@ -159,7 +159,6 @@ def test_zone_that_the_source_lacks(run_commands: RunCommands) -> None:
     [
         (f"{ZONE}@ WINS L2 C900 ( 192.0.2.9 )\n", "6: WINS is left out"),
         (f"{ZONE}@ WINS L2 C900 ( 192.0.2.9 )\n$INCLUDE empty\n", "line 6: WINS is left out"),
-        (f";; Domain: new.test.\n;; Exported: 2026-01-01\n{ZONE}", "Cloudflare export"),
     ],
 )
 def test_zone_import_refuses_losses(

@@ -1,0 +1,97 @@
+"""The name servers of a provider's export, and other formats in ``qdns zone import``."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from node.state.name_servers import zone_name_servers
+from node.zone.name import from_text, plain
+from node.zone.rrset import SOA, A
+from tests.node.api.conftest import FakeCluster
+from tests.node.cli.conftest import RunCommands
+from tests.support.import_sources import CLOUDFLARE_EXPORT, HEAD, UNSUPPORTED_FILES, record_set, write
+
+APEX = from_text("new.test")
+ROUTE53 = [
+    record_set("new.test.", "SOA", "ns-7.awsdns-07.com. hostmaster.amazon.com. 1 7200 900 1209600 86400"),
+    record_set("new.test.", "NS", "ns-7.awsdns-07.com."),
+]
+EXPORTS = {"cloudflare": CLOUDFLARE_EXPORT, "route53": json.dumps({"ResourceRecordSets": ROUTE53})}
+SET_DEFAULT = (
+    "zone create servers.test --ns ns1.example.net --ns ns2.example.net",
+    "settings set --nameservers-from servers.test",
+)
+
+
+def servers_of(cluster: FakeCluster) -> list[str]:
+    return [plain(name) for name in zone_name_servers(cluster.state, APEX)]
+
+
+@pytest.mark.parametrize("command", ["import", "zone import", "zone import new.test"])
+@pytest.mark.parametrize("provider", EXPORTS)
+def test_export_gets_default_name_servers(
+    run_commands: RunCommands, cluster: FakeCluster, provider: str, command: str
+) -> None:
+    write({"export": EXPORTS[provider]})
+    *_, preview, done, again = run_commands(
+        *SET_DEFAULT, f"{command} export --dry-run", f"{command} export --yes", "zone diff export"
+    )
+    assert (12, 0, 0) == (preview.code, done.code, again.code), (preview, done, again)
+    assert "# the name servers will be ns1.example.net, ns2.example.net: new.test" in preview.out
+    assert "undo: " in done.out
+    assert ["ns1.example.net", "ns2.example.net"] == servers_of(cluster)
+    assert cluster.state.zones[APEX].get(APEX, SOA).rdatas[0].startswith(from_text("ns1.example.net"))
+
+
+def test_zone_keeps_its_name_servers_and_their_addresses(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    write(
+        {"export": CLOUDFLARE_EXPORT, "own": HEAD.replace("NS ns1.example.net.", "NS ns") + "ns A 192.0.2.53"}
+    )
+    results = run_commands(*SET_DEFAULT, "zone import new.test own --yes", "import export --yes")
+    assert [0, 0, 0, 0] == [result.code for result in results], results
+    assert ["ns.new.test"] == servers_of(cluster)
+    assert cluster.state.zones[APEX].get(from_text("ns.new.test"), A)
+
+
+@pytest.mark.parametrize(
+    ("text", "option"),
+    [
+        (CLOUDFLARE_EXPORT, "--ns ns.example.com"),
+        (CLOUDFLARE_EXPORT.replace("NS ada.ns.cloudflare.com", "NS ns.example.com"), ""),
+    ],
+    ids=["option", "edited"],
+)
+def test_chosen_name_servers_win(
+    run_commands: RunCommands, cluster: FakeCluster, text: str, option: str
+) -> None:
+    write({"export": text})
+    run_commands(*SET_DEFAULT, f"import export --yes {option}")
+    assert ["ns.example.com"] == servers_of(cluster)
+
+
+def test_export_is_refused_without_default_name_servers(run_commands: RunCommands) -> None:
+    write({"export": CLOUDFLARE_EXPORT})
+    (result,) = run_commands("import export --yes")
+    assert (3, True) == (result.code, "create the zone first" in result.out), result
+
+
+@pytest.mark.parametrize(
+    "text", [CLOUDFLARE_EXPORT.replace(":false", ":true"), f"{HEAD}@ WINS L2 C900 ( 192.0.2.9 )\n"]
+)
+def test_zone_import_needs_losses_accepted(run_commands: RunCommands, cluster: FakeCluster, text: str) -> None:
+    write({"new.test.zone": text})
+    *_, refused = run_commands(*SET_DEFAULT, "zone import new.test.zone --yes")
+    assert (3, True, False) == (refused.code, "--accept-loss" in refused.err, APEX in cluster.state.zones)
+    (done,) = run_commands("zone import new.test.zone --yes --accept-loss")
+    assert (0, True) == (done.code, APEX in cluster.state.zones)
+
+
+@pytest.mark.parametrize("name", UNSUPPORTED_FILES)
+def test_zone_import_has_advice_for_unsupported_formats(run_commands: RunCommands, name: str) -> None:
+    content, advice = UNSUPPORTED_FILES[name]
+    Path(name).write_bytes(content)
+    (result,) = run_commands(f"zone import {name} --yes")
+    assert (3, True) == (result.code, advice in result.out), result

@@ -21,4 +21,4 @@ def with_nameservers(rrsets: Iterable[RRset], apex: Name, names: Sequence[Name])
             yield make_rrset(apex, SOA, rrset.ttl, [names[0] + rdata[end + 1 :]])
         else:
             ttl = rrset.ttl
-    yield make_rrset(apex, NS, ttl, names)
+    yield make_rrset(apex, NS, ttl, tuple(names))

@@ -221,7 +221,7 @@ def _convert(
     # Name servers that are not the provider's were put into its export on purpose.
     if zone.is_provider_export and not nameservers and (not servers or any(map(is_provider_server, servers))):
         preview.with_cluster_servers.add(name)
-        notes = []
+        notes: list[str] = []
     else:
         rrsets, notes = _adapt_apex(rrsets, apex, nameservers)
     if zone.is_name_guessed:

@@ -156,9 +156,8 @@ class GeneratedRecords:
 
     def __init__(self, state: State, client: str | None, memory: MemoryUse) -> None:
         self._state, self._client, self._memory = state, client, memory
-        self._planned_bytes = 0
         self._by_zone: Counter[Name] = Counter()
-        self._total = 0
+        self._total = self._planned_bytes = 0
 
     def allowance(self, zone: Name) -> int:
         """Return the most records that ``add`` accepts in a request for one zone."""

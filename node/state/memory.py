@@ -8,21 +8,24 @@ Nothing here decides the result of a log entry, so the figures may change withou
 """
 
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from node.state.apply.classes import find_class_rrset
+from node.state.model import class_types, secondary_types
 from node.state.model.command import BatchCommand, ChangeZone, Command, PutService, PutZone, StageImport
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, SignZone
-from node.state.model.secondary_types import FinishRefresh
 from node.state.state import Changed, State
 from node.zone.name import Name
 from node.zone.rrset import RRset
 from node.zone.zone import Zone, measure_rrsets
 
 BASE_BYTES = 150_000_000
-"""An idle node, with a reserve for its log, histories and requests."""
+"""An idle node, with a reserve for its log, its audit log and requests."""
 ZONE_BYTES = 5_000
 SERVICE_BYTES = 20_000
+HISTORY_BYTES = 300
+"""For each RRset in the history of a zone. A change of one RRset puts four there, with the SOA."""
 SIGNED_FACTOR = 3
 """Signing adds two RRsets to a name: the signatures, and the NSEC or NSEC3 record."""
 MEMORY_HINT = "delete zones or records, or give the nodes more memory and restart them"
@@ -55,7 +58,8 @@ class MemoryEstimate:
 
     def __init__(self) -> None:
         self._by_zone: dict[Name, int] = {}
-        self._copies_bytes = 0
+        self._copy_bytes = self._class_bytes = 0
+        self._class_rrsets: object = None
         self._bytes = self.needed_bytes = BASE_BYTES
 
     def state_changed(self, state: State, changed: Changed | None) -> None:
@@ -65,12 +69,16 @@ class MemoryEstimate:
             if name in state.zones:
                 self._by_zone[name] = zone_bytes(state.zones[name], is_signed=name in state.signing)
                 self._bytes += self._by_zone[name]
+        if state.class_rrsets is not self._class_rrsets:  # they are not part of a zone, nor of ``changed``
+            self._class_rrsets, usage = state.class_rrsets, state.usage
+            counts = ((zone, count) for (zone, limit), count in usage.items() if limit == "class_records")
+            self._class_bytes = sum(data_bytes(n, n, usage.get((zone, "bytes"), 0)) for zone, n in counts)
         if changed is None or changed.imports:
             # The copy of an import shares the unchanged names with its zone.
             copies = (staged.zone for staged in state.imports.values())
-            growths = (zone_bytes(copy) - self._by_zone.get(copy.name, 0) for copy in copies)
-            self._copies_bytes = sum(growth for growth in growths if growth > 0)
-        self.needed_bytes = self._bytes + self._copies_bytes + SERVICE_BYTES * len(state.services)
+            self._copy_bytes = sum(max(0, zone_bytes(new) - self._by_zone.get(new.name, 0)) for new in copies)
+        services_bytes = SERVICE_BYTES * len(state.services)
+        self.needed_bytes = self._bytes + self._copy_bytes + self._class_bytes + services_bytes
 
 
 def data_bytes(rrsets: int, records: int, length: int) -> int:
@@ -84,7 +92,8 @@ def zone_bytes(zone: Zone | None, *, is_signed: bool = False) -> int:
         return 0
     names = len(zone.nodes) - len(zone.nsec3_owners)
     rrsets = max(zone.rrset_count, names * (SIGNED_FACTOR if is_signed else 1))
-    return ZONE_BYTES + data_bytes(rrsets, zone.record_count, zone.byte_count)
+    history_bytes = HISTORY_BYTES * zone.history_rrsets
+    return ZONE_BYTES + history_bytes + data_bytes(rrsets, zone.record_count, zone.byte_count)
 
 
 def rrsets_bytes(rrsets: Iterable[RRset | None]) -> int:
@@ -96,11 +105,16 @@ def rrsets_bytes(rrsets: Iterable[RRset | None]) -> int:
 def added_bytes(state: State, command: Command) -> int:
     """Return the memory that a command adds: 0 or less for votes, deletions and all that keeps the data's size."""
     match command:
-        case ChangeZone() | StageImport() | FinishRefresh():
+        case ChangeZone() | StageImport() | secondary_types.FinishRefresh():
             factor = SIGNED_FACTOR if command.zone in state.signing else 1
-            return factor * _changes_bytes(state.zones.get(command.zone), command.changes)
+            zone = state.zones.get(command.zone) or Zone(command.zone, 0)
+            return factor * _changes_bytes(zone.get, command.changes)
+        case class_types.ChangeClassRRset():
+            present = find_class_rrset(state, command.key)
+            return _changes_bytes(lambda *_: present.rrset if present else None, command.changes)
         case BatchCommand():
-            return sum(added_bytes(state, step) for step in command.steps)
+            # All steps are compared with the same State, so several could claim to free the same RRset.
+            return sum(max(0, added_bytes(state, step)) for step in command.steps)
         case PutZone() if command.zone not in state.zones:
             return ZONE_BYTES + rrsets_bytes(command.rrsets)
         case PutService() if command.service.fqdn not in state.services:
@@ -110,9 +124,16 @@ def added_bytes(state: State, command: Command) -> int:
     return 0
 
 
-def _changes_bytes(zone: Zone | None, changes: Sequence[Change]) -> int:
+def _changes_bytes(find: Callable[[Name, int], RRset | None], changes: Sequence[Change]) -> int:
     """Return the memory that changes add, less that of the whole RRsets that they replace or delete."""
-    added = rrsets_bytes(change.rrset for change in changes if isinstance(change, PutRRset | AddRdatas))
     freed = {(change.rrset.name, change.rrset.type) for change in changes if isinstance(change, PutRRset)}
     freed |= {(change.name, change.type) for change in changes if isinstance(change, DeleteRRset)}
-    return added if zone is None else added - rrsets_bytes(zone.get(*place) for place in freed)
+    added = [change.rrset for change in changes if isinstance(change, PutRRset | AddRdatas)]
+    # Clients renew a lease by adding its record again, which takes no memory.
+    kept = _records(find(*place) for place in {(rrset.name, rrset.type) for rrset in added} - freed)
+    new_bytes = rrsets_bytes(rrset for rrset in added if not _records([rrset]) <= kept)
+    return new_bytes - rrsets_bytes(find(*place) for place in freed)
+
+
+def _records(rrsets: Iterable[RRset | None]) -> set[tuple[Name, int, bytes]]:
+    return {(one.name, one.type, rdata) for one in rrsets if one for rdata in one.rdatas + one.disabled_rdatas}

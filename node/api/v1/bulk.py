@@ -42,6 +42,7 @@ from node.state.changes.plan import Plan, TooManyDifferences, make_plan
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.staging import split_steps
 from node.state.machine import apply_entry, bad_name, over_budget_hint
+from node.state.memory import MEMORY_HINT, added_bytes
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Purpose, Step, ZoneSettings
 from node.state.model.command_types import (
     ApplySchedule,
@@ -197,6 +198,8 @@ def _try_command(state: State, command: Command, request: Request, context: ApiC
     applied = apply_entry(state, state.index + 1, entry, context.cluster.keyring, raise_if_cancelled)
     if isinstance(applied.result, Refused):
         raise refusal_problem(applied.result)
+    if refusal := context.cluster.memory_use().refusal(added_bytes(state, command)):
+        raise Problem("conflict", refusal, MEMORY_HINT)
     return applied
 
 

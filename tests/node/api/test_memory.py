@@ -58,3 +58,13 @@ def test_full_cluster_takes_smaller_file_but_no_large_replacement(api: Api) -> N
     assert 409 == put(api, hosts(5_000, "192.0.2.2")).status_code
     assert 200 == put(api, hosts(5_000)).status_code
     assert 200 == put(api, hosts(1_000, "192.0.2.2")).status_code
+
+
+def test_dry_run_of_a_write_predicts_the_refusal(api: Api) -> None:
+    put(api, hosts(1)).raise_for_status()
+    leave_free(api, 0)
+    path, body = "/v1/zones/new.test/rrsets/{}.new.test/A?dry_run=true", {"rdatas": ["192.0.2.2"]}
+    assert 200 == api.put(path.format("h0"), json=body).status_code
+    response = api.put(path.format("h1"), json=body)
+    assert 409 == response.status_code
+    assert "not enough memory" in response.json()["detail"]

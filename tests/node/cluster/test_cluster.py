@@ -19,16 +19,20 @@ from node.cluster.cluster import APPLIED_MAX, Cluster, Machine
 from node.cluster.proposer import QUEUE_FULL
 from node.state import machine
 from node.state.apply import members
+from node.state.apply.classes import CLASS
 from node.state.memory import MemoryEstimate, added_bytes, zone_bytes
+from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,
     Command,
     CommitImport,
+    DeleteZone,
     Entry,
     Member,
     PutService,
     PutZone,
+    RequestId,
     Seed,
     StageImport,
     encode,
@@ -493,7 +497,15 @@ OTHER_ZONE = from_text("other.test")
         ChangeZone(ZONE, NEW),
         ChangeZone(ZONE, (AddRdatas(host("old", "192.0.2.2")),)),
         ChangeZone(ZONE, (*NEW, PutRRset(host("two")), *[DeleteRRset(host("old").name, A)] * 2)),
+        ChangeZone(ZONE, (*NEW, DeleteRRset(host("old").name, A), AddRdatas(host("old")))),
         BatchCommand((ChangeZone(ZONE, NEW),)),
+        BatchCommand(
+            (
+                ChangeZone(ZONE, (DeleteRRset(host("old").name, A),)),
+                ChangeZone(ZONE, (PutRRset(host("old")), *NEW)),
+            )
+        ),
+        ChangeClassRRset((ZONE, host("old").name, A, "office"), (PutRRset(host("old")),)),
         StageImport("id", ZONE, 0, NEW),
         FinishRefresh(ZONE, 1, 1, 2, NEW),
         PutZone(OTHER_ZONE, SETTINGS),
@@ -508,18 +520,74 @@ def test_full_cluster_refuses_new_data(command: Command) -> None:
         assert isinstance(outcome, Committed)
         assert isinstance(outcome.result, Refused)
         assert "the limit of solo is 150.0 MB" in outcome.result.detail
-        assert state is cluster.state
+        for table in ("zones", "services", "imports", "class_rrsets"):
+            assert getattr(state, table) is getattr(cluster.state, table)
 
     with_cluster(scenario)
 
 
-def test_full_cluster_replaces_and_deletes_data() -> None:
+def test_full_cluster_renews_replaces_and_deletes_data() -> None:
     async def scenario(cluster: Cluster) -> None:
         await seed_and_fill(cluster)
-        for change in (PutRRset(host("old", "192.0.2.2")), DeleteRRset(host("old").name, A), *NEW):
+        renewal = AddRdatas(host("old"))  # as for a lease
+        for change in (renewal, PutRRset(host("old", "192.0.2.2")), DeleteRRset(host("old").name, A)):
             outcome = await cluster.propose(ChangeZone(ZONE, (change,)))
             assert isinstance(outcome, Committed)
             assert isinstance(outcome.result, Accepted)
+
+    with_cluster(scenario)
+
+
+def test_deletion_makes_room() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await cluster.propose(SEED)
+        await cluster.propose(PutZone(OTHER_ZONE, SETTINGS))
+        await seed_and_fill(cluster)
+        await cluster.propose(DeleteZone(OTHER_ZONE))
+        await cluster.propose(ChangeZone(ZONE, NEW))
+        assert cluster.state.zones[ZONE].get(host("new").name, A) is not None
+
+    with_cluster(scenario)
+
+
+def test_history_needs_memory() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        await seed_and_fill(cluster)
+        before = cluster.memory_use().needed_bytes
+        await cluster.propose(ChangeZone(ZONE, (PutRRset(host("old", "192.0.2.2")),)))
+        assert before + 1_200 == cluster.memory_use().needed_bytes
+
+    with_cluster(scenario)
+
+
+def test_records_of_a_class_need_memory() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        name = host("old").name
+        key = (ZONE, name, A, "office")
+        await cluster.propose(SEED)
+        await cluster.propose(ChangeZone(ZONE, (PutRRset(host("old")),)))
+        await cluster.propose(CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
+        before = cluster.memory_use().needed_bytes
+        await cluster.propose(ChangeClassRRset(key, (PutRRset(host("old")),)))
+        assert before + 1_000 < cluster.memory_use().needed_bytes
+        assert 0 == added_bytes(cluster.state, ChangeClassRRset(key, (PutRRset(host("old", "192.0.2.2")),)))
+        await cluster.propose(ChangeClassRRset(key, (DeleteRRset(name, A),)))
+        assert before == cluster.memory_use().needed_bytes
+
+    with_cluster(scenario)
+
+
+def test_refused_request_is_not_applied_by_another_attempt() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        tags = cluster.tags
+        await seed_and_fill(cluster)
+        request_id = RequestId("client", "key", b"digest", cluster.state.index)
+        first = await cluster.propose(ChangeZone(ZONE, NEW), request_id=request_id)
+        cluster.tags = tags  # like a node that has found room for the same request
+        await cluster.propose(ChangeZone(ZONE, NEW), request_id=request_id)
+        assert isinstance(first, Committed)
+        assert isinstance(first.result, Refused)
+        assert cluster.state.zones[ZONE].get(host("new").name, A) is None
 
     with_cluster(scenario)
 

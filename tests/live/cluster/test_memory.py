@@ -49,8 +49,12 @@ def used_bytes(pid: int) -> int:
     with contextlib.suppress(OSError):
         sizes = re.findall(r"Pss_(?:Anon|Shmem): +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())
         total += 1024 * sum(map(int, sizes))
+        command = Path(f"/proc/{pid}/cmdline").read_bytes()
         for children in Path(f"/proc/{pid}/task").glob("*/children"):
-            total += sum(used_bytes(int(child)) for child in children.read_text().split())
+            for child in children.read_text().split():
+                # Between vfork and exec, a child shows all memory of its parent as its own.
+                if Path(f"/proc/{child}/cmdline").read_bytes() != command:
+                    total += used_bytes(int(child))
     return total
 
 

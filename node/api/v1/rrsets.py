@@ -24,6 +24,7 @@ from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas
+from node.state.model.token_scopes import CHALLENGES, Need, allows
 from node.state.state import Accepted, State, current_ttl
 from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
@@ -72,6 +73,17 @@ def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRse
     name, value = names.read_name(body.fqdn), body.value.encode()
     state = context.state()
     zone = names.closest_zone(state, name)
+    may_write = zone is not None and allows(
+        request.identity.scopes, Need("records:write", zone.name, name, TXT)
+    )
+    # The usual refusal would advise a scope with which the client could replace other records, such as SPF.
+    if not may_write and not CHALLENGES.covers(name, TXT):
+        raise Problem(
+            "forbidden",
+            f"{plain(name)} is not the name of a challenge; the client has probably followed a CNAME to it",
+            "for a wildcard CNAME, run lego or Traefik with LEGO_DISABLE_CNAME_SUPPORT=true; "
+            "let a CNAME at _acme-challenge point to a name that also begins with _acme-challenge",
+        )
     if zone is None:
         raise names.no_zone_problem(state, name)
     if len(value) > 255:

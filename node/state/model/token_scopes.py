@@ -31,7 +31,7 @@ _CONDITIONS = {
     "records:write": ("zone", "name", "type"),
     "heartbeat": ("zone", "name"),
 }
-_CHALLENGES = Grant((b"_acme-challenge", b"**"), frozenset({TXT}))
+CHALLENGES = Grant((b"_acme-challenge", b"**"), frozenset({TXT}))
 
 
 class BadScope(ValueError):
@@ -106,7 +106,7 @@ def read_scope(text: str) -> Scope:
         types = frozenset(type_from_text(type_name.upper()) for type_name in type_names)
     except ValueError as error:
         raise BadScope(f"{text!r}: {error}") from None
-    return Scope(word, zone, _CHALLENGES if word == "acme" else names, types)
+    return Scope(word, zone, CHALLENGES if word == "acme" else names, types)
 
 
 def _condition(word: str, text: str) -> tuple[str, str]:

@@ -60,3 +60,18 @@ def test_token_as_password(cluster: FakeCluster, credentials: bytes, status: int
     if status == 200:
         assert 403 == post(api, "present", fqdn="www.example.org.", **basic)
     assert 401 == post(api, "present", Authorization="Basic not-base64!")
+
+
+@pytest.mark.parametrize("target", ["example.org.", "shop.hosting.example."])
+def test_refusal_names_the_cname(cluster: FakeCluster, target: str) -> None:
+    """lego sends the target of a wildcard CNAME. More rights for the token would be the wrong cure."""
+    token = Token("lego", hashlib.sha256(b"qdns_acme").hexdigest(), ("acme zone=example.org",))
+    body, headers = {"fqdn": target, "value": "one"}, {"Authorization": "Bearer qdns_acme"}
+    refused = Api(cluster, tokens=(token,)).call("POST", "/v1/acme/present", json=body, headers=headers)
+    assert 403 == refused.status_code
+    assert "followed a CNAME" in refused.json()["detail"]
+    assert "LEGO_DISABLE_CNAME_SUPPORT=true" in refused.json()["hint"]
+
+
+def test_target_of_a_cname_is_taken_with_enough_rights(api: Api) -> None:
+    assert 200 == post(api, "present", fqdn="challenges.example.org.")

@@ -5,7 +5,7 @@ import secrets
 import time
 from collections.abc import Callable
 from functools import partial
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs
 
 import msgspec
 import structlog
@@ -177,19 +177,17 @@ def login_cookie(secret: str, *, is_https: bool) -> str:
 
 def is_https(request: Request) -> bool:
     """Return whether the browser uses TLS. Behind a proxy, only the browser knows this."""
-    page = request.headers.get("origin") or request.headers.get("referer", "")
-    return request.is_tls or f"{page}/".startswith(f"https://{request.headers.get('host', '')}/")
+    page = authentication.own_url(request, "origin") or authentication.own_url(request, "referer")
+    return request.is_tls or (page is not None and page.scheme == "https")
 
 
 def asked_page(request: Request) -> str:
     """Return the page that showed the login form."""
-    try:
-        came_from = urlsplit(request.headers.get("referer", ""))
-    except ValueError:
+    came_from = authentication.own_url(request, "referer")
+    if came_from is None:
         return "/"
     path = came_from.path + (f"?{came_from.query}" if came_from.query else "")
-    is_ours = came_from.netloc.lower() == request.headers.get("host", "").lower()
-    if is_ours and OWN_PAGE.fullmatch(path) and not came_from.path.startswith("/login"):
+    if OWN_PAGE.fullmatch(path) and not came_from.path.startswith("/login"):
         return path
     return "/"
 

@@ -15,7 +15,7 @@ import requests
 import structlog
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
-from node.api.auth.authentication import read_cookie
+from node.api.auth.authentication import own_url, read_cookie
 from node.api.auth.confirmation import COOKIE_S, confirmation_cookie
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Proposal, Request
@@ -64,7 +64,8 @@ def begin_login(context: ApiContext, request: Request) -> Compute:
 
 
 def _begin(settings: OidcClient, request: Request) -> Response:
-    host = request.headers.get("host", "")
+    page = own_url(request, "referer")
+    host = page.netloc if page else request.headers.get("host", "")
     redirect_uri = f"{'https' if is_https(request) else 'http'}://{host}{PATH}/callback"
     # With max_age, the provider must tell when the user has logged in (OpenID Connect Core section 3.1.2.1).
     options = {"prompt": "login", "max_age": CLOCK_SKEW_S} if "confirm" in request.query else {}

@@ -28,7 +28,7 @@ import secrets
 import time
 from dataclasses import replace
 from functools import lru_cache
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from node.api.auth.authorization import missing_scope
 from node.api.auth.token_sessions import find_token_session, hash_secret
@@ -152,11 +152,11 @@ def require_same_site(request: Request) -> None:
     """Refuse writes that a browser sends for a page of another site. Raises ``Problem``."""
     if not request.is_write:
         return
-    origin = request.headers.get("origin")
-    is_foreign = origin is not None and _host_of(origin) != request.headers.get("host", "").lower()
+    is_foreign = "origin" in request.headers and own_url(request, "origin") is None
     # "same-site" is refused, too: it covers other subdomains and ports, which may belong to somebody else.
     if is_foreign or request.headers.get("sec-fetch-site") in ("cross-site", "same-site"):
-        raise Problem("forbidden", "cross-site requests are not allowed")
+        hint = "if a proxy is in front of this node, use HTTPS or let the proxy pass on the Host header"
+        raise Problem("forbidden", "cross-site requests are not allowed", hint)
     # A GET for <img src="http://ns1:7380/nic/update?..."> has neither header, but has the Basic credentials that the
     # browser remembers. Nothing tells it from an address that the user has typed.
     if request.route.is_get_write and _is_browser(request):
@@ -171,11 +171,18 @@ def _is_browser(request: Request) -> bool:
     return request.headers.get("user-agent", "").startswith("Mozilla/") and "accept-encoding" in request.headers
 
 
-def _host_of(origin: str) -> str | None:
+def own_url(request: Request, header: str) -> SplitResult | None:
+    """Return the URL in the header ``origin`` or ``referer``, if it is that of one of our pages.
+
+    A proxy may replace the Host header. But over HTTPS, browsers also send Sec-Fetch-Site, which no page can set.
+    """
     try:
-        return urlsplit(origin).netloc.lower()
+        url = urlsplit(request.headers.get(header, ""))
     except ValueError:
         return None
+    is_same_origin = request.headers.get("sec-fetch-site") == "same-origin"
+    has_our_host = url.netloc.lower() == request.headers.get("host", "").lower()
+    return url if url.netloc and (is_same_origin or has_our_host) else None
 
 
 def require_leader_for_local_write(context: ApiContext, request: Request) -> None:

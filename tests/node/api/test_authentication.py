@@ -146,6 +146,14 @@ def test_writes_from_other_sites_are_refused(api: Api) -> None:
     assert 200 == api.put(PATH, json=BODY, headers={"Origin": "http://localhost:7380"}).status_code
 
 
+def test_write_through_a_proxy_that_replaces_the_host(api: Api) -> None:
+    """Over HTTPS, the browser says that the page is ours. Over HTTP it does not, and the refusal names the cure."""
+    headers = {"Origin": "https://dns.example.com", "Sec-Fetch-Site": "same-origin"}
+    assert 200 == api.put(PATH, json=BODY, headers=headers).status_code
+    refused = api.put(PATH, json=BODY, headers={"Origin": "http://dns.example.com"})
+    assert (403, True) == (refused.status_code, "Host header" in refused.json()["hint"])
+
+
 def test_wrong_tokens_are_limited(cluster: FakeCluster) -> None:
     """After some wrong tokens an address is told to wait, and for how long; right ones are let in all the while."""
     api = with_token(cluster, "admin")

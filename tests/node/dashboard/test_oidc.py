@@ -114,6 +114,15 @@ def test_log_in(api: Api, provider: Provider) -> None:
 
 
 @pytest.mark.parametrize(
+    ("site", "origin"), [("same-origin", "https://dns.example.com"), ("cross-site", "http://localhost:7380")]
+)
+def test_browser_returns_to_a_proxy_that_replaces_the_host(api: Api, site: str, origin: str) -> None:
+    begun = api.get("/login/oidc", headers={"Referer": "https://dns.example.com/", "Sec-Fetch-Site": site})
+    sent = parse_qs(urlsplit(begun.headers["location"]).query)
+    assert [f"{origin}/login/oidc/callback"] == sent["redirect_uri"]
+
+
+@pytest.mark.parametrize(
     "claims",
     [
         {"nonce": "other"},

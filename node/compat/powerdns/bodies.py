@@ -4,6 +4,7 @@ An unknown field is an error, unless its value asks for nothing: Go clients send
 only describe an object are accepted, as clients send back what they have read.
 """
 
+import re
 from collections.abc import Mapping
 from functools import cache
 from typing import Annotated, Any, ClassVar
@@ -69,6 +70,14 @@ class RRsetChange(PowerDnsBody):
     ttl: Annotated[int, Meta(ge=0, le=TTL_MAX)] | None = None
     records: Annotated[list[PowerDnsRecord], Meta(max_length=RDATAS_MAX)] | None = None
     comments: Annotated[list[Comment], Meta(max_length=RDATAS_MAX)] | None = None
+
+    @classmethod
+    def completed(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Accept a TTL in quotes, as PowerDNS does. Templates and shell scripts write it so."""
+        ttl = data.get("ttl")
+        if isinstance(ttl, str) and re.fullmatch(r"[0-9]{1,10}", ttl):
+            data = {**data, "ttl": int(ttl)}
+        return super().completed(data)
 
 
 class ZoneUpdate(PowerDnsBody):

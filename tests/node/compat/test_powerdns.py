@@ -69,6 +69,16 @@ def test_content_format(api: Api, type_: str, content: str, sentence: str) -> No
     assert (422, True) == (refused.status_code, sentence in refused.json()["error"])
 
 
+@pytest.mark.parametrize(
+    ("ttl", "status"), [("300", 204), ("soon", 422), ("-1", 422), ("9" * 5000, 422)], ids=range(4)
+)
+def test_ttl_in_quotes(api: Api, ttl: str, status: int) -> None:
+    given = change("REPLACE", "a.example.org.", "A", "192.0.2.6") | {"ttl": ttl}
+    assert status == api.call("PATCH", ZONE_PATH, json={"rrsets": [given]}).status_code
+    if status == 204:
+        assert 300 == api.get("/v1/zones/example.org/rrsets/a.example.org/A").json()["ttl"]
+
+
 def test_long_text(api: Api) -> None:
     """A DKIM key in one string is taken and shown as it was sent; in DNS it is cut into strings of 255 bytes."""
     for text in (f'"{"k" * 399}\\" "', '"one" "two"', f'"{"k" * 200}" "{"k" * 200}"'):

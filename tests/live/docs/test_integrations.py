@@ -9,6 +9,9 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import dns.query
+import dns.tsig
+import dns.update
 import pytest
 import yaml
 from cryptography import x509
@@ -192,6 +195,22 @@ def test_lego(lego_certificate: Path) -> None:
 
 
 @needs("lego", "pebble")
+@pytest.mark.usefixtures("tokens")
+def test_lego_with_cnames(shell: Shell, authority: str) -> None:
+    """A wildcard CNAME needs the variable that the refusal names; one to another challenge needs nothing."""
+    options = f"--server {authority} --dns.resolvers 127.0.0.1:53 --dns.disable-cp --path cnames"
+    recipe = titled(PAGE, "lego").replace("lego --email", f"lego {options} --email")
+    script = "export LEGO_CA_CERTIFICATES=cert.pem\n" + recipe.replace(
+        "example.com -d '*.example.com'", "$NAME"
+    )
+    shell(ADMIN + "qdns record set '*.wild.example.com' CNAME example.com")
+    shell(ADMIN + "qdns record set _acme-challenge.at.example.com CNAME _acme-challenge.other.example.com")
+    assert "followed a CNAME" in shell(f"NAME=wild.example.com\n! ({script}\n) 2>&1")
+    shell(f"export NAME=wild.example.com LEGO_DISABLE_CNAME_SUPPORT=true\n{script}")
+    shell(f"NAME=at.example.com\n{script}")
+
+
+@needs("lego", "pebble")
 @needs_web_servers
 @pytest.mark.usefixtures("lego_certificate")
 def test_caddy(folder: Path) -> None:
@@ -226,3 +245,19 @@ def test_key_for_acme_sh(shell: Shell) -> None:
     for name in ("_acme-challenge.example.com", "_acme-challenge.shop.example.com"):
         shell(f"printf 'server 127.0.0.1\\nupdate add {name} 60 TXT proof\\nsend\\n' | nsupdate -k acme.key")
         assert '"proof"' in shell(f"dig +short {name} TXT @127.0.0.1")
+
+
+@pytest.mark.usefixtures("tokens")
+def test_updates_of_cert_manager(shell: Shell) -> None:
+    """cert-manager adds and removes one TXT record with TTL 60, over UDP and without prerequisites."""
+    issuer = yaml.safe_load(titled(ROOT / "docs" / "guides" / "lets-encrypt.md", "issuer.yaml"))
+    solver = issuer["spec"]["acme"]["solvers"][0]["dns01"]["rfc2136"]
+    name, algorithm = solver["tsigKeyName"], solver["tsigAlgorithm"].replace("HMAC", "hmac-")
+    created = shell(ADMIN + f"qdns tsig create {name} --grant '_acme-challenge.**.example.com TXT'")
+    key = dns.tsig.Key(name, created.partition('secret "')[2].partition('"')[0], algorithm)
+    adding, removing = (dns.update.UpdateMessage("example.com", keyring=key) for _ in range(2))
+    adding.add("_acme-challenge.k8s", 60, "TXT", "proof")
+    removing.delete("_acme-challenge.k8s", "TXT", "proof")
+    for update, answer in ((adding, '"proof"\n'), (removing, "")):
+        assert 0 == dns.query.udp(update, "127.0.0.1", timeout=30).rcode()
+        assert answer == shell("dig +short _acme-challenge.k8s.example.com TXT @127.0.0.1")

@@ -55,6 +55,8 @@ _POINTING_TYPES = _HOST_TYPES | {CNAME, ALIAS}
 _DELEGATION_TYPES = frozenset({NS, DS, RRSIG, NSEC, NSEC3})
 """The records of the parent at a delegation (RFC 4035 section 2)."""
 _ADDRESS_TYPES = frozenset({A, AAAA, CNAME, ALIAS})
+_COMMON_TOP_LABELS = (b"com", b"net", b"org", b"edu", b"gov", b"io", b"example")
+"""Top-level domains that hardly anybody uses as a subdomain, unlike app or dev."""
 _WILDCARD = b"\x01*"
 _IPV4_NAME = re.compile(rb"([\x01-\x03][0-9]{1,3}){4}\x00")
 """An IPv4 address that was read as a name, in wire format."""
@@ -151,11 +153,19 @@ def _missing_dot(name: Name, zone: Name, names: Container[Name]) -> str | None:
         return None
     # In the zone example.com, "mail.example.net" without its dot is mail.example.net.example.com.
     meant = Name(name[: -len(zone)] + ROOT)
-    if not is_within(meant, zone):
-        is_single_label = len(list(iter_labels(meant))) < 2
-        if is_single_label or name in names or _has_existing_ancestor(name, zone, names):
-            return None
-    return f"{to_text(name)} is probably {to_text(meant)} without its final dot"
+    is_doubled = is_within(meant, zone)
+    if is_doubled or (
+        _looks_public(meant) and name not in names and not _has_existing_ancestor(name, zone, names)
+    ):
+        return f"{to_text(name)} is probably {to_text(meant)} without its final dot"
+    return None
+
+
+def _looks_public(name: Name) -> bool:
+    """Return whether a name looks like one on the Internet, and not like a relative one such as a.ns or api.eu."""
+    *labels, top = iter_labels(name)
+    is_host_in_country = len(top) == 2 and top.isalpha() and len(labels) >= 2
+    return is_host_in_country or (top in _COMMON_TOP_LABELS and bool(labels))
 
 
 def _has_existing_ancestor(name: Name, zone: Name, names: Container[Name]) -> bool:

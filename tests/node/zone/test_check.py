@@ -33,9 +33,12 @@ def test_valid_zone_has_no_problems() -> None:
         ("x CNAME y\ny CNAME x", "error: x.example.com. CNAME: leads back to itself through y.example.com."),
         ("_x._tcp SRV 0 0 1 gone", "warning: _x._tcp.example.com. SRV: gone.example.com. has no address"),
         (
-            "x CNAME w.hosting",
-            "warning: x.example.com. CNAME: w.hosting.example.com. is probably w.hosting. without its final dot",
+            "x CNAME w.hosting.de",
+            "warning: x.example.com. CNAME: w.hosting.de.example.com. is probably w.hosting.de. without its final dot",
         ),
+        ("x CNAME new.app", "warning: x.example.com. CNAME: new.app.example.com. does not exist"),
+        ("x CNAME api.eu", "warning: x.example.com. CNAME: api.eu.example.com. does not exist"),
+        ("@ NS a.ns", "error: example.com. NS: a.ns.example.com. has no address"),
         (
             "x HTTPS 1 w.example.org",
             "warning: x.example.com. HTTPS: w.example.org.example.com. is probably w.example.org. without its final dot",

@@ -41,6 +41,7 @@ from node.state.state import (
     iter_events_after,
     iter_publishers,
 )
+from node.state.texts.events import event_text
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
     can_lose_family,
@@ -134,6 +135,8 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         if event.kind == "service.records_changed":
             if "undecided" in event.data.get("published_reasons", "").split(","):
                 unchecked.append(service.removesuffix("."))
+        elif event.kind == "service.deleted" and "down" in event.data:
+            yield f"{service.removesuffix('.')}: {event_text(event)}; remove dead ones with qdns record delete"
         elif event.kind == "endpoint.drained" and "site" in event.data:
             drained.append(f"{service.removesuffix('.')}/{event.data['endpoint']}")
     if unchecked:

@@ -228,11 +228,13 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     hosts.update_watches(draft, command.fqdn, old)
     hosts.report_removed_hosts(draft, old, ())
     if command.keep_records:
+        down = [key for key, row in old.endpoints if row.verdict == "down" and key in old.published]
         draft.add_event(
             "service.deleted",
             text,
             service=text,
             **health_evaluation.list_values("kept", list(map(str, values))),
+            **health_evaluation.list_values("down", down),
         )
         health_evaluation.report_deleted_service(draft, old)
         # The records get the ordinary TTL, not ``ttl_min`` or that of a host name: nothing would raise it again.

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from node.responses.times import format_time
 from node.state.changes.audit_log import find_entry
 from node.state.state import AuditEntry, Event, State
-from node.state.texts.events import event_text, verdict_evidence
+from node.state.texts.events import event_text, verdict_evidence, with_subject
 from node.state.texts.sentences import describe_event, describe_request
 from node.state.zone_view import find_readable_entry
 
@@ -82,7 +82,7 @@ def entry_lines(
 def event_summaries(entry: AuditEntry) -> list[str]:
     """Return the subject and text of each event of an audit entry that has a text."""
     texts = ((event.subject.removesuffix("."), event_text(event)) for event in entry.events)
-    return [f"{subject}: {text}" for subject, text in texts if text]
+    return [with_subject(subject, text) for subject, text in texts if text]
 
 
 def _find_causes(events: Sequence[Event]) -> list[Event]:

@@ -32,6 +32,11 @@ BAD_VALUES = (LookupError, ValueError, OverflowError, OSError)
 """What a template raises for missing or unexpected values; ``datetime`` raises the last two."""
 
 
+def with_subject(subject: str, text: str) -> str:
+    """Return ``subject: text``, or only the text if it begins with its subject."""
+    return text if text.startswith(f"{subject} ") else f"{subject}: {text}"
+
+
 def event_text(event: Event | EventValues) -> str:
     """Return the text of an event, which may be empty.
 
@@ -147,7 +152,8 @@ def _service_changed(values: Values) -> str:
 
 def _service_deleted(values: Values) -> str:
     if "kept" in values:
-        return f"its addresses stay as records: {_listed(values, 'kept')}"
+        down = f"; down, and no longer checked: {_listed(values, 'down')}" if "down" in values else ""
+        return f"its addresses stay as records: {_listed(values, 'kept')}{down}"
     return "the service and its records"
 
 
@@ -332,12 +338,6 @@ def _setting(values: Values) -> str:
     return values.get("issuer", "for single sign-on")
 
 
-# An alarm has a ``code``. The event ``node.down`` of the log has none, but the text of that alarm.
-def _node_down(values: Values) -> str:
-    detail = values.get("detail", "")
-    return f"{values['subject']} is down: {detail}" if "code" in values else detail
-
-
 def _node_added(values: Values) -> str:
     node, role = values["node"], values["role"]
     return f"{node} is joining the cluster" if role == "learner" else f"{node} joined as a {role}"
@@ -346,10 +346,6 @@ def _node_added(values: Values) -> str:
 def _role_changed(values: Values) -> str:
     node, role = values["node"], values["role"]
     return f"{node} votes once it has caught up" if role == "learner" else f"{node} is now a {role}"
-
-
-def _node_up(values: Values) -> str:
-    return f"{values['subject']} is back" if "code" in values else values.get("detail", "")
 
 
 def _missed(values: Values) -> str:
@@ -453,8 +449,8 @@ TEXTS: dict[str, Template] = {
     "node.address_changed": "{node} has the new address {address}",
     "node.removed": "{node} left the cluster",
     "node.votes_cleared": _votes_cleared,
-    "node.down": _node_down,
-    "node.up": _node_up,
+    "node.down": "{detail}",
+    "node.up": "{subject} is back",
     "settings.changed": _setting,
     **_plain_object("quota", _quota),
     "quota.deleted": "the defaults apply",

@@ -7,7 +7,7 @@ from node.health.endpoint_texts import endpoint_label
 from node.state.all_kinds import KINDS
 from node.state.changes.audit import RRSETS_MAX, RecordPair, read_changes
 from node.state.state import AuditEntry, Event, EventValues
-from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill, unless_removed
+from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill, unless_removed, with_subject
 from node.util.text import pluralize
 from node.zone.name import Name, plain
 from node.zone.rrset import type_to_text
@@ -134,7 +134,7 @@ def _describe(event: Event | EventValues, actor: str) -> str:
     if verb in _PLAIN_VERBS:
         return f"{author} {verb} the {_NOUNS.get(noun, noun)} {name}"
     detail = text or event.kind.replace(".", " ").replace("_", " ")
-    return f"{name}: {detail}" + (f" (by {actor})" if actor else "")
+    return with_subject(name, detail) + (f" (by {actor})" if actor else "")
 
 
 def _describe_records(pairs: tuple[RecordPair, ...]) -> str:

@@ -158,7 +158,7 @@ def test_a_node_that_is_down_or_back_is_an_event() -> None:
     assert [("ns1", "node.down", "ns3")] == nodes.run(LONG, down("ns3"))
     nodes.start("ns3")
     assert [("ns1", "node.up", "ns3")] == nodes.run(LONG)
-    assert ["ns3 is down: ns3 is unreachable", "ns3 is back"] == nodes.recorded
+    assert ["ns3 is unreachable", "ns3 is back"] == nodes.recorded
 
 
 def test_the_next_leader_sends_only_the_end() -> None:

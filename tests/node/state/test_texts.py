@@ -158,3 +158,11 @@ def test_unknown_kinds_and_values_are_shown(kind: str, steps: list[Step]) -> Non
         assert event_text(event) == Notification("prod", event).body()["text"]
         assert Notification("prod", event).title
     assert "colour red" == event_text(Event(1, 0, 0, "label.polished", "shop", {"colour": "red"}))
+
+
+@pytest.mark.parametrize(
+    ("kind", "sentence"), [("node.down", "ns3 is unreachable"), ("node.up", "ns3 is back")]
+)
+def test_node_is_named_once(kind: str, sentence: str) -> None:
+    event = Event(1, 0, 0, kind, "ns3", {"node": "ns3", "detail": "ns3 is unreachable"})
+    assert sentence == describe_event(event) == Notification("prod", event).title

@@ -56,9 +56,14 @@ def check_configuration(session: Session) -> "tuple[Config | None, list[CheckRes
     """Load and check the configuration."""
     from node.cli.api_address import config_path
     from node.cli.machine.certificate_check import certificate_problems
+    from node.cli.stored_login import running_dev_urls
     from node.config.errors import ConfigError
     from node.config.reader import load
 
+    is_named = session.settings.config is not None or bool(session.environ.get("CONF"))
+    dev_urls = running_dev_urls(session.environ)
+    if not is_named and dev_urls and session.client.urls[0] in dev_urls:
+        return None, [CheckResult("configuration", "skipped", "qdns dev does not read a configuration")]
     path = config_path(session.settings.config, session.environ)
     if path is None:
         return None, [
@@ -95,7 +100,9 @@ def check_machine(config: "Config | None") -> Iterator[CheckResult]:
         yield CheckResult(
             "files", "warning", f"the limit on open files is {hard}", "LimitNOFILE=65536, or ulimit -n"
         )
-    if config is None or config.node_source == "unknown":
+    if config is None:  # the row of the configuration says why
+        return
+    if config.node_source == "unknown":
         yield CheckResult(
             "data directory", "skipped", "cannot tell which node this machine is", "LOCAL_NODE=NAME"
         )

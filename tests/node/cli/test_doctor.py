@@ -1,6 +1,7 @@
 """``qdns doctor`` and ``qdns bugreport``."""
 
 import json
+import os
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from node.cli.client import Client
 from node.cli.commands.bugreport import PARTS, redacted
 from node.cli.commands.doctor import check_nodes
 from node.cli.decoding import decode
+from node.cli.stored_login import mark_dev_running
 from node.responses.status import ClusterStatus
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete, problem
@@ -142,6 +144,19 @@ def test_doctor_with_invalid_configuration(qdns: Qdns, free_url: str, monkeypatc
     result = qdns("doctor", "-o", "csv")
     assert 'cluster.toml: 2 problems, the first: unknown key ""dsn""' in result.out
     assert "qdns config check -c cluster.toml" in result.out
+
+
+def test_doctor_ignores_a_file_that_the_demo_does_not_read(
+    qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.delenv("QDNS_API", raising=False)
+    Path("cluster.toml").write_text(f'[[nodes]]\nname = "ns1"\nraft = "127.0.0.1:7300"\napi = "{free_url}"\n')
+    with mark_dev_running(os.environ, free_url):
+        assert "qdns dev does not read a configuration" in qdns("doctor", "-o", "csv").out
+        assert "qdns dev does not read" not in qdns("doctor", "-c", "cluster.toml", "-o", "csv").out
+    with mark_dev_running(os.environ, "http://127.0.0.1:1"):
+        assert "qdns dev does not read" not in qdns("doctor", "-o", "csv").out
 
 
 def test_bugreport_does_not_quote_invalid_configuration(

@@ -132,7 +132,7 @@ def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Even
     if events:
         out.line()
         out.heading("Events")
-        out.table(events, event_columns())
+        out.table(events, event_columns(is_brief=True))
 
 
 def host_lines(service: ServiceRow) -> list[str]:
@@ -348,11 +348,11 @@ def listed_columns(rows: Sequence[ListedEndpoint]) -> tuple[Column[ListedEndpoin
     )
 
 
-def event_columns() -> tuple[Column[EventRow], ...]:
-    """Return the columns of events."""
+def event_columns(*, is_brief: bool = False) -> tuple[Column[EventRow], ...]:
+    """Return the columns of events. With ``is_brief``, only wide output has the number of the change."""
     return (
         Column("TIME", lambda row: clock(row.at), raw=lambda row: row.at),
-        field_column("CHANGE", lambda row: row.index, right=True),
+        field_column("CHANGE", lambda row: row.index, right=True, wide=is_brief),
         field_column("KIND", lambda row: row.kind),
         field_column("SUBJECT", lambda row: row.subject),
         field_column("TEXT", lambda row: row.text, flexible=True),

@@ -81,13 +81,16 @@ def list_nodes(session: Session) -> None:
 @click.argument("name", metavar="NODE", shell_complete=complete_nodes)
 @client_options
 def show_node(session: Session, name: str) -> None:
-    """Show the details of a node."""
+    """Show the details of a node.
+
+    -o wide adds its Raft term, its log indexes and the digest of its data.
+    """
     status = session.client.read(ClusterStatus, "/v1/status")
     row = ask_node(session, status, name)
     if session.out.is_for_people:
         role = "replica" if row.member_role == "replica" else row.role
         session.out.heading("   ".join(part for part in (row.name, row.site, role) if part))
-        session.out.fields(_fields(row, status))
+        session.out.fields(_fields(row, status, is_wide=session.out.format == "wide"))
         if row.state == "unreachable":
             session.out.line(f"next: start {name}; if it runs, read its log and check the firewall for Raft")
             out = session.out
@@ -533,22 +536,25 @@ def _probes(probes: ProberStatus) -> str:
     return ", ".join(parts)
 
 
-def _fields(row: NodeStatus, status: ClusterStatus) -> tuple[tuple[str, object], ...]:
+def _fields(row: NodeStatus, status: ClusterStatus, *, is_wide: bool) -> tuple[tuple[str, object], ...]:
     """Return the lines of ``qdns node show``; one whose value is None is not printed."""
     uptime_s = age_s(row.started_at)
     started = f"{clock(row.started_at)} ({format_duration(uptime_s)} ago)" if uptime_s is not None else None
     probes = row.probes
     lag = row.lag_entries
     refusals = [f"{name}, which {why}" for name, why in row.refusals.items()]
+    raft_fields = (
+        ("term", row.term),
+        ("committed", row.commit_index),
+        ("applied", row.applied_index),
+        ("digest", row.state_digest),
+    )
     return (
         ("state", f"{NODE_STATES.get(row.state, row.state)}{_because(row)}"),
         ("seen by", status.node),
         ("membership", row.member_role),
-        ("term", row.term),
-        ("committed", row.commit_index),
-        ("applied", row.applied_index),
+        *(raft_fields if is_wide else ()),
         ("behind", None if lag is None else pluralize(lag, "entry", "entries")),
-        ("digest", row.state_digest),
         ("leader heard", _format(row.stale_s, "{:.1f} seconds ago")),
         ("round trip", _format(row.round_trip_ms, "{} ms")),
         ("timeouts", _timeouts(row)),

@@ -80,6 +80,7 @@ CASES = {
     "nodes": ("degraded", "nodes"),
     "node_show": ("degraded", "node show ns3"),
     "node_show_ready": ("degraded", "node show ns2"),
+    "node_show_wide": ("degraded", "node show ns2 -o wide"),
     "node_show_unknown": ("degraded", "node show ns9"),
     "plan": ("degraded", "plan -f {data}/cluster.toml"),
     "plan_json": ("degraded", "plan -f {data}/cluster.toml --prune --json"),

@@ -262,3 +262,9 @@ def test_zone_page_by_scope(cluster: FakeCluster) -> None:
     own = api.get("/zones/example.org", headers=headers).text
     assert (True, False) == ("Add record" in own, ">Edit<" in own)
     assert "Add record" not in api.get("/zones/other.example", headers=headers).text
+
+
+def test_nodes_fold_away_the_numbers_of_raft(api: Api) -> None:
+    shown, _, folded = api.get("/nodes").text.partition("<summary>Terms, indexes and digests")
+    for word in ("Term", "Applied index", "Committed index", "State digest"):
+        assert (False, True) == (word in shown, word in folded)

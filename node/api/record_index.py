@@ -59,6 +59,11 @@ class IndexedRecord(Struct, frozen=True, gc=False):
     rdata: bytes | None
     is_disabled: bool = False
 
+    @property
+    def comment(self) -> str:
+        """The comment of this record."""
+        return self.rrset.comment_of(self.rdata or b"")
+
 
 def records_of(rrset: RRset) -> list[IndexedRecord]:
     """Return the enabled records of an RRset, and then the disabled ones."""
@@ -170,7 +175,7 @@ class _Source:
         """Return what a filter searches. Only the name is followed by a tab."""
         short_name, lines = relative_text(name, self.zone.name), []
         for record in self.records_at(name):
-            comment = " ".join(record.rrset.comment.split())
+            comment = " ".join(record.comment.split())
             lines.append((name, record.rrset.type, f"{short_name}\t{record_text(record)} {comment}".lower()))
         return lines
 

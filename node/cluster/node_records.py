@@ -23,6 +23,7 @@ from node.state.name_servers import (
     is_foreign,
     iter_node_records,
     node_addresses,
+    node_comment,
     node_rrset,
     shared_name_servers,
     source_zone,
@@ -32,7 +33,7 @@ from node.util.addresses import is_host_name
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.name import Name, plain
-from node.zone.rrset import with_records
+from node.zone.rrset import record_comments, with_comments, with_records
 from raft.proposal import Committed
 
 logger = structlog.get_logger()
@@ -110,20 +111,22 @@ def _plan_change(record: NodeRecord, address: str) -> ChangeZone | None:
     old, new = record.rrset, node_rrset(record.rrset.name, record.node, address)
     present = addresses_in(old)
     conditions = [Prerequisite("rrset-equals", old.name, old.type, old.rdatas)]
+    former_comment = node_comment(record.node, record.address)
+    comments = {key: "" for key, text in record_comments(old).items() if text == former_comment}
+    comments |= record_comments(new)
     changes: list[Change]
     if record.address not in present:
         if address not in present:
             return None  # the operator chose another address
-        changes = [PutRRset(replace(old, comment=new.comment))]  # qdns node move has changed the data
+        changes = [PutRRset(with_comments(old, comments))]  # qdns node move has changed the data
         return ChangeZone(record.zone.name, tuple(changes), tuple(conditions))
     former = ipaddress.ip_address(record.address)
     if former.is_global and not ipaddress.ip_address(address).is_global:
         return None  # the new machine is behind NAT, and only the operator knows its public address
     if new.type == old.type:
         rdatas = {*old.rdatas, *new.rdatas} - {former.packed}
-        changes = [
-            PutRRset(with_records(replace(old, comment=new.comment, written=None), rdatas, old.disabled_rdatas))
-        ]
+        moved = with_records(replace(old, written=None), rdatas, old.disabled_rdatas)
+        changes = [PutRRset(with_comments(moved, comments))]
     elif record.zone.get(new.name, new.type) is None:
         conditions.append(Prerequisite("rrset-absent", new.name, new.type))
         changes = [

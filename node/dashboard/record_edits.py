@@ -22,8 +22,10 @@ from node.zone.rrset import (
     RRset,
     comparable_rdatas,
     lowercase_names,
+    record_comments,
     split_records,
     type_to_text,
+    with_comments,
     with_records,
     without_deletion,
     written_rrset,
@@ -48,7 +50,7 @@ def _data_hash(record: IndexedRecord) -> str:
 
 
 def _version(record: IndexedRecord) -> str:
-    shown = (_data_hash(record), record.rrset.ttl, record.rrset.comment, record.is_disabled)
+    shown = (_data_hash(record), record.rrset.ttl, record.comment, record.is_disabled)
     return blake2b(msgspec.msgpack.encode(shown), digest_size=8).hexdigest()
 
 
@@ -88,8 +90,8 @@ class RecordLookup:
             texts.append(f"{len(records) - len(texts)} more")
         rrset = records[0].rrset
         details = [f"TTL {format_seconds(rrset.ttl)}"]
-        if rrset.comment:
-            details.append(f'comment "{rrset.comment}"')
+        if records[0].comment:
+            details.append(f'comment "{records[0].comment}"')
         if records[0].is_disabled:
             details.append("disabled")
         now = f"{' and '.join(texts)} ({', '.join(details)})"
@@ -120,7 +122,7 @@ class ZoneEdit:
             self._rrsets[name, type_] = with_records(without_deletion(rrset), enabled, disabled)
 
     def add(self, new: RRset) -> None:
-        """Add the records of ``new``. The other records of that name and type get its TTL and comment.
+        """Add the records of ``new``. The other records of that name and type get its TTL.
 
         Raises ``Problem`` if one of them exists.
         """
@@ -131,10 +133,8 @@ class ZoneEdit:
         new_enabled, new_disabled = split_records(new)
         # The emptied RRset still has the texts and comments that clients of the PowerDNS API compare.
         model = without_deletion(present or self._rrsets.get(key) or new)
-        if model.written is not None and model.comment != new.comment:
-            model = replace(model, written=replace(model.written, comments=()))
-        model = replace(model, ttl=new.ttl, comment=new.comment)
-        self._rrsets[key] = with_records(model, enabled + new_enabled, disabled + new_disabled)
+        rrset = with_records(replace(model, ttl=new.ttl), enabled + new_enabled, disabled + new_disabled)
+        self._rrsets[key] = with_comments(rrset, record_comments(new))
 
     def set_ttl(self, record: IndexedRecord, ttl: int) -> None:
         """Set the TTL of a record, and so of all records of its name and type (RFC 2181 section 5.2)."""

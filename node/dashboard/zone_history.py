@@ -93,8 +93,8 @@ def _record_lines(rrset: Definition | None, apex: Name) -> list[str]:
     if not isinstance(rrset, RRset):
         return []
     head = f"{relative_text(rrset.name, apex)} {write_seconds(rrset.ttl)} {type_to_text(rrset.type)}"
-    comment = f" ; {rrset.comment}" if rrset.comment else ""
     return [
-        f"{head} {record_text(record)}{' (disabled)' if record.is_disabled else ''}{comment}"
+        f"{head} {record_text(record)}{' (disabled)' if record.is_disabled else ''}"
+        + (f" ; {record.comment}" if record.comment else "")
         for record in records_of(rrset)
     ]

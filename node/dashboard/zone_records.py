@@ -132,7 +132,7 @@ def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...
         "data": record_text(record),
         "ttl": write_seconds(ttl_now) if rrset.rdatas else "",
         "ttl_limit": write_seconds(rrset.ttl) if ttl_now != rrset.ttl else "",
-        "comment": rrset.comment,
+        "comment": record.comment,
         "is_disabled": record.is_disabled,
         "is_service": is_service,
         "badges": _record_badges(state, zone, record),
@@ -184,7 +184,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
     fields = {
         "name": write_owner(rrset.name, zone.name),
         "ttl": write_seconds(rrset.ttl),
-        "comment": rrset.comment,
+        "comment": record.comment,
     }
     return {
         "key": key if keeps_key else record_key(record),
@@ -228,10 +228,8 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
         raise invalid_body([("/comment", f"a comment can have at most {COMMENT_CHARACTERS_MAX} characters")])
     others = edit.rrset(name, type_)
     stays = old is not None and (old.rrset.name, old.rrset.type) == (name, type_)
-    if others is not None and not stays:  # empty fields must not reset what the other records have
-        ttl, comment = others.ttl if ttl is None else ttl, comment or others.comment
-    if ttl is None:
-        ttl = default_ttl(state, zone.name)
+    if ttl is None:  # an empty field must not reset the TTL of the records that this one joins
+        ttl = default_ttl(state, zone.name) if others is None or stays else others.ttl
     new = RRset(name, type_, ttl, (rdata,), comment, disabled="disabled" in sent)
     edit.add(new)
     verb = "Added" if old is None else "Saved"
@@ -242,11 +240,9 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
 
 def _describe_sharing(others: RRset | None, new: RRset) -> str:
     """Return a sentence about the other records of the name and type, if they change too."""
-    if others is None:
+    if others is None or others.ttl == new.ttl:
         return ""
-    changes = [("TTL", others.ttl != new.ttl), ("comment", others.comment != new.comment)]
-    shared = " and ".join(word for word, is_changed in changes if is_changed)
-    return f" All {type_to_text(new.type)} records with this name now have the same {shared}." if shared else ""
+    return f" All {type_to_text(new.type)} records with this name now have the same TTL."
 
 
 def _delete(state: State, zone: Zone, request: Request) -> Proposal:

@@ -24,7 +24,7 @@ class RRsetRow(Struct):
     type: str
     ttl: int
     rdatas: Annotated[list[str], doc("in zone file format")]
-    comment: str
+    comment: Annotated[str | None, doc("the comment of every record; null if they differ")]
     disabled: bool
     managed_by: Annotated[str | None, doc("the service whose verdicts decide it")]
     index: Index
@@ -36,6 +36,7 @@ class RRsetRow(Struct):
     ] = UNSET
     addresses: Annotated[list[str] | UnsetType, doc("for an ALIAS: the addresses in answers now")] = UNSET
     disabled_rdatas: Annotated[list[str] | UnsetType, doc("further records, which are not served")] = UNSET
+    comments: Annotated[dict[str, str] | UnsetType, doc("by record, if their comments differ")] = UNSET
 
 
 class RRsetWritten(Written):

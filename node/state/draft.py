@@ -326,7 +326,7 @@ class Draft:
         present = parent.get(zone.name, NS)
         is_missing = parent.name in self.state.signing and (present is None or present.disabled)
         if is_missing or (before is not None and is_own_delegation(present, before)):
-            marked = msgspec.structs.replace(servers, comment=DELEGATED)
+            marked = msgspec.structs.replace(servers, comments=DELEGATED)
             self.change_zone(parent, [Replacement(zone.name, CNAME, None), Replacement(zone.name, NS, marked)])
 
     def signal_ds(self, zone: Zone, before: Zone | None = None) -> None:
@@ -546,7 +546,7 @@ class Draft:
         # The comment is about the other operator's records, and goes with the last of them.
         merged = make_rrset(name, type_, KEY_TTL, (*own[type_], *rrset.rdatas))
         return Replacement(
-            name, type_, msgspec.structs.replace(merged, comment=rrset.comment, written=rrset.written)
+            name, type_, msgspec.structs.replace(merged, comments=rrset.comments, written=rrset.written)
         )
 
     def signer(self, zone: Name) -> Signer | None:
@@ -720,7 +720,7 @@ def is_own_delegation(servers: RRset | None, zone: Zone) -> bool:
     return (
         servers is not None
         and own is not None
-        and servers.comment == DELEGATED
+        and servers.comments == DELEGATED
         and servers.rdatas == own.rdatas
     )
 

@@ -132,8 +132,8 @@ def node_comment(node: str, address: str) -> str:
 
 
 def follows_node(rrset: RRset) -> bool:
-    """Return whether the comment of an RRset names a node."""
-    return _COMMENT.fullmatch(rrset.comment) is not None
+    """Return whether the comment of a record names a node."""
+    return any(map(_COMMENT.fullmatch, rrset.comment_texts))
 
 
 def node_rrset(name: Name, node: str, address: str) -> RRset:
@@ -190,5 +190,5 @@ def iter_node_records(state: State, servers: Iterable[Name]) -> Iterator[NodeRec
         if zone is None or has_publisher(state, server):
             continue
         for rrset in (zone.get(server, A), zone.get(server, AAAA)):
-            if rrset is not None and (match := _COMMENT.fullmatch(rrset.comment)):
+            if rrset and (match := next(filter(None, map(_COMMENT.fullmatch, rrset.comment_texts)), None)):
                 yield NodeRecord(zone, rrset, match[1], match[2])

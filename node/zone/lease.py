@@ -4,7 +4,14 @@ import msgspec
 
 from node.zone.budget import charge
 from node.zone.name import Name, is_within
-from node.zone.rrset import RRset, charge_comparison, comparable_rdatas, lowercase_names, with_records
+from node.zone.rrset import (
+    RRset,
+    charge_comparison,
+    comparable_rdatas,
+    lowercase_names,
+    with_comments_of,
+    with_records,
+)
 
 SUBTREE = 0
 """Type for everything at and below the name."""
@@ -49,6 +56,6 @@ def without_record(rrset: RRset | None, rdata: bytes) -> RRset | None:
         return None
     charge_comparison(rrset.type, rrset.rdatas)
     remaining = tuple(record for record in rrset.rdatas if lowercase_names(rrset.type, record) != rdata)
-    if not remaining and rrset.disabled_rdatas:
-        return with_records(rrset, (), rrset.disabled_rdatas)
-    return msgspec.structs.replace(rrset, rdatas=remaining) if remaining else None
+    if not remaining:
+        return with_records(rrset, (), rrset.disabled_rdatas) if rrset.disabled_rdatas else None
+    return with_comments_of(msgspec.structs.replace(rrset, rdatas=remaining), rrset)

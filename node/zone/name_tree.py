@@ -121,7 +121,7 @@ def _with_packed(node: NameNode) -> NameNode:
     plain, packed = [], []
     for rrset in node.plain:
         # The packed form cannot hold a comment or disabled records.
-        if rrset.type in _PACKED_TYPES and not (rrset.comment or rrset.disabled or rrset.disabled_rdatas):
+        if rrset.type in _PACKED_TYPES and not (rrset.comments or rrset.disabled or rrset.disabled_rdatas):
             packed.append(rrset)
         elif rrset.type == SOA:
             return node

@@ -7,6 +7,7 @@ does not use dnspython: all nodes must agree on its result, whatever version of 
 import io
 import itertools
 import re
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from functools import lru_cache, partial
@@ -55,6 +56,8 @@ KEY_TYPES = frozenset({DNSKEY, CDS, CDNSKEY})
 """RRsets at the apex that all keys sign. A client that adds a key can sign the zone, even after its access has ended."""
 BESIDE_CNAME = GENERATED_TYPES | {CNAME, _KEY}
 """The types that a name with a CNAME may have (RFC 4035 section 2.5)."""
+SINGLE_TYPES = frozenset({CNAME, DNAME, SOA, ALIAS})
+"""The types of which a name can have only one record."""
 
 TTL_MAX = 2**31 - 1
 DEFAULT_TTL = 3600
@@ -106,7 +109,7 @@ class WrittenForm(msgspec.Struct, frozen=True, array_like=True, gc=False):
     texts: tuple[tuple[bytes, str], ...] = ()
     """Records with their texts, where we would write them differently."""
     comments: tuple[WrittenComment, ...] = ()
-    """The comments that ``RRset.comment`` was made from."""
+    """The comments of the RRset as a whole. Joined, they are the comment of each record."""
     is_deleted: bool = False
     """The client deleted it, but a zone needs its SOA and NS records until others replace them."""
 
@@ -118,11 +121,30 @@ class RRset(msgspec.Struct, frozen=True, array_like=True, gc=False):
     type: int
     ttl: int
     rdatas: tuple[bytes, ...]
-    comment: str = ""
+    comments: str | tuple[tuple[bytes, str], ...] = ""
+    """The comment of every record. If they differ: sorted pairs of a record's ``lowercase_names`` and its comment.
+
+    A second field would make every RRset larger. Use ``comment_of`` and ``with_comments``.
+    """
     disabled: bool = False
     disabled_rdatas: tuple[bytes, ...] = ()
     """Records that are stored beside ``rdatas``, but not served. Empty if the whole RRset is ``disabled``."""
     written: WrittenForm | None = None
+
+    @property
+    def comment_texts(self) -> list[str]:
+        """The different comments of the records."""
+        if isinstance(self.comments, str):
+            return [self.comments] if self.comments else []
+        return list(dict.fromkeys(text for _, text in self.comments))
+
+    def comment_of(self, rdata: bytes) -> str:
+        """Return the comment of one of the records."""
+        if isinstance(self.comments, str):
+            return self.comments
+        key = lowercase_names(self.type, rdata)
+        position = bisect_left(self.comments, (key, ""))
+        return dict(self.comments[position : position + 1]).get(key, "")
 
     @property
     def is_served(self) -> bool:
@@ -140,23 +162,60 @@ def make_rrset(name: Name, type_: int, ttl: int, rdatas: "tuple[bytes, ...] | li
     return RRset(name, type_, ttl, unique_rdatas(type_, rdatas))
 
 
+def record_comments(rrset: RRset) -> dict[bytes, str]:
+    """Return the comment of each record, also an empty one, by the record's ``lowercase_names``."""
+    rdatas = rrset.rdatas + rrset.disabled_rdatas
+    charge_comparison(rrset.type, rdatas)
+    return {lowercase_names(rrset.type, rdata): rrset.comment_of(rdata) for rdata in rdatas}
+
+
+def with_comments(rrset: RRset, comments: dict[bytes, str]) -> RRset:
+    """Return the RRset with these ``record_comments``, in canonical form. Records that they lack keep their own."""
+    texts = {key: comments.get(key, text) for key, text in record_comments(rrset).items()}
+    if len(set(texts.values())) <= 1:
+        return msgspec.structs.replace(rrset, comments=next(iter(texts.values()), ""))
+    pairs = sorted((key, text) for key, text in texts.items() if text)
+    return msgspec.structs.replace(rrset, comments=tuple(pairs))
+
+
+def with_comments_of(rrset: RRset, former: RRset | None) -> RRset:
+    """Return the RRset with the comments that its records had in ``former``.
+
+    New records that replace others, as when an address changes, take over the comment that those had in common.
+    """
+    if former is None or not former.comments:
+        return rrset
+    before, after = record_comments(former), record_comments(rrset)
+    replaced = {text for key, text in before.items() if key not in after}
+    inherited = replaced.pop() if len(replaced) == 1 else ""
+    return with_comments(rrset, dict.fromkeys(after, inherited) | before)
+
+
 def with_records(rrset: RRset, enabled: Collection[bytes], disabled: Collection[bytes]) -> RRset:
-    """Return the RRset with these records, in canonical form. A record that is in both collections is enabled."""
+    """Return the RRset with these records, in canonical form. A record that is in both collections is enabled.
+
+    Comments stay with their records; see ``with_comments_of``.
+    """
     rdatas, others = unique_rdatas(rrset.type, list(enabled)), unique_rdatas(rrset.type, list(disabled))
-    if not rdatas:
-        return msgspec.structs.replace(rrset, rdatas=others, disabled=True, disabled_rdatas=())
-    if others:
+    if rdatas and others:
         served = comparable_rdatas(rrset.type, rdatas)
         others = tuple(rdata for rdata in others if lowercase_names(rrset.type, rdata) not in served)
-    return msgspec.structs.replace(rrset, rdatas=rdatas, disabled=False, disabled_rdatas=others)
+    changed = msgspec.structs.replace(
+        rrset, rdatas=rdatas or others, disabled=not rdatas, disabled_rdatas=others if rdatas else ()
+    )
+    return with_comments_of(changed, rrset)
 
 
 def with_rdatas(rrset: RRset, rdatas: Collection[bytes], ttl: int) -> RRset:
-    """Return the RRset with other ``rdatas`` and another TTL; its comment and its other disabled records stay."""
-    changed = msgspec.structs.replace(rrset, ttl=ttl, rdatas=unique_rdatas(rrset.type, list(rdatas)))
+    """Return the RRset with other ``rdatas`` and another TTL; its comments and its other disabled records stay."""
+    changed = (
+        with_records(rrset, (), rdatas)
+        if rrset.disabled
+        else with_records(rrset, rdatas, rrset.disabled_rdatas)
+    )
     if changed.rdatas != rrset.rdatas:
         changed = without_deletion(changed)
-    return with_records(changed, rdatas, rrset.disabled_rdatas) if rrset.disabled_rdatas else changed
+    return msgspec.structs.replace(changed, ttl=ttl)
 
 
 def with_ttl_limit(rrset: RRset, limit: int) -> RRset:
@@ -168,7 +227,7 @@ def without_deletion(rrset: RRset) -> RRset:
     """Return the RRset without the mark ``WrittenForm.is_deleted``, and without the comment that explains it."""
     if not rrset.is_marked_deleted:
         return rrset
-    return msgspec.structs.replace(rrset, comment="", written=None)
+    return msgspec.structs.replace(rrset, comments="", written=None)
 
 
 def split_records(rrset: RRset) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
@@ -184,10 +243,12 @@ def iter_record_texts(rrset: RRset) -> Iterator[str]:
 
 
 def unserved_bytes(rrset: RRset) -> int:
-    """Return about how long ``disabled_rdatas`` and ``written`` are."""
+    """Return about how long ``comments``, ``disabled_rdatas`` and ``written`` are."""
+    comments = rrset.comments
+    size = len(comments.encode() if isinstance(comments, str) else msgspec.msgpack.encode(comments))
     if not rrset.disabled_rdatas and rrset.written is None:
-        return 0
-    return len(msgspec.msgpack.encode((rrset.disabled_rdatas, rrset.written)))
+        return size
+    return size + len(msgspec.msgpack.encode((rrset.disabled_rdatas, rrset.written)))
 
 
 def unique_rdatas(type_: int, rdatas: "tuple[bytes, ...] | list[bytes]") -> tuple[bytes, ...]:
@@ -378,7 +439,7 @@ def size_problem(rrset: RRset) -> str | None:
     count = len(rdatas)
     if count > RDATAS_MAX:
         return f"an RRset can hold at most {RDATAS_MAX} records, not {count}"
-    if count > 1 and rrset.type in (CNAME, DNAME, SOA, ALIAS):
+    if count > 1 and rrset.type in SINGLE_TYPES:
         return f"there can be only one {type_to_text(rrset.type)} at a name"
     sizes = map(address_hints.largest_size if rrset.type in SVCB_TYPES else len, rdatas)
     records_bytes = count * _RECORD_HEAD_BYTES + sum(sizes)

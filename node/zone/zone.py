@@ -399,9 +399,7 @@ def measure_rrsets(rrsets: list[RRset]) -> tuple[int, int]:
         head = len(rrset.name) + _RECORD_HEAD_BYTES
         for rdata in rrset.rdatas:
             size += head + len(rdata)
-        if rrset.comment:
-            size += len(rrset.comment.encode())
-        if rrset.disabled_rdatas or rrset.written:
+        if rrset.comments or rrset.disabled_rdatas or rrset.written:
             size += unserved_bytes(rrset)
             records += len(rrset.disabled_rdatas)
         if rrset.type in _REFERRING_TYPES:
@@ -486,7 +484,7 @@ def delta_size(delta: Delta) -> int:
     for rrset in rrsets:
         for rdata in rrset.rdatas:
             size += len(rdata)
-        if rrset.disabled_rdatas or rrset.written:
+        if rrset.comments or rrset.disabled_rdatas or rrset.written:
             size += unserved_bytes(rrset)
     return max(len(rrsets), size // _HISTORY_BYTES_PER_RRSET)
 

@@ -40,7 +40,7 @@ from node.util.addresses import read_plain
 from node.util.text import Glob
 from node.zone import class_map
 from node.zone.name import plain, to_text
-from node.zone.rrset import make_rrset, rdata_to_text, type_to_text
+from node.zone.rrset import make_rrset, rdata_to_text, type_to_text, with_comments_of
 
 RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
 
@@ -164,7 +164,7 @@ def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow
             type=type_to_text(stored.rrset.type),
             ttl=stored.rrset.ttl,
             rdatas=[rdata_to_text(stored.rrset.type, rdata) for rdata in stored.rrset.rdatas],
-            comment=stored.rrset.comment,
+            comment="; ".join(stored.rrset.comment_texts),
             problem=classes.unserved_reason(state, stored) or "",
             index=stored.index,
         )
@@ -235,7 +235,9 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     zone, name, type_, _ = key
     ttl = _ttl(context.state(), key, body)
     rrset = make_rrset(name, type_, ttl, read_rdatas(type_, body.rdatas, zone, "/rdatas"))
-    rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
+    rrset = msgspec.structs.replace(rrset, comments=body.comment or "", disabled=body.disabled)
+    if body.comment is None and (present := classes.find_class_rrset(context.state(), key)):
+        rrset = with_comments_of(rrset, present.rrset)
     return _propose(context, request, key, PutRRset(rrset))
 
 
@@ -244,6 +246,8 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
     key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)
     zone, name, type_, _ = key
+    if body.comment is not None:
+        raise Problem("invalid", "the records of a class share their comment", "set it with all of them")
     changes = read_patch(body, zone, name, type_, _ttl(context.state(), key, body))
     return _propose(context, request, key, *changes)
 

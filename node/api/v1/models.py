@@ -14,6 +14,7 @@ from node.util.validation import Parse
 from node.zone.rrset import RDATAS_MAX, TTL_MAX
 
 COMMENT_CHARACTERS_MAX = 255
+_Comment = Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)]
 KEY_CHARACTERS_MAX = 10_000
 OPERATIONS_MAX = 1_000
 _LeaseSeconds = Annotated[int, Meta(ge=1, le=LEASE_S_MAX)]
@@ -146,7 +147,9 @@ class RRsetBody(Body):
         list[str], Meta(min_length=1, max_length=RDATAS_MAX, examples=[["192.0.2.1", "192.0.2.2"]])
     ]
     ttl: Annotated[int | None, Meta(description="seconds; omitted: the zone's default")] = None
-    comment: Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)] = ""
+    comment: Annotated[
+        _Comment | None, Meta(description="of each of these records; omitted: they keep theirs")
+    ] = None
     disabled: bool = False
     lease_s: Annotated[
         _LeaseSeconds | None, Meta(description="removed after this many seconds unless renewed")
@@ -159,6 +162,10 @@ class RRsetPatch(Body):
     add: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
     remove: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
     ttl: int | None = None
+    comment: Annotated[_Comment | None, Meta(description="of each added record; omitted: it keeps its own")] = (
+        None
+    )
+    disabled: Annotated[bool, Meta(description="the added records are not served, also if they exist")] = False
     lease_s: Annotated[
         _LeaseSeconds | None,
         Meta(description="each added record is removed after this many seconds unless added again"),

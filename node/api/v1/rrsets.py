@@ -33,14 +33,19 @@ from node.zone.rrset import (
     AAAA,
     ALIAS,
     CNAME,
+    SINGLE_TYPES,
     TXT,
     A,
     RRset,
     make_rrset,
     rdata_to_text,
+    record_comments,
     split_records,
     type_to_text,
+    with_comments,
+    with_comments_of,
     with_records,
+    without_deletion,
 )
 from node.zone.zone import Zone
 
@@ -93,18 +98,22 @@ def lease_left_s(context: ApiContext, state: State, key: LeaseKey) -> tuple[int,
 def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
     """Show an RRset without its leases."""
     ttl_now = current_ttl(state, rrset)
-    return RRsetRow(
+    row = RRsetRow(
         name=to_text(rrset.name),
         type=type_to_text(rrset.type),
         ttl=rrset.ttl,
         ttl_now=UNSET if ttl_now == rrset.ttl else ttl_now,
         rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas],
-        comment=rrset.comment,
+        comment=rrset.comments if isinstance(rrset.comments, str) else None,
         disabled=rrset.disabled,
         disabled_rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.disabled_rdatas] or UNSET,
         managed_by=plain(rrset.name) if rrset.type in SERVICE_TYPES and rrset.name in state.services else None,
         index=index,
     )
+    if row.comment is None:
+        rdatas = rrset.rdatas + rrset.disabled_rdatas
+        row.comments = {rdata_to_text(rrset.type, rdata): rrset.comment_of(rdata) for rdata in rdatas}
+    return row
 
 
 @Route(
@@ -215,18 +224,12 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     accepts_zone_scopes=True,
 )
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
-    """Replace an RRset. Its ``disabled_rdatas`` stay, unless they are among the new records."""
+    """Replace an RRset. Its disabled records stay, unless they are among the new records."""
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
     ttl = default_ttl(context.state(), zone) if body.ttl is None else body.ttl
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
-    rrset = msgspec.structs.replace(rrset, comment=body.comment, disabled=body.disabled)
-    present = _find_rrset(context.state(), zone, name, type_)
-    if present is not None and present.disabled_rdatas:
-        enabled, disabled = split_records(rrset)
-        rrset = with_records(rrset, enabled, disabled + present.disabled_rdatas)
-    if present is not None and present.is_marked_deleted and body.comment == present.comment:
-        rrset = msgspec.structs.replace(rrset, comment="")  # it explains the mark, which ends here
+    rrset = _replacement(_find_rrset(context.state(), zone, name, type_), rrset, body)
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
     rivals = _delete_rivals(context.state(), zone, rrset) if read_flag(request, "replace") else []
     command = ChangeZone(zone, (PutRRset(rrset), *rivals), leases=lease)
@@ -239,6 +242,19 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
         return write_response(after, accepted, RRsetWritten, rdatas=rdatas, replaced_cached_s=cached_s)
 
     return replace(proposal, answer=answer)
+
+
+def _replacement(present: RRset | None, given: RRset, body: RRsetBody) -> RRset:
+    """Return the given records with the present disabled ones, and with their comments."""
+    rrset = msgspec.structs.replace(given, disabled=body.disabled)
+    if present is not None and given.type not in SINGLE_TYPES and (kept := split_records(present)[1]):
+        enabled, disabled = split_records(rrset)
+        rrset = with_records(rrset, enabled, disabled + kept)
+    rrset = with_comments_of(rrset, present and without_deletion(present))
+    # The comment of a marked RRset explains the mark, which ends here.
+    if body.comment is None or (present and present.is_marked_deleted and body.comment == present.comments):
+        return rrset
+    return with_comments(rrset, dict.fromkeys(record_comments(given), body.comment))
 
 
 _RIVALS = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: (A, AAAA, ALIAS), ALIAS: (A, AAAA, CNAME)}
@@ -271,7 +287,7 @@ def delete_rrset(context: ApiContext, request: Request) -> Proposal:
     accepts_zone_scopes=True,
 )
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
-    """Add and remove single records."""
+    """Add, remove, disable or comment single records."""
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetPatch, request)
     present = _find_rrset(context.state(), zone, name, type_)
@@ -295,9 +311,11 @@ def read_patch(
             RemoveRdatas(make_rrset(name, type_, ttl, names.read_rdatas(type_, body.remove, zone, "/remove")))
         )
     if body.add:
-        changes.append(
-            AddRdatas(make_rrset(name, type_, ttl, names.read_rdatas(type_, body.add, zone, "/add")))
-        )
+        added = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.add, zone, "/add"))
+        keys = sorted(record_comments(added))
+        # Pairs, because an empty text would leave the present comments, and not delete them.
+        comments = "" if body.comment is None else tuple((key, body.comment) for key in keys)
+        changes.append(AddRdatas(msgspec.structs.replace(added, comments=comments, disabled=body.disabled)))
     if not changes:
         raise Problem("invalid", "nothing to add and nothing to remove")
     return tuple(changes)

@@ -89,17 +89,21 @@ class SearchQuery:
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
         if self.network is not None:
-            return any(self.has_address(rrset, rdata) for rrset in node.plain for rdata in rrset.rdatas)
+            return any(
+                self.has_address(rrset, rdata)
+                for rrset in node.plain
+                for rdata in rrset.rdatas + rrset.disabled_rdatas
+            )
         if self.type is not None and node.get(self.type) is None:
             return False
         if name.find(self._part) >= 0:
             return True
         for rrset in node.plain:
-            if rrset.comment and self._longest in rrset.comment.lower():
+            if rrset.comments and self._longest in " ".join(rrset.comment_texts).lower():
                 return True
             if rrset.type in self._ignored_types:
                 continue
-            for rdata in rrset.rdatas:
+            for rdata in rrset.rdatas + rrset.disabled_rdatas:
                 if rrset.type in _READABLE_TYPES:
                     if self._part in rdata.lower():
                         return True
@@ -268,14 +272,15 @@ def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQue
                 rrset.type in SERVICE_TYPES and has_publisher(state, name)
             ):
                 continue  # endpoints of services are found on their own
-            yield from _rrset_rows(state, zone.name, rrset, query, "disabled" if rrset.disabled else "")
+            yield from _rrset_rows(state, zone.name, rrset, query, "")
 
 
 def _rrset_rows(
     state: State, zone: Name, rrset: RRset, query: SearchQuery, remark: str
 ) -> Iterator[SearchMatch]:
-    note = ", ".join(filter(None, (remark, rrset.comment)))
-    for rdata in until_cancelled(rrset.rdatas):
+    for rdata in until_cancelled(rrset.rdatas + rrset.disabled_rdatas):
+        is_disabled = rrset.disabled or rdata in rrset.disabled_rdatas
+        note = ", ".join(filter(None, (remark, "disabled" if is_disabled else "", rrset.comment_of(rdata))))
         data = rdata_to_text(rrset.type, rdata)
         if query.matches(f"{to_text(rrset.name)} {data} {note}") and query.has_address(rrset, rdata):
             yield _row(

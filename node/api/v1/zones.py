@@ -47,9 +47,11 @@ from node.zone.rrset import (
     SOA,
     BadRdata,
     RRset,
+    lowercase_names,
     rdata_from_text,
     rdata_to_text,
     split_records,
+    with_comments,
     with_records,
 )
 from node.zone.zone import Zone
@@ -178,7 +180,11 @@ def _copy_template(
 
     def copy(rrset: RRset) -> RRset:
         enabled, disabled = ([copy_rdata(rrset.type, rdata) for rdata in part] for part in split_records(rrset))
-        return with_records(replace(rrset, name=move(rrset.name), written=None), enabled, disabled)
+        copied = with_records(replace(rrset, name=move(rrset.name), written=None), enabled, disabled)
+        pairs = zip(enabled + disabled, rrset.rdatas + rrset.disabled_rdatas, strict=True)
+        return with_comments(
+            copied, {lowercase_names(rrset.type, new): rrset.comment_of(old) for new, old in pairs}
+        )
 
     try:
         rrsets = tuple(map(copy, _iter_copied(state, template)))

@@ -42,6 +42,7 @@ _CLASS = click.option(
     shell_complete=complete_classes,
     help="Records of this client class.",
 )
+_COMMENT = click.option("--comment", metavar="TEXT", help="Comment of these records, not shown in DNS.")
 _ZONE = click.option(
     "--zone",
     metavar="ZONE",
@@ -79,12 +80,12 @@ def _iter_notes(rrset: RRsetRow, rdata: str) -> Iterator[str]:
         yield f"now {' '.join(rrset.addresses) or 'without addresses'}"
     if isinstance(rrset.ttl_now, int):
         yield f"served with TTL {rrset.ttl_now}"
-    if rrset.disabled:
+    if rrset.disabled or rdata in (rrset.disabled_rdatas or ()):
         yield "disabled"
-    if rrset.disabled_rdatas:
-        yield f"disabled: {', '.join(rrset.disabled_rdatas)}"
     if rrset.lease_s:
         yield _lease(rrset.lease_s, rrset.lease_left_s)
+    if rrset.comments:
+        yield rrset.comments[rdata]
 
 
 def _lease(lease_s: int, left_s: float | None) -> str:
@@ -155,8 +156,8 @@ def show_record(
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1, required=True)
 @click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (current TTL, or the zone's default).")
-@click.option("--comment", metavar="TEXT", help="Comment, not shown in DNS.")
-@click.option("--disabled", is_flag=True, help="Store the records without publishing them.")
+@_COMMENT
+@click.option("--disabled", is_flag=True, help="Take these records out of DNS, and keep the others.")
 @click.option("--replace", is_flag=True, help="Delete conflicting A, AAAA, CNAME or ALIAS records.")
 @click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
@@ -178,8 +179,8 @@ def set_record(
 ) -> None:
     """Replace all records of a name and type.
 
-    If the name and type have both enabled and disabled records, the disabled ones are kept; `qdns record
-    delete` deletes them. With --lease the records expire on all nodes after that time, unless they are set
+    Disabled records are kept; `qdns record add` enables them, and `qdns record delete` deletes them.
+    With --lease the records expire on all nodes after that time, unless they are set
     again before then. The type ALIAS gives a name the addresses of a host name, even at the zone apex.
     """
     name = _full_name(name, zone)
@@ -189,8 +190,13 @@ def set_record(
     before = None if present is None else _decode_rrset(present, class_name)
     kept_ttl = before.ttl if before is not None else None
     chosen_ttl = ttl if ttl is not None else kept_ttl
-    body: Json = {"rdatas": _records(type_, values), "disabled": disabled}
-    body["comment"] = comment if comment is not None else (before.comment if before else "")
+    if disabled and before is not None:  # the other records stay, so nothing is replaced
+        method, key, before = "PATCH", "add", None
+    else:
+        method, key = "PUT", "rdatas"
+    body: Json = {key: _records(type_, values), "disabled": disabled}
+    if comment is not None:
+        body["comment"] = comment
     if chosen_ttl is not None:
         body["ttl"] = chosen_ttl
     if lease is not None:
@@ -198,7 +204,7 @@ def set_record(
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
             chosen_ttl = min(chosen_ttl, max(1, lease // 2))
     path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
-    reply = session.client.write("PUT", path, body)
+    reply = session.client.write(method, path, body)
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
@@ -207,7 +213,7 @@ def set_record(
         notes.insert(0, f"was: {', '.join(before.rdatas)}{old_ttl}")
     report(
         session.out,
-        "set",
+        "disabled" if disabled else "set",
         _record_noun(type_, values),
         reply,
         detail=" ".join(shown.split()),
@@ -262,28 +268,34 @@ def _text_note(type_: str, values: tuple[str, ...]) -> str:
 @click.argument("type_", metavar="TYPE")
 @click.argument("values", nargs=-1, required=True)
 @click.option("--ttl", type=Seconds(), metavar="TIME", help="TTL (current TTL, or the zone's default).")
+@_COMMENT
 @click.option("--lease", type=Seconds(), metavar="TIME", help="Time until the records expire (never).")
 @_ZONE
 @_CLASS
 @write_options
 def add_record(
     session: Session,
+    *,
     name: str,
     type_: str,
     values: tuple[str, ...],
     ttl: int | None,
+    comment: str | None,
     lease: int | None,
     zone: str | None,
     class_name: str | None,
 ) -> None:
     """Add records to a name and type.
 
-    With --lease each record expires after that time, unless it is added again before then.
+    A record that exists is enabled, and gets the comment. With --lease each record expires after that time,
+    unless it is added again before then.
     """
     name = _full_name(name, zone)
     body: Json = {"add": _records(type_, values)}
     if ttl is not None:
         body["ttl"] = ttl
+    if comment is not None:
+        body["comment"] = comment
     if lease is not None:
         body["lease_s"] = lease
     reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body)
@@ -461,7 +473,8 @@ def write_rrsets(out: Printer, rrsets: Iterable[RRsetRow | ClassRRsetRow]) -> No
         return
     records = []
     for rrset in rrsets:
-        records += [ListedRecord(rrset, rdata) for rdata in rrset.rdatas]
+        disabled = getattr(rrset, "disabled_rdatas", None) or []  # records of a class cannot be disabled
+        records += [ListedRecord(rrset, rdata) for rdata in rrset.rdatas + disabled]
     if out.format == "name":
         keys = dict.fromkeys(f"{row.rrset.name} {row.rrset.type}" for row in records)
         for key in keys:

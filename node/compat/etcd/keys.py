@@ -2,16 +2,14 @@
 
 ``node.zone.files.helix`` explains which key a record has.
 
-The records of an RRset have neither an order nor names. So their keys are stored in the comment of the RRset, each with a
-hash of its record: ``[keys web1=1a2b3c4d web2=5e6f7a8b]``. Records without such a key are numbered from 1.
+The records of an RRset have neither an order nor names. So the key of a record is stored at the end of its comment:
+``[key web1]``. Records without such a key are numbered from 1.
 """
 
-import hashlib
 import re
 from dataclasses import dataclass
 from urllib.parse import parse_qsl
 
-import msgspec
 from starlette.responses import Response
 
 from node.api.http.field_limits import check_fields
@@ -24,6 +22,8 @@ from node.zone.files.helix import BadKeyOrValue, EtcdKey, ForeignKey, parse_key,
 from node.zone.rrset import (
     SRV,
     RRset,
+    lowercase_names,
+    with_comments,
     with_rdatas,
 )
 
@@ -206,7 +206,7 @@ def read_value(type_: int, text: str) -> list[bytes]:
         raise EtcdProblem(INVALID_FIELD, str(error)) from None
 
 
-_KEYS_COMMENT = re.compile(r"(?P<text>.*?) ?\[keys(?P<keys>(?: [^ =\]]+=[0-9a-f]{8})+)\]", re.DOTALL)
+_KEY_COMMENT = re.compile(r"(?P<text>.*?) ?\[key (?P<key>[A-Za-z0-9_.:-]{1,64})\]", re.DOTALL)
 _KEY = re.compile(r"[A-Za-z0-9_.:-]{1,64}")
 
 
@@ -216,15 +216,14 @@ def is_key(text: str) -> bool:
 
 
 def has_keys(rrset: RRset) -> bool:
-    """Return whether records of this RRset have keys in its comment."""
-    return _KEYS_COMMENT.fullmatch(rrset.comment) is not None
+    """Return whether records of this RRset have keys in their comments."""
+    return any(map(_KEY_COMMENT.fullmatch, rrset.comment_texts))
 
 
 def members(rrset: RRset) -> dict[str, bytes]:
     """Return every record by its key."""
-    by_hash = {_hash(rdata): rdata for rdata in rrset.rdatas}
-    # A key whose record was removed through another API has no matching hash, and is ignored.
-    by_key = {key: by_hash[digest] for key, digest in _read_keys(rrset.comment).items() if digest in by_hash}
+    matches = ((_KEY_COMMENT.fullmatch(rrset.comment_of(rdata)), rdata) for rdata in rrset.rdatas)
+    by_key = {match["key"]: rdata for match, rdata in matches if match}
     unnamed = [rdata for rdata in rrset.rdatas if rdata not in by_key.values()]
     number = 0
     for rdata in unnamed:
@@ -237,25 +236,19 @@ def members(rrset: RRset) -> dict[str, bytes]:
 
 
 def with_members(rrset: RRset, by_key: dict[str, bytes]) -> RRset:
-    """Return the RRset with these records and keys; the rest of the comment stays."""
-    keys = "".join(f" {key}={_hash(rdata)}" for key, rdata in by_key.items())
-    comment = f"{plain_comment(rrset)} [keys{keys}]".lstrip()
-    return msgspec.structs.replace(with_rdatas(rrset, by_key.values(), rrset.ttl), comment=comment)
+    """Return the RRset with these records and keys; the rest of their comments stays."""
+    changed = with_rdatas(rrset, by_key.values(), rrset.ttl)
+    comments = {
+        lowercase_names(rrset.type, rdata): f"{plain_comment(changed.comment_of(rdata))} [key {key}]".lstrip()
+        for key, rdata in by_key.items()
+    }
+    return with_comments(changed, comments)
 
 
-def plain_comment(rrset: RRset) -> str:
-    """Return the comment without our keys."""
-    match = _KEYS_COMMENT.fullmatch(rrset.comment)
-    return rrset.comment if match is None else match["text"]
-
-
-def _read_keys(comment: str) -> dict[str, str]:
-    match = _KEYS_COMMENT.fullmatch(comment)
-    return {} if match is None else dict(pair.split("=", 1) for pair in match["keys"].split())
-
-
-def _hash(rdata: bytes) -> str:
-    return hashlib.blake2b(rdata, digest_size=4).hexdigest()
+def plain_comment(comment: str) -> str:
+    """Return a comment without our key."""
+    match = _KEY_COMMENT.fullmatch(comment)
+    return comment if match is None else match["text"]
 
 
 def is_one_value(rrset: RRset) -> bool:

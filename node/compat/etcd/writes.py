@@ -27,7 +27,7 @@ from node.state.state import Accepted, Refused, State
 from node.zone.files.helix import EtcdKey, key_text, srv_order_problem, write_records
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, to_text
-from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset
+from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset, with_comments_of
 
 HELIXDNS_TTL = 5
 """The DNS TTL of new RRsets in seconds; HelixDNS gives it to all responses. etcd's ``ttl`` is a lease, not a DNS TTL."""
@@ -143,9 +143,7 @@ class KeyWrite:
         if self.present is not None and reads.is_directory(self.present):
             detail = f"{self.key}: it holds several records; write {self.key}/1, or delete it first"
             raise EtcdProblem(keys.NOT_FILE, detail)
-        rrset = make_rrset(self.key.name, self.type, self.ttl, rdatas)
-        if self.present is not None:
-            rrset = msgspec.structs.replace(rrset, comment=self.present.comment)
+        rrset = with_comments_of(make_rrset(self.key.name, self.type, self.ttl, rdatas), self.present)
         # Another client may add a record before this is applied; a value must not overwrite a directory.
         is_single = Prerequisite("rrset-single", self.key.name, self.type)
         command = ChangeZone(self.zone, (PutRRset(rrset),), (is_single,), self.create, leases=self.leases())

@@ -12,10 +12,9 @@ from msgspec.structs import replace
 
 from node.api.http.names import read_name, read_rdatas, read_type
 from node.api.http.problem_details import Problem
-from node.compat.etcd.keys import plain_comment
 from node.compat.powerdns.bodies import RRsetChange
 from node.compat.powerdns.contents import keeps_text
-from node.compat.powerdns.rows import join_comments, name_rows
+from node.compat.powerdns.rows import comments_of_records, join_comments, name_rows
 from node.health.service import canonical_address
 from node.state.apply.signing import find_own_rrset
 from node.state.model.command import ChangeZone
@@ -37,6 +36,7 @@ from node.zone.rrset import (
     WrittenForm,
     comparable_rdatas,
     type_to_text,
+    with_comments_of,
     with_records,
 )
 
@@ -130,7 +130,7 @@ def as_deleted(rrset: RRset) -> RRset:
 
     Terraform changes an RRset with two requests, DELETE and REPLACE. Between them the zone must keep working.
     """
-    return replace(rrset, comment=_DELETED_COMMENT, written=WrittenForm(is_deleted=True))
+    return replace(rrset, comments=_DELETED_COMMENT, written=WrittenForm(is_deleted=True))
 
 
 def read_rrsets(state: State, zone: Name, given: Sequence[RRsetChange]) -> list[RRset]:
@@ -197,7 +197,7 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset 
     if rrset_change.comments:
         raise Problem("invalid", f"{where}/comments: only REPLACE changes comments")
     if change_type == "EXTEND":
-        return AddRdatas(rrset)
+        return AddRdatas(replace(rrset, comments=_shared_comment(present)))
     return RemoveRdatas(RRset(name, type_, ttl, rrset.rdatas + rrset.disabled_rdatas))
 
 
@@ -219,18 +219,28 @@ def _with_contents(rrset: RRset, rrset_change: RRsetChange, where: str) -> RRset
 
 def _with_comments(rrset: RRset, rrset_change: RRsetChange, present: RRset | None) -> RRset:
     """Return the RRset with the comments of the request. Without that key, the present ones stay."""
-    if rrset_change.comments is None and present is not None:
-        text, comments = plain_comment(present), present.written.comments if present.written else ()
-    else:
-        given = rrset_change.comments or ()
+    rrset, text = with_comments_of(rrset, present), _shared_comment(present)
+    comments = present.written.comments if present and present.written else ()
+    if rrset_change.comments is not None:
+        given = rrset_change.comments
         comments = tuple(
             WrittenComment(comment.content, comment.account, comment.modified_at) for comment in given
         )
-        text = join_comments(comments)
-    if comments == (WrittenComment(text, "", 0),) and text:
-        comments = ()  # the text alone says as much
+        # A client that sends back what it has read leaves each comment with its record.
+        if not text and comments == comments_of_records(rrset):
+            comments = ()
+        else:
+            rrset = replace(rrset, comments=join_comments(comments))
+    elif text:
+        rrset = replace(rrset, comments=text)
     texts = rrset.written.texts if rrset.written else ()
-    return replace(rrset, comment=text, written=WrittenForm(texts, comments) if texts or comments else None)
+    return replace(rrset, written=WrittenForm(texts, comments) if texts or comments else None)
+
+
+def _shared_comment(rrset: RRset | None) -> str:
+    """Return the comment that a client of this API gave the RRset as a whole. Its new records get it, too."""
+    text = join_comments(rrset.written.comments) if rrset and rrset.written else ""
+    return text if rrset and rrset.comments == text else ""
 
 
 def _belongs_to_service(state: State, zone: Name, name: Name, type_: int) -> bool:

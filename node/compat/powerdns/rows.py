@@ -75,6 +75,12 @@ def join_comments(comments: Iterable[WrittenComment]) -> str:
     return "; ".join(comment.content for comment in comments if comment.content)[:COMMENT_CHARACTERS_MAX]
 
 
+def comments_of_records(rrset: RRset) -> tuple[WrittenComment, ...]:
+    """Return the different comments of the records as comments of the RRset."""
+    texts = dict.fromkeys(map(plain_comment, rrset.comment_texts))
+    return tuple(WrittenComment(text, "", 0) for text in texts if text)
+
+
 def _rrset_row(rrset: RRset) -> Row:
     written = rrset.written or _PLAIN_FORM
     texts = dict(written.texts)
@@ -84,9 +90,9 @@ def _rrset_row(rrset: RRset) -> Row:
             content = texts.get(rdata) or record_content(rrset.type, rdata)
             records.append({"content": content, "disabled": is_disabled})
     records.sort(key=itemgetter("content"))  # PowerDNS-Admin pairs records and comments in this order
-    text, comments = plain_comment(rrset), written.comments
-    if join_comments(comments) != text:  # the comment came through another interface
-        comments = (WrittenComment(text, "", 0),) if text else ()
+    comments = comments_of_records(rrset) if rrset.comments else ()
+    if len(comments) <= 1 and join_comments(written.comments) == join_comments(comments):
+        comments = written.comments  # no other interface has changed them
     return _row(rrset.name, rrset.type, rrset.ttl, records, comments)
 
 

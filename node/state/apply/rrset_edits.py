@@ -7,7 +7,9 @@ from node.zone.rrset import (
     WrittenForm,
     charge_comparison,
     lowercase_names,
+    record_comments,
     split_records,
+    with_comments,
     without_deletion,
 )
 
@@ -15,9 +17,13 @@ from node.zone.rrset import (
 class RRsetEdit:
     """An RRset while records are added and removed. Each change costs only as much as its own records."""
 
-    def __init__(self, present: RRset | None) -> None:
+    def __init__(self, present: RRset | None, stored: RRset | None = None) -> None:
+        """``stored`` is the RRset before the command, which may have deleted it by now."""
         self._model = present and without_deletion(present)
-        """The RRset that gives the result its name, TTL and comment."""
+        """The RRset that gives the result its name and TTL."""
+        former = self._model or (stored and without_deletion(stored))
+        self._comments = record_comments(former) if former and former.comments else {}
+        """Also those of removed records: a dynamic update often deletes all records and adds most of them again."""
         self._rdatas: dict[bytes, bytes] = {}
         """The records by their form in lower case. A present record keeps the case of its names."""
         self._disabled: set[bytes] = set()
@@ -37,7 +43,9 @@ class RRsetEdit:
         return len(self._rdatas) > len(self._disabled)
 
     def add(self, given: RRset) -> None:
-        """Add records, and take their TTL. A disabled record that is added again becomes enabled."""
+        """Add records, and take their TTL. A record that is added again takes the given state, and comment if any."""
+        if given.comments:
+            self._comments |= record_comments(given)
         if self._model is None or self.is_empty:
             self._model = given
         elif self._model.ttl != given.ttl:
@@ -60,13 +68,15 @@ class RRsetEdit:
         disabled = tuple(sorted(rdata for key, rdata in self._rdatas.items() if key in self._disabled))
         texts = tuple((rdata, self._texts[rdata]) for rdata in enabled + disabled if rdata in self._texts)
         comments = self._model.written.comments if self._model.written else ()
-        return msgspec.structs.replace(
+        rrset = msgspec.structs.replace(
             self._model,
+            comments="",
             rdatas=enabled or disabled,
             disabled=not enabled,
             disabled_rdatas=disabled if enabled else (),
             written=WrittenForm(tuple(sorted(texts)), comments) if texts or comments else None,
         )
+        return with_comments(rrset, self._comments) if self._comments else rrset
 
     def _take(self, rrset: RRset) -> None:
         enabled, disabled = split_records(rrset)

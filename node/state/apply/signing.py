@@ -83,6 +83,7 @@ from node.zone.rrset import (
     A,
     RRset,
     make_rrset,
+    with_comments_of,
 )
 from node.zone.zone import Replacement, Zone
 
@@ -130,7 +131,7 @@ def own_rrset(state: State, zone: Name, rrset: RRset) -> RRset | None:
     if not own:
         return rrset
     rdatas = tuple(rdata for rdata in rrset.rdatas if rdata not in own)
-    return msgspec.structs.replace(rrset, rdatas=rdatas) if rdatas else None
+    return with_comments_of(msgspec.structs.replace(rrset, rdatas=rdatas), rrset) if rdatas else None
 
 
 def is_kept(state: State, zone: Name, rrset: RRset) -> bool:
@@ -141,7 +142,7 @@ def is_kept(state: State, zone: Name, rrset: RRset) -> bool:
     if rrset.type == DS:
         return rrset.name in state.whole.signing
     if rrset.type == NS:
-        return rrset.name != zone and rrset.comment == DELEGATED
+        return rrset.name != zone and DELEGATED in rrset.comment_texts
     return rrset.type in (CDS, CDNSKEY) and rrset.name.startswith(b"\x07_dsboot")
 
 
@@ -716,7 +717,7 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
         rdatas = [*own, *others]
         rrset = make_rrset(zone.name, type_, KEY_TTL, rdatas) if rdatas else None
         if rrset is not None and present is not None and others:
-            rrset = msgspec.structs.replace(rrset, comment=present.comment, written=present.written)
+            rrset = msgspec.structs.replace(rrset, comments=present.comments, written=present.written)
         changes.append(Replacement(zone.name, type_, rrset))
     draft.change_zone(zone, changes, renewed=names)
     if signing.step == "unsign":

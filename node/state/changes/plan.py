@@ -48,7 +48,21 @@ from node.state.state import State, has_publisher, is_signed_elsewhere
 from node.util.text import pluralize
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
-from node.zone.rrset import AAAA, NS, SOA, TXT, A, RRset, is_same, iter_record_texts, type_to_text, with_records
+from node.zone.rrset import (
+    AAAA,
+    NS,
+    SOA,
+    TXT,
+    A,
+    RRset,
+    is_same,
+    iter_record_texts,
+    record_comments,
+    type_to_text,
+    with_comments,
+    with_records,
+    without_deletion,
+)
 from node.zone.zone import Zone, soa_with_serial
 from raft.formats import FORMAT, OLDEST_FORMAT
 
@@ -347,7 +361,7 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
         if present is None or not _is_as_desired(present, after):
-            pairs.append((present, after))
+            pairs.append((present, _with_present_comments(present, after)))
     gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
     builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
 
@@ -358,9 +372,17 @@ def _with_disabled_records(zone: Zone, rrset: RRset) -> RRset:
     return rrset if present is None else with_records(rrset, rrset.rdatas, present.disabled_rdatas)
 
 
+def _with_present_comments(present: RRset | None, desired: RRset) -> RRset:
+    """Return the desired RRset. A record without a comment in the file keeps its present one."""
+    if present is None or not present.comments:
+        return desired
+    given = {key: text for key, text in record_comments(desired).items() if text}
+    return with_comments(desired, record_comments(without_deletion(present)) | given)
+
+
 def _is_as_desired(present: RRset, desired: RRset) -> bool:
-    """Return whether an RRset needs no change. Differences in its comment or written form are ignored."""
-    comparable = msgspec.structs.replace(present, comment=desired.comment, written=desired.written)
+    """Return whether an RRset needs no change. Differences in its comments or written form are ignored."""
+    comparable = msgspec.structs.replace(present, comments=desired.comments, written=desired.written)
     return not present.is_marked_deleted and is_same(comparable, desired)
 
 

@@ -40,7 +40,7 @@ def change_bytes(change: Change) -> int:
         return len(change.name) + 20
     rrset = change.rrset
     records_bytes = sum(len(rdata) + 5 for rdata in rrset.rdatas) + unserved_bytes(rrset)
-    return len(rrset.name) + 4 * len(rrset.comment) + 40 + records_bytes
+    return len(rrset.name) + 40 + records_bytes
 
 
 def change_weight(change: Change, zone: Name, signing: ZoneSigning | None) -> int:

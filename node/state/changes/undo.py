@@ -66,10 +66,13 @@ from node.zone.rrset import (
     SOA,
     A,
     RRset,
+    record_comments,
     split_records,
     type_to_text,
+    with_comments,
     with_rdatas,
     with_records,
+    without_deletion,
     written_rrset,
 )
 from node.zone.serial import add
@@ -505,7 +508,12 @@ def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | No
     ttl = before.ttl if present.ttl == after.ttl else present.ttl
     enabled = sorted(rdata for rdata, is_enabled in records.items() if is_enabled)
     disabled = sorted(records.keys() - enabled)
-    return with_records(with_rdatas(present, enabled or disabled, ttl), enabled, disabled)
+    undone = with_records(with_rdatas(present, enabled or disabled, ttl), enabled, disabled)
+    comments, written = record_comments(without_deletion(present)), record_comments(after)
+    restored = {
+        key: text for key, text in record_comments(before).items() if comments.get(key) == written.get(key)
+    }
+    return with_comments(undone, comments | restored)
 
 
 def _records(rrset: RRset) -> set[tuple[bytes, bool]]:

@@ -46,6 +46,7 @@ from node.zone.rrset import (
     RecordReader,
     RRset,
     dnspython_name,
+    lowercase_names,
     make_rrset,
     parse_ttl,
     rdata_error,
@@ -54,6 +55,7 @@ from node.zone.rrset import (
     split_records,
     type_from_text,
     type_to_text,
+    with_comments,
     with_records,
 )
 from node.zone.zone import free_gradually
@@ -75,17 +77,17 @@ def iter_lines(rrsets: Iterable[RRset], origin: Name, *, whole_names: bool = Fal
     for rrset in rrsets:
         if rrset.name != owner_name:
             owner_name, owner = rrset.name, relative_text(rrset.name, origin)
-        note = f" ; {_one_line(rrset.comment)}" if rrset.comment else ""
         head = f"{owner} {rrset.ttl} IN {type_to_text(rrset.type)} "
         lines = []
         for prefix, rdatas in zip(("", DISABLED), split_records(rrset), strict=True):
-            texts = [rdata_to_text(rrset.type, rdata, data_origin) for rdata in rdatas]
-            lines += [f"{prefix}{head}{text}{note}\n" for text in texts]
+            for rdata in rdatas:
+                note = _note(rrset.comment_of(rdata)) if rrset.comments else ""
+                lines.append(f"{prefix}{head}{rdata_to_text(rrset.type, rdata, data_origin)}{note}\n")
         yield "".join(lines)
 
 
-def _one_line(text: str) -> str:
-    return " ".join(text.split())
+def _note(comment: str) -> str:
+    return f" ; {' '.join(comment.split())}" if comment else ""
 
 
 RRsetKey = tuple[Name, int]
@@ -123,6 +125,7 @@ class ProblemKind(StrEnum):
     TSIG = "the signature of a transfer is ignored"
     SOA_NAME = "the name of the SOA record has no final dot"
     SPLIT_STRING = "a long string is stored as several"
+    LONG_COMMENT = "a long comment is shortened"
     COMMENTED_ALIAS = "an ALIAS record is taken from a comment, which is how DNSimple exports it"
 
     @property
@@ -268,7 +271,6 @@ class _RecordGroup(msgspec.Struct, gc=False):
 
     ttl: int
     place: ZoneFilePosition
-    comment: str
     disabled: bool
     first: bytes
     more: list[bytes] | None = None
@@ -316,6 +318,7 @@ class _ZoneFileParser:
         """Number of characters from $GENERATE."""
         self.place = ZoneFilePosition("", 0)
         self.disabled = False
+        self.comments: dict[RRsetKey, dict[bytes, str]] = {}
         self.disabled_beside: dict[RRsetKey, list[bytes]] = {}
         """The disabled records of RRsets that also have enabled ones."""
         self.owner = origin
@@ -527,6 +530,12 @@ class _ZoneFileParser:
                 ProblemKind.OUTSIDE, f"left out: it is not inside the zone {to_text(self.zone)}", name, type_
             )
             return
+        if len(comment) > COMMENT_CHARACTERS_MAX:
+            text = f"its comment is cut after {COMMENT_CHARACTERS_MAX} characters"
+            self._add_warning(ProblemKind.LONG_COMMENT, text, name, type_)
+        if comment:
+            comments = self.comments.setdefault((name, type_), {})
+            comments.setdefault(lowercase_names(type_, rdata), comment[:COMMENT_CHARACTERS_MAX])
         group = self.groups.get((name, type_))
         if group is not None and group.disabled != self.disabled:
             beside = self.disabled_beside.setdefault((name, type_), [])
@@ -534,10 +543,9 @@ class _ZoneFileParser:
                 beside.append(rdata)
                 return
             beside += group.rdatas  # the enabled records decide about the TTL
-            comment = comment or group.comment
             group = None
         if group is None:
-            self.groups[(name, type_)] = _RecordGroup(ttl, self.place, comment, self.disabled, rdata)
+            self.groups[(name, type_)] = _RecordGroup(ttl, self.place, self.disabled, rdata)
             return
         if group.ttl != ttl:
             if type_ != RRSIG:
@@ -548,7 +556,6 @@ class _ZoneFileParser:
                 if kind is ProblemKind.MIXED_TTLS:
                     self.last_ttl = lower  # as in BIND, records without a TTL inherit the corrected one
             group.ttl = min(group.ttl, ttl)
-        group.comment = group.comment or comment
         group.add(rdata)
 
     def _ttl_problem(self, group: _RecordGroup, ttl: int) -> ProblemKind:
@@ -570,9 +577,8 @@ class _ZoneFileParser:
             if number % PAUSE_LINES == 0:
                 self.pause()
             rrset = make_rrset(name, type_, group.ttl, group.rdatas)
-            if group.comment or group.disabled:
-                comment = group.comment[:COMMENT_CHARACTERS_MAX]
-                rrset = RRset(name, type_, rrset.ttl, rrset.rdatas, comment, group.disabled)
+            if group.disabled:
+                rrset = with_records(rrset, (), rrset.rdatas)
             error = rrset_problem(rrset)
             if error is None and (name, type_) in self.disabled_beside:
                 mixed = with_records(rrset, rrset.rdatas, self.disabled_beside[name, type_])
@@ -588,6 +594,8 @@ class _ZoneFileParser:
             if error:
                 self._add_problem(f"{to_text(name)} {type_to_text(type_)}: {error}", group.place)
                 continue
+            if self.comments and (name, type_) in self.comments:
+                rrset = with_comments(rrset, self.comments[name, type_])
             rrsets.append(rrset)
         self._check_foreign()
         places = {key: group.place for key, group in self.groups.items()}

@@ -19,7 +19,7 @@ from tests.support.wait import wait_until
 def put(name: str, type_text: str, *texts: str, comment: str = "") -> PutRRset:
     type_ = type_from_text(type_text)
     rdatas = [rdata_from_input(type_, text, ZONE) for text in texts]
-    return PutRRset(replace(make_rrset(from_text(name, ZONE), type_, 60, rdatas), comment=comment))
+    return PutRRset(replace(make_rrset(from_text(name, ZONE), type_, 60, rdatas), comments=comment))
 
 
 def search(

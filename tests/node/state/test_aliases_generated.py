@@ -75,7 +75,7 @@ class _Commands:
         text = {"A": "192.0.2.1", "AAAA": "2001:db8::80", "HTTPS": "1 . ipv4hint=auto"}.get(type_, target)
         (change,) = record(plain(self.name(zone)), type_, text).changes
         is_disabled = self.random.random() < 0.1
-        return replace(change.rrset, ttl=choice((60, 60, 30)), comment=WRITTEN, disabled=is_disabled)
+        return replace(change.rrset, ttl=choice((60, 60, 30)), comments=WRITTEN, disabled=is_disabled)
 
     def changes(self, zone: Name) -> tuple[Change, ...]:
         changes: list[Change] = []
@@ -143,7 +143,7 @@ def _check_aliases(state: State) -> None:
         for rrset in rrsets:
             if rrset.type in (A, AAAA):
                 publisher = find_publisher(state, rrset.name)
-                assert (publisher is not None and publisher.zone == zone.name) == (rrset.comment != WRITTEN), (
+                assert (publisher is not None and publisher.zone == zone.name) == (rrset.comments != WRITTEN), (
                     rrset
                 )
     assert expected == {fqdn: stored.definition for fqdn, stored in state.aliases.items()}
@@ -177,7 +177,7 @@ def _check_marks(before: State, after: State, undone: State | None) -> None:
 def _check_audit(state: State) -> None:
     entry = find_entry(state.audit, state.index)
     for _, *versions in () if entry is None else read_changes(entry).records:
-        assert all(rrset.comment == WRITTEN for rrset in versions if rrset and rrset.type in (A, AAAA))
+        assert all(rrset.comments == WRITTEN for rrset in versions if rrset and rrset.type in (A, AAAA))
 
 
 def _check_ixfr(before: Zone, after: Zone) -> None:

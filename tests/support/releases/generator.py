@@ -436,7 +436,7 @@ class Generator:
         ]
         rrset = make_rrset(name, type_, self._pick((0, 60, 60, 300, 86_400)), rdatas)
         if self._chance(0.1):
-            changes = self._pick(({"comment": "why"}, {"disabled": True}, {"disabled_rdatas": (bytes(4),)}))
+            changes = self._pick(({"comments": "why"}, {"disabled": True}, {"disabled_rdatas": (bytes(4),)}))
             return msgspec.structs.replace(rrset, **changes)
         return rrset
 

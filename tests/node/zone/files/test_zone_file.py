@@ -273,7 +273,7 @@ def test_write_and_parse():
 def test_write_comment_and_disabled_rrset():
     rdata = rdata_from_text(A, "192.0.2.1", ORIGIN)
     rrset = make_rrset(from_text("w", ORIGIN), A, 5, [rdata])
-    commented = type(rrset)(rrset.name, A, 5, rrset.rdatas, comment="old\nbox", disabled=True)
+    commented = type(rrset)(rrset.name, A, 5, rrset.rdatas, comments="old\nbox", disabled=True)
     assert "$ORIGIN example.com.\n; qdns-disabled: w 5 IN A 192.0.2.1 ; old box\n" == format_zone_file(
         [commented], ORIGIN
     )
@@ -282,14 +282,14 @@ def test_write_comment_and_disabled_rrset():
 def test_parse_comment_and_disabled_rrset():
     rdatas = [rdata_from_text(A, f"192.0.2.{last}", ORIGIN) for last in (1, 2)]
     rrset = make_rrset(from_text("w", ORIGIN), A, 5, rdatas)
-    disabled = type(rrset)(rrset.name, A, 5, rrset.rdatas, comment="rack 4; [keys 1=ab]", disabled=True)
-    text = type(rrset)(rrset.name, TXT, 5, (b"\x03a;b",), comment='say "hi"')
+    disabled = type(rrset)(rrset.name, A, 5, rrset.rdatas, comments="rack 4; [keys 1=ab]", disabled=True)
+    text = type(rrset)(rrset.name, TXT, 5, (b"\x03a;b",), comments='say "hi"')
     assert (disabled, text) == parse(format_zone_file([disabled, text], ORIGIN), ORIGIN, 77).rrsets
 
 
 def test_first_comment_of_rrset_is_kept():
     text = "; about\nw A 192.0.2.1\nw A 192.0.2.2 ; first\nw A 192.0.2.3 ; second\nm MX ( 10 ; no\n m )\nl LOC 1 N 1 E 1m ; slow\n"
-    assert ["first", "", "slow"] == [rrset.comment for rrset in parse(text, ORIGIN, 5).rrsets]
+    assert ["first", "", "slow"] == [rrset.comments for rrset in parse(text, ORIGIN, 5).rrsets]
 
 
 def test_partly_disabled_rrset():

@@ -147,9 +147,7 @@ class RRsetBody(Body):
         list[str], Meta(min_length=1, max_length=RDATAS_MAX, examples=[["192.0.2.1", "192.0.2.2"]])
     ]
     ttl: Annotated[int | None, Meta(description="seconds; omitted: the zone's default")] = None
-    comment: Annotated[
-        _Comment | None, Meta(description="of each of these records; omitted: they keep theirs")
-    ] = None
+    comment: Annotated[_Comment | None, Meta(description="of each record; omitted: they keep theirs")] = None
     disabled: bool = False
     lease_s: Annotated[
         _LeaseSeconds | None, Meta(description="removed after this many seconds unless renewed")
@@ -162,9 +160,7 @@ class RRsetPatch(Body):
     add: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
     remove: Annotated[list[str], Meta(max_length=RDATAS_MAX)] = field(default_factory=list)
     ttl: int | None = None
-    comment: Annotated[_Comment | None, Meta(description="of each added record; omitted: it keeps its own")] = (
-        None
-    )
+    comment: Annotated[_Comment | None, Meta(description="of the added records; omitted: unchanged")] = None
     disabled: Annotated[bool, Meta(description="the added records are not served, also if they exist")] = False
     lease_s: Annotated[
         _LeaseSeconds | None,

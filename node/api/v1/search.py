@@ -7,7 +7,7 @@ large zone that the record editor has an index of, that index tells which names 
 import ipaddress
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, islice, starmap
 from typing import TypeVar
 
 from starlette.responses import Response
@@ -89,11 +89,8 @@ class SearchQuery:
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
         if self.network is not None:
-            return any(
-                self.has_address(rrset, rdata)
-                for rrset in node.plain
-                for rdata in rrset.rdatas + rrset.disabled_rdatas
-            )
+            records = ((rrset, rdata) for rrset in node.plain for rdata in rrset.rdatas + rrset.disabled_rdatas)
+            return any(starmap(self.has_address, records))
         if self.type is not None and node.get(self.type) is None:
             return False
         if name.find(self._part) >= 0:

@@ -229,6 +229,24 @@ def test_target_of_a_replaced_cname_is_the_endpoint(
         assert cluster.state.zones[from_text("example.org")].get(app, type_) is not None
 
 
+def test_comment_and_disabling_work_on_one_record(run_commands: RunCommands) -> None:
+    def notes() -> list[list[str]]:
+        [shown] = run_commands("record show app.example.org A")
+        return [line.split()[3:] for line in shown.out.splitlines()[1:]]
+
+    prepare(
+        run_commands,
+        "record set app.example.org A 192.0.2.1 --comment one",
+        "record add app.example.org A 192.0.2.2 --comment two",
+        "record set app.example.org A 192.0.2.2 --disabled",
+    )
+    assert [["192.0.2.1", "one"], ["192.0.2.2", "disabled;", "two"]] == notes()
+    assert "disabled, two" in run_commands("find 192.0.2.2")[0].out
+    prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
+    prepare(run_commands, "record set app.example.org A 192.0.2.2")
+    assert [["192.0.2.2", "two"], ["192.0.2.1", "disabled;", "one"]] == notes()
+
+
 def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands, cluster: FakeCluster) -> None:
     prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
     before = cluster.state

@@ -122,11 +122,20 @@ def test_an_error_stands_at_its_field(api: Api, sent: dict[str, str], field: str
 def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1", comment="rack 7")
     post(api, name="a.example.org", type="A", ipv4="192.0.2.2")
-    expected = {"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 60, "comment": "rack 7"}
+    expected = {"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 60}
+    expected["comments"] = {"192.0.2.1": "rack 7", "192.0.2.2": ""}
     assert expected.items() <= (stored(api, "a") or {}).items()
     assert "already exists" in post(api, name="a", type="A", ipv4="192.0.2.2").text
     saved = post(api, name="a", type="A", ipv4="192.0.2.3", ttl="5m")
     assert "All A records with this name now have the same TTL." in api.get(saved.headers["location"]).text
+
+
+def test_a_new_comment_leaves_that_of_another_record(api: Api) -> None:
+    put(api, "a", "A", "192.0.2.1", comment="rack 7")
+    saved = post(api, name="a", type="A", ipv4="192.0.2.2", comment="rack 8", disabled="on")
+    assert {"192.0.2.1": "rack 7", "192.0.2.2": "rack 8"} == (stored(api, "a") or {})["comments"]
+    page = api.get(saved.headers["location"]).text
+    assert page.index("rack 7") < page.index("192.0.2.2") < page.index("rack 8")
 
 
 def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Api) -> None:

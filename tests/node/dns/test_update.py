@@ -50,6 +50,7 @@ from node.zone.rrset import (
     make_rrset,
     rdata_from_text,
     type_from_text,
+    with_comments,
 )
 from tests.node.dns.log import ACCESS, KEYS, ZONE, Log
 from tests.node.dns.zones import lines
@@ -159,6 +160,23 @@ def test_update_changes_records(case: str, build: Build, name: str, expected: li
     log = new_log()
     assert dns.rcode.NOERROR == send_update(log, build)[0], case
     assert expected == records_at(log, name)
+
+
+def test_records_that_stay_keep_their_comments() -> None:
+    addresses, alias = rrset("www.example.", "A", "192.0.2.1", "192.0.2.2"), rrset("a.example.", "CNAME", "www")
+    log = Log(
+        with_comments(addresses, dict(zip(addresses.rdatas, ("one", "two"), strict=True))),
+        with_comments(alias, {alias.rdatas[0]: "alias"}),
+    )
+
+    def build(message: dns.update.UpdateMessage) -> None:
+        message.replace("www", 60, "A", "192.0.2.2", "192.0.2.3")
+        message.add("a", 60, "CNAME", "www.example.")
+
+    assert dns.rcode.NOERROR == send_update(log, build)[0]
+    zone = log.state.zones[ZONE]
+    assert ((addresses.rdatas[1], "two"),) == zone.get(addresses.name, addresses.type).comments
+    assert "alias" == zone.get(alias.name, alias.type).comments
 
 
 def test_update_without_effect_keeps_serial() -> None:

@@ -34,6 +34,7 @@ example.org\t3600\tIN\tSOA\tns1.cloudflare.example. dns.cloudflare.example. 7 10
 ;; CNAME Records
 example.org.\t1\tIN\tCNAME\thosting.example. ; cf_tags=cf-proxied:true
 www.example.org.\t1\tIN\tA\t192.0.2.1 ; the shop cf_tags=cf-proxied:false
+www.example.org.\t1\tIN\tA\t192.0.2.2 ; spare cf_tags=cf-proxied:false
 """
 KNOT = """\
 template:
@@ -49,7 +50,7 @@ zone:
 
 CASES = {
     "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], []),
-    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop"], ["line 9: example.org. CNAME hosting.example."]),
+    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop", "www 300 IN A 192.0.2.2 ; spare"], ["line 9: example.org. CNAME hosting.example."]),
     "knot.conf": (KNOT, ["ns1 60 IN A 192.0.2.53"], ["knotc zone-flush", "example.net: secondary zone"]),
     "zone-read": ("[example.org.] example.org. 60 SOA ns1 host 7 1 1 1 1\n[example.org.] a.example.org. 60 A 192.0.2.1\n", ["a 60 IN A 192.0.2.1"], []),
 }  # fmt: skip

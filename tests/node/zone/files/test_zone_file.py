@@ -287,9 +287,17 @@ def test_parse_comment_and_disabled_rrset():
     assert (disabled, text) == parse(format_zone_file([disabled, text], ORIGIN), ORIGIN, 77).rrsets
 
 
-def test_first_comment_of_rrset_is_kept():
+def test_each_record_keeps_its_comment():
     text = "; about\nw A 192.0.2.1\nw A 192.0.2.2 ; first\nw A 192.0.2.3 ; second\nm MX ( 10 ; no\n m )\nl LOC 1 N 1 E 1m ; slow\n"
-    assert ["first", "", "slow"] == [rrset.comments for rrset in parse(text, ORIGIN, 5).rrsets]
+    rrsets = parse(text, ORIGIN, 5).rrsets
+    comments = [rrset.comment_of(rdata) for rrset in rrsets for rdata in rrset.rdatas]
+    assert ["", "first", "second", "", "slow"] == comments
+
+
+def test_long_comment_is_cut_with_a_warning():
+    contents = parse(f"w A 192.0.2.1 ; {'x' * 256}\n", ORIGIN, 5)
+    assert ["x" * 255] == [rrset.comments for rrset in contents.rrsets]
+    assert ["LONG_COMMENT"] == [warning.kind.name for warning in contents.warnings]
 
 
 def test_partly_disabled_rrset():

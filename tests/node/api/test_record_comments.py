@@ -1,0 +1,121 @@
+"""A comment belongs to its record: no change of another record moves it or loses it."""
+
+import io
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from node.state import snapshot
+from node.state.backup import BackupReader
+from node.state.model.command import ExpireLeases, LeasePeriod
+from node.zone.name import from_text
+from node.zone.rrset import TXT, make_rrset
+from tests.node.api.conftest import Api
+from tests.support.api.plans import FILE, post
+from tests.support.api.powerdns import ZONE_PATH, change, patch
+from tests.support.state.backups import backup_of
+
+NAME = "a.example.org."
+PATH = f"/v1/zones/example.org/rrsets/{NAME}/TXT"
+BOTH = {"a": "one", "b": "two"}
+
+
+def add(api: Api, text: str, **more: Any) -> int:
+    """Add a record; return the log index."""
+    assert api.call("PATCH", PATH, json={"add": [text], **more}).is_success
+    return api.cluster.state.index
+
+
+def comments(api: Api, path: str = PATH) -> dict[str, str]:
+    row = api.get(path).json()
+    by_record = row.get("comments") or dict.fromkeys(row["rdatas"], row["comment"])
+    return {rdata.strip('"'): comment for rdata, comment in by_record.items()}
+
+
+def powerdns_comments(api: Api) -> list[dict[str, Any]]:
+    return api.get(f"{ZONE_PATH}?rrset_name={NAME}&rrset_type=TXT").json()["rrsets"][0]["comments"]
+
+
+@pytest.fixture(autouse=True)
+def _two_records(api: Api) -> None:
+    add(api, "a", comment="one")
+    add(api, "b", comment="two")
+
+
+@pytest.mark.parametrize(
+    ("method", "body", "expected"),
+    [
+        ("PATCH", {"add": ["c"]}, BOTH | {"c": ""}),
+        ("PATCH", {"add": ["a"]}, BOTH),
+        ("PATCH", {"add": ["a"], "disabled": True}, BOTH),
+        ("PATCH", {"add": ["a"], "comment": ""}, {"a": "", "b": "two"}),
+        ("PATCH", {"remove": ["a"]}, {"b": "two"}),
+        ("PUT", {"rdatas": ["a", "b", "c"], "comment": None}, BOTH | {"c": ""}),
+        ("PUT", {"rdatas": ["a", "c"]}, {"a": "one", "c": "two"}),
+        ("PUT", {"rdatas": ["a", "b"], "comment": "all"}, {"a": "all", "b": "all"}),
+    ],
+)
+def test_changes(api: Api, method: str, body: dict[str, Any], expected: dict[str, str]) -> None:
+    assert api.call(method, PATH, json=body).is_success
+    assert expected == comments(api)
+
+
+def test_comment_expires_with_its_record(api: Api) -> None:
+    add(api, "c", comment="three", lease_s=60)
+    ((key, lease),) = api.cluster.state.leases.items()
+    api.cluster.do(ExpireLeases((LeasePeriod(key, lease.index),)))
+    assert ["one", "two"] == [comment["content"] for comment in powerdns_comments(api)]
+
+
+@pytest.mark.parametrize("body", [{"remove": ["a"]}, {"add": ["a"], "comment": "wrong"}])
+def test_undo_after_a_later_change(api: Api, body: dict[str, Any]) -> None:
+    index = api.call("PATCH", PATH, json=body).json()["index"]
+    add(api, "c", comment="three")
+    assert api.call("POST", f"/v1/audit/{index}/undo", json={}).is_success
+    assert BOTH | {"c": "three"} == comments(api)
+
+
+def test_export_and_import(api: Api) -> None:
+    add(api, "b", disabled=True)
+    text = api.get("/v1/zones/example.org/file").text
+    assert api.call("DELETE", PATH).is_success
+    assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
+    assert BOTH == comments(api)
+
+
+def test_backup(api: Api) -> None:
+    api.cluster.state = snapshot.load(BackupReader(io.BytesIO(backup_of(api.cluster.state))).pieces())
+    assert BOTH == comments(api)
+
+
+def test_copy_of_a_zone(api: Api) -> None:
+    add(api, "{zone}", comment="three")
+    assert api.call("POST", "/v1/zones", json={"name": "copy.org", "template": "example.org"}).is_success
+    assert BOTH | {"copy.org": "three"} == comments(api, "/v1/zones/copy.org/rrsets/a.copy.org/TXT")
+
+
+def test_apply_keeps_comments_that_the_file_lacks(api: Api) -> None:
+    rrset = make_rrset(from_text(NAME), TXT, 60, [b"\1a", b"\1c"])
+    assert post(api, "/v1/apply", replace(FILE, zones=(replace(FILE.zones[0], rrsets=(rrset,)),))).is_success
+    assert {"a": "one", "c": ""} == comments(api)
+
+
+@pytest.mark.parametrize("sends_comments", [False, True])
+def test_powerdns_client_leaves_them(api: Api, sends_comments: bool) -> None:
+    more = {"comments": powerdns_comments(api)} if sends_comments else {}
+    assert 204 == patch(api, change("REPLACE", NAME, "TXT", '"a"', '"b"', '"c"', **more)).status_code
+    assert BOTH | {"c": ""} == comments(api)
+
+
+def test_comment_of_a_powerdns_client_belongs_to_the_rrset(api: Api) -> None:
+    written = [{"content": "ours", "account": "", "modified_at": 0}]
+    for step in (
+        change("REPLACE", NAME, "TXT", '"a"', comments=written),
+        change("EXTEND", NAME, "TXT", '"b"'),
+        change("PRUNE", NAME, "TXT", '"a"'),
+        change("REPLACE", NAME, "TXT", '"b"', '"c"'),
+        change("PRUNE", NAME, "TXT", '"b"'),
+    ):
+        assert 204 == patch(api, step).status_code
+        assert written == powerdns_comments(api)

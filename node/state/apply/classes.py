@@ -369,7 +369,7 @@ def _rrset_problem(class_rrset: ClassRRset) -> str | None:
         return f"the name is not inside the zone {to_text(class_rrset.zone)}"
     if class_rrset.rrset.type in _COMMON_TYPES:
         return "records of this type are the same for all clients"
-    if class_rrset.rrset.disabled:
+    if class_rrset.rrset.disabled or class_rrset.rrset.disabled_rdatas:
         return "records of a class cannot be disabled"
     if class_rrset.rrset.type in SVCB_TYPES and any(map(auto_keys, class_rrset.rrset.rdatas)):
         return "records of a class cannot have automatic hints; write the addresses, or leave the hints out"

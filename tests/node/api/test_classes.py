@@ -26,6 +26,8 @@ def test_records_of_a_class(api: Api) -> None:
         assert "wiki.example.org" in api.get(path).text
     assert 412 == api.call("DELETE", RECORDS, headers={"If-Match": '"1"'}).status_code
     assert 422 == api.put(RECORDS, json={"rdatas": ["10.0.0.6"], "lease_s": 60}).status_code
+    for more in ({"comment": "one"}, {"disabled": True}):
+        assert 422 == api.call("PATCH", RECORDS, json={"add": ["10.0.0.7"], **more}).status_code
     assert [409, 200, 200] == [
         api.call("DELETE", each).status_code for each in ("/v1/classes/office", RECORDS, "/v1/classes/office")
     ]

@@ -91,7 +91,7 @@ def test_backup(api: Api) -> None:
 
 def test_copy_of_a_zone(api: Api) -> None:
     add(api, "{zone}", comment="three")
-    assert api.call("POST", "/v1/zones", json={"name": "copy.org", "template": "example.org"}).is_success
+    assert api.put("/v1/zones/copy.org", json={"template": "example.org"}).is_success
     assert BOTH | {"copy.org": "three"} == comments(api, "/v1/zones/copy.org/rrsets/a.copy.org/TXT")
 
 

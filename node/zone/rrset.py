@@ -208,11 +208,8 @@ def with_records(rrset: RRset, enabled: Collection[bytes], disabled: Collection[
 
 def with_rdatas(rrset: RRset, rdatas: Collection[bytes], ttl: int) -> RRset:
     """Return the RRset with other ``rdatas`` and another TTL; its comments and its other disabled records stay."""
-    changed = (
-        with_records(rrset, (), rdatas)
-        if rrset.disabled
-        else with_records(rrset, rdatas, rrset.disabled_rdatas)
-    )
+    enabled, disabled = ((), rdatas) if rrset.disabled else (rdatas, rrset.disabled_rdatas)
+    changed = with_records(rrset, enabled, disabled)
     if changed.rdatas != rrset.rdatas:
         changed = without_deletion(changed)
     return msgspec.structs.replace(changed, ttl=ttl)

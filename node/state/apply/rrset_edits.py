@@ -17,13 +17,10 @@ from node.zone.rrset import (
 class RRsetEdit:
     """An RRset while records are added and removed. Each change costs only as much as its own records."""
 
-    def __init__(self, present: RRset | None, stored: RRset | None = None) -> None:
-        """``stored`` is the RRset before the command, which may have deleted it by now."""
+    def __init__(self, present: RRset | None) -> None:
         self._model = present and without_deletion(present)
         """The RRset that gives the result its name and TTL."""
-        former = self._model or (stored and without_deletion(stored))
-        self._comments = record_comments(former) if former and former.comments else {}
-        """Also those of removed records: a dynamic update often deletes all records and adds most of them again."""
+        self._comments = record_comments(self._model) if self._model and self._model.comments else {}
         self._rdatas: dict[bytes, bytes] = {}
         """The records by their form in lower case. A present record keeps the case of its names."""
         self._disabled: set[bytes] = set()
@@ -59,6 +56,7 @@ class RRsetEdit:
             key = lowercase_names(given.type, rdata)
             self._rdatas.pop(key, None)
             self._disabled.discard(key)
+            self._comments.pop(key, None)
 
     def finish(self) -> RRset | None:
         """Return the RRset, or None if it has no records."""

@@ -683,16 +683,15 @@ class _ChangeMerger:
         key = (given.name, given.type)
         edit = self._edits.get(key)
         if edit is None:
-            stored = self._zone.get(*key)
             if key not in self._overlay:
                 # Addresses that replace an ALIAS are not added to those that it has written.
                 is_of_alias = given.type in _MANAGED and given.name in self._zone.aliases
-                self._overlay[key] = None if is_of_alias else stored
-            if self._overlay[key] is None and not given.comments and not (stored and stored.comments):
+                self._overlay[key] = None if is_of_alias else self._zone.get(*key)
+            if self._overlay[key] is None and not given.comments:
                 self._overlay[key] = given if is_added else None
                 return
             charge(_CHANGE_STEPS)
-            edit = self._edits[key] = RRsetEdit(self._overlay[key], stored)
+            edit = self._edits[key] = RRsetEdit(self._overlay[key])
         if is_added:
             edit.add(given)
         else:

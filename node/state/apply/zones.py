@@ -687,7 +687,7 @@ class _ChangeMerger:
                 # Addresses that replace an ALIAS are not added to those that it has written.
                 is_of_alias = given.type in _MANAGED and given.name in self._zone.aliases
                 self._overlay[key] = None if is_of_alias else self._zone.get(*key)
-            if self._overlay[key] is None:
+            if self._overlay[key] is None and not given.comments:
                 self._overlay[key] = given if is_added else None
                 return
             charge(_CHANGE_STEPS)

@@ -11,7 +11,7 @@ from tests.support.repository import ROOT, list_tags
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
 CANDIDATE_COMMIT = "d9fe8a2988036dfe27e6d096b030b85b9134ed7d"
-"""The commit that stands for 1.0.0rc1 in upgrades, until a release has a tag."""
+"""The commit that stands for 1.0.0rc2 in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1
 RULE_TEXT = "a TTL is at least 10 seconds"

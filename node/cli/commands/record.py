@@ -190,7 +190,8 @@ def set_record(
     before = None if present is None else _decode_rrset(present, class_name)
     kept_ttl = before.ttl if before is not None else None
     chosen_ttl = ttl if ttl is not None else kept_ttl
-    if disabled and before is not None:  # the other records stay, so nothing is replaced
+    joined = before if disabled else None
+    if joined is not None:  # the other records stay, so nothing is replaced
         method, key, before = "PATCH", "add", None
     else:
         method, key = "PUT", "rdatas"
@@ -220,11 +221,19 @@ def set_record(
         note="; ".join(filter(None, notes)),
     )
     _remark_replaced(session, reply)
+    if joined is not None and not getattr(joined, "disabled", False):
+        _warn_if_still_served(joined.rdatas, reply)
     if before is not None and _has_spf(before.rdatas) and not _has_spf(values):
         write_stderr(
             f"warning: this removes the SPF record of {name}, because set replaces all {before.type} records; "
             "qdns record add keeps the others"
         )
+
+
+def _warn_if_still_served(served: list[str], reply: Json) -> None:
+    """Warn if disabling took nothing out of DNS: after a typing error, the server would still get visitors."""
+    if not any(rdata in served for rdata in reply.get("rdatas") or served):
+        write_stderr(f"warning: {_stored(reply, None)} was not in DNS; still in DNS: {', '.join(served)}")
 
 
 def _has_spf(texts: Iterable[str]) -> bool:

@@ -247,6 +247,14 @@ def test_comment_and_disabling_work_on_one_record(run_commands: RunCommands) -> 
     assert [["192.0.2.2", "two"], ["192.0.2.1", "disabled;", "one"]] == notes()
 
 
+def test_disabling_a_mistyped_record_warns(run_commands: RunCommands) -> None:
+    prepare(run_commands, "record set app.example.org AAAA 2001:db8::1 2001:db8::2")
+    [mistyped] = run_commands("record set app.example.org AAAA 2001:db8::11 --disabled")
+    assert "warning: 2001:db8::11 was not in DNS; still in DNS: 2001:db8::1, 2001:db8::2" in mistyped.err
+    [right] = run_commands("record set app.example.org AAAA 2001:DB8:0::1 --disabled")
+    assert "warning" not in right.err
+
+
 def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands, cluster: FakeCluster) -> None:
     prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
     before = cluster.state

@@ -27,7 +27,7 @@ from node.state.state import Accepted, Refused, State
 from node.zone.files.helix import EtcdKey, key_text, srv_order_problem, write_records
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, to_text
-from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset, with_comments_of
+from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset, with_comments_of, with_records
 
 HELIXDNS_TTL = 5
 """The DNS TTL of new RRsets in seconds; HelixDNS gives it to all responses. etcd's ``ttl`` is a lease, not a DNS TTL."""
@@ -40,7 +40,7 @@ class KeyWrite:
         """Look up the zone and the RRset of the key. Raises ``Problem`` if there is no zone."""
         assert key.type is not None
         self.context, self.key, self.type, self.form = context, key, key.type, form
-        state = context.state()
+        state = self.state = context.state()
         self.zone, self.create = _zone_for_write(context, key.name)
         self.present, self.index = KeyTree(context, state).rrset(key)
         self.ttl = HELIXDNS_TTL
@@ -71,6 +71,11 @@ class KeyWrite:
         if comparable_rdatas(self.type, rdatas) <= comparable_rdatas(self.type, others):
             raise EtcdProblem(keys.INVALID_FIELD, f"{self.key}: this record already exists")
         base = self.present or make_rrset(self.key.name, self.type, self.ttl, rdatas)
+        zone = self.state.zones.get(self.zone)
+        if zone is not None and (stored := zone.get(self.key.name, self.type)) and stored.disabled:
+            # Clients do not see disabled records, which must neither keep them out nor get lost.
+            base = with_records(stored, rdatas, stored.rdatas)
+            self.index = zone.nodes[self.key.name].index
         change = PutRRset(keys.with_members(base, by_key | {self.key.member or "": rdatas[0]}))
         leases = self.leases(rdatas[0])
         # The whole RRset is replaced, but its other records must keep their leases.
@@ -93,7 +98,7 @@ class KeyWrite:
             raise EtcdProblem(keys.NOT_FOUND, str(self.key))
         change = (
             PutRRset(keys.with_members(self.present, by_key))
-            if by_key
+            if by_key or self.present.disabled_rdatas
             else DeleteRRset(self.key.name, self.type)
         )
         command = ChangeZone(self.zone, (change,), keep_leases=True)

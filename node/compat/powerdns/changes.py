@@ -225,7 +225,9 @@ def _with_comments(rrset: RRset, rrset_change: RRsetChange, present: RRset | Non
         given = rrset_change.comments
         comments = tuple(WrittenComment(each.content, each.account, each.modified_at) for each in given)
         # A client that sends back what it has read leaves each comment with its record.
-        if not text and comments == comments_of_records(rrset):
+        # If the records that had them are all gone, the new ones get them below.
+        is_unchanged = present is not None and comments == comments_of_records(present)
+        if not text and is_unchanged and rrset.comments:
             comments = ()
         else:
             rrset = replace(rrset, comments=join_comments(comments))

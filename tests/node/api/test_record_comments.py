@@ -119,3 +119,20 @@ def test_comment_of_a_powerdns_client_belongs_to_the_rrset(api: Api) -> None:
     ):
         assert 204 == patch(api, step).status_code
         assert written == powerdns_comments(api)
+
+
+def test_powerdns_client_removes_a_record_and_sends_all_comments_back(api: Api) -> None:
+    step = change("REPLACE", NAME, "TXT", '"b"', comments=powerdns_comments(api))
+    assert 204 == patch(api, step).status_code
+    assert {"b": "two"} == comments(api)
+
+
+def test_etcd_clients_leave_a_disabled_record(api: Api) -> None:
+    directory, path = "/v2/keys/helix/org/example/pool/A", "/v1/zones/example.org/rrsets/pool.example.org/A"
+    assert api.call("PATCH", path, json={"add": ["192.0.2.1"], "disabled": True, "comment": "spare"}).is_success
+    assert api.put(f"{directory}/web2", data={"value": "192.0.2.2"}).is_success
+    assert ["192.0.2.2"] == api.get(path).json()["rdatas"]
+    assert {"192.0.2.1": "spare", "192.0.2.2": "[key web2]"} == comments(api, path)
+    assert api.call("DELETE", f"{directory}/web2").is_success
+    assert api.get(path).json()["disabled"]
+    assert {"192.0.2.1": "spare"} == comments(api, path)

@@ -12,7 +12,7 @@ from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import format_some, verdict_without_votes
-from node.state.endpoints import dead_published, effective_overrides, iter_endpoints
+from node.state.endpoints import dead_published, describe_replacement, effective_overrides, iter_endpoints
 from node.state.preference import describe_idle_preference
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers, lacks_addresses
 from node.state.wildcard_fallthrough import (
@@ -104,6 +104,8 @@ def find_service_problems(
             elif row.addresses_of(endpoint) and not endpoint.voted_on:
                 why = "all its addresses are down"
             text = f"{fqdn} {endpoint.label} is withdrawn: {why}"
+            if stored.replaced:
+                text = f"{fqdn} {endpoint.label} is down: {why}; {describe_replacement(stored)}"
             yield problem_row(
                 "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
             )

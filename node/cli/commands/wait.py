@@ -39,7 +39,9 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     out = session.out
     use = cache_wait.wait_until_unused(session, [server], ExitCode.CONFLICT, is_dry_run=dry_run)
     if use.own_addresses:
-        session.warnings.append(f"{server} itself still has addresses: qdns wait {use.own_addresses[0]}")
+        session.warnings.append(
+            f"{server} keeps its own record, so clients that use this name still go to {use.own_addresses[0]}"
+        )
     if use.cached.left_s:
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT

@@ -261,7 +261,8 @@ class LocalCluster:
             if member.name == name:
                 return member
         names = ", ".join(member.name for member in self.members)
-        raise Failure(f'no node "{name}" in this cluster', ExitCode.NOT_FOUND, hint=f"one of: {names}")
+        hint = f"name one of: {names}; or run the command on the machine of that node"
+        raise Failure(f'no node "{name}" on this machine', ExitCode.NOT_FOUND, hint=hint)
 
     def running(self) -> list[LocalNode]:
         """Return the running nodes."""

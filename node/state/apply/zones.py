@@ -177,7 +177,7 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
             return draft.refused(
                 "conflict",
                 f"{text} {type_to_text(type_)} belongs to the service {text}",
-                f"qdns endpoint add {text}/ADDRESS",
+                f"change its addresses with qdns endpoint add, remove or drain {plain(name)}/ADDRESS",
             )
         # This also holds while the service publishes nothing, or its CNAME could not come back.
         if service_state.service.answer == "cname" and rrset is not None and type_ not in BESIDE_CNAME:

@@ -127,7 +127,10 @@ def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeC
 def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "web1", SERVER, 60)
     (result,) = run_commands("wait web1.example.org")
-    assert (0, f"warning: web1.example.org itself still has addresses: qdns wait {SERVER}\n") == (
+    assert (
+        0,
+        f"warning: web1.example.org keeps its own record, so clients that use this name still go to {SERVER}\n",
+    ) == (
         result.code,
         result.err,
     )

@@ -247,7 +247,10 @@ def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
 
 def test_unknown_node(qdns: Qdns) -> None:
     result = qdns("cluster", "kill", "ns9")
-    assert (6, 'error: no node "ns9" in this cluster\nhint: one of: ns1, ns2\n') == (result.code, result.err)
+    assert (
+        6,
+        'error: no node "ns9" on this machine\nhint: name one of: ns1, ns2; or run the command on the machine of that node\n',
+    ) == (result.code, result.err)
 
 
 def test_missing_configuration(

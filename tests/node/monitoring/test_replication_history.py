@@ -137,5 +137,5 @@ def test_page_and_api(cluster: FakeCluster) -> None:
     assert [6, 7] == [each["term"] for each in row["leaders"]]
     shown = text(api.get("/nodes").text)
     assert "ns2: now 40" in api.get("/nodes").text
-    assert "ns1 7 0s ago ns1 6 1h ago or earlier" in shown
+    assert "ns1 0s ago ns1 1h ago or earlier" in shown
     assert "No data for this period yet." in Api(cluster).get("/nodes").text

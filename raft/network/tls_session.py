@@ -7,7 +7,6 @@ refused node could not say why. They also take 256 KiB for every stranger who co
 import mmap
 import ssl
 from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
 from raft.network.tls import Credentials
@@ -18,23 +17,16 @@ _SPARE_BYTES: Final = 2 * 1024 * 1024
 """More than any allocation of OpenSSL for a session, and than the 1 MiB by which glibc then tries to grow the heap."""
 
 
-@contextmanager
-def _detecting_lack_of_memory() -> Iterator[None]:
+def _raise_if_out_of_memory(error: ssl.SSLError) -> None:
     """Raise ``MemoryError`` in place of an ``ssl.SSLError`` if the process gets no more memory.
 
     OpenSSL reports a refused allocation like a fault of the peer. Its text depends on the version, and must not decide
     anyway: a stranger who can provoke that text could end the node. So this asks the kernel.
     """
     try:
-        yield
-    except ssl.SSLWantReadError:  # no failure, and frequent
-        raise
-    except ssl.SSLError as error:
-        try:
-            mmap.mmap(-1, _SPARE_BYTES, flags=mmap.MAP_PRIVATE).close()
-        except OSError:
-            raise MemoryError("out of memory in TLS") from error
-        raise
+        mmap.mmap(-1, _SPARE_BYTES, flags=mmap.MAP_PRIVATE).close()
+    except OSError:
+        raise MemoryError("out of memory in TLS") from error
 
 
 class TlsSession:
@@ -45,11 +37,14 @@ class TlsSession:
 
     def __init__(self, credentials: Credentials, *, is_dialling: bool) -> None:
         context = credentials.dialling if is_dialling else credentials.accepting
-        with _detecting_lack_of_memory():
+        try:
             self._incoming = ssl.MemoryBIO()
             self._outgoing = ssl.MemoryBIO()
             # No server name: it would be sent in the clear.
             self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_dialling)
+        except ssl.SSLError as error:
+            _raise_if_out_of_memory(error)
+            raise
         self.peer_certificate: bytes | None = None
         """The peer's verified certificate in DER; None until the handshake is complete."""
         self.is_ended = False
@@ -57,25 +52,29 @@ class TlsSession:
 
     def feed(self, data: bytes) -> None:
         """Take bytes from the peer, and continue the handshake. Raises ``ssl.SSLError``."""
-        with _detecting_lack_of_memory():
+        try:
             self._incoming.write(data)
             if self.peer_certificate is None:
-                try:
-                    self._tls.do_handshake()
-                except ssl.SSLWantReadError:
-                    return
+                self._tls.do_handshake()
                 self.peer_certificate = self._tls.getpeercert(binary_form=True)
+        except ssl.SSLWantReadError:
+            return
+        except ssl.SSLError as error:
+            _raise_if_out_of_memory(error)
+            raise
 
     def read(self) -> Iterator[bytes]:
         """Yield the plaintext of all complete records. Raises ``ssl.SSLError``."""
         while self._incoming.pending:
             try:
-                with _detecting_lack_of_memory():
-                    plaintext = self._tls.read(_RECORD_BYTES)
+                plaintext = self._tls.read(_RECORD_BYTES)
             except ssl.SSLWantReadError:
                 return
             except ssl.SSLZeroReturnError:
                 plaintext = b""
+            except ssl.SSLError as error:
+                _raise_if_out_of_memory(error)
+                raise
             if not plaintext:
                 self.is_ended = True
                 return
@@ -85,10 +84,13 @@ class TlsSession:
         """Return the records to send. Raises ``ssl.SSLError``."""
         records = []
         rest = memoryview(plaintext)
-        with _detecting_lack_of_memory():
+        try:
             while rest:  # record by record, because a MemoryBIO never shrinks
                 rest = rest[self._tls.write(rest[:_RECORD_BYTES]) :]
                 records.append(self._outgoing.read())
+        except ssl.SSLError as error:
+            _raise_if_out_of_memory(error)
+            raise
         return b"".join(records)
 
     def take_output(self) -> bytes:

@@ -46,7 +46,7 @@ def _inner_tree(tmp_path: Path) -> Path:
     for package in OUTER_PACKAGES:
         shutil.rmtree(tmp_path / "node" / package)
     (tmp_path / ROUTE_LIST).write_text("")
-    (tmp_path / COMMAND_LIST).write_text("OUTER_COMMANDS = {}\nETCD_IMPORT = ''\n")
+    (tmp_path / COMMAND_LIST).write_text("OUTER_COMMANDS = {}\nETCD_IMPORT = OTHER_FORMAT_IMPORT = ''\n")
     return tmp_path
 
 

@@ -25,15 +25,21 @@ class Machines:
     def home(self, number: int) -> Path:
         return self.folder / str(number)
 
-    def spawn(self, number: int, command: str, stdout: int = subprocess.PIPE) -> "subprocess.Popen[str]":
-        """Start a command line that begins with qdns."""
+    def spawn(
+        self,
+        number: int,
+        command: str,
+        stdout: int = subprocess.PIPE,
+        program: tuple[str, str] = ("-m", "node"),
+    ) -> "subprocess.Popen[str]":
+        """Start a command line that begins with qdns. ``program`` has the arguments with which Python runs qdns."""
         words = shlex.split(command)[1:]
         own = ["--out", self.home(number)] if words[0] in ("init", "join") else ["-c", self.config(number)]
         if words[0] == "cert":
             own = ["--directory", self.home(number)]
         kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         return subprocess.Popen(
-            self.lab.command(number, sys.executable, "-m", "node", *words, *map(str, own)),
+            self.lab.command(number, sys.executable, *program, *words, *map(str, own)),
             stdout=stdout,
             stderr=subprocess.STDOUT,
             text=True,

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from scripts.bench.support.process_usage import process_tree, processor_s
+from scripts.bench.support.raft_cluster import free_ports
 from scripts.build_native import build
 
 ORIGIN = "bench.example."
@@ -194,7 +195,7 @@ def installed() -> list[str]:
 def start(name: str, zone_file: Path, home: Path, workers: int, cores: set[int], more: str = "") -> Server:
     """Start a server on loopback, on these cores, and wait until it answers. ``more`` configures knot or gdnsd."""
     home.mkdir(parents=True)
-    port, tls_port = _free_port(), _free_port()
+    port, tls_port = free_ports(2)
     write_certificate(home)
     values = {
         "port": port,
@@ -269,9 +270,3 @@ def write_certificate(home: Path) -> None:
     words = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     words += ["-subj", "/CN=bench", "-keyout", str(home / "key.pem"), "-out", str(home / "cert.pem")]
     subprocess.run(words, check=True, capture_output=True)
-
-
-def _free_port() -> int:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])

@@ -25,6 +25,13 @@ pytestmark = [
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 
+DIES_BEFORE_START = """
+import os, runpy, signal
+from node.cli.machine.installation import Installation
+Installation.start = lambda _: os.kill(os.getpid(), signal.SIGKILL)
+runpy.run_module("node", run_name="__main__")
+"""
+
 
 @pytest.fixture(name="machines")
 def _machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
@@ -218,11 +225,8 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
 
     # The machine dies after the cluster has added it. It has no vote yet, so the first node goes on alone.
     obstacle.unlink()
-    process = machines.spawn(2, f"{command} --name ns2")
-    wait_until(machines.config(2).exists, "the files are written", every_s=0.001)
-    process.kill()
-    process.communicate()
-    machines.stop(2)
+    machines.spawn(2, f"{command} --name ns2", program=("-c", DIES_BEFORE_START)).communicate(timeout=240)
+    assert machines.config(2).exists()
     machines.run(1, "qdns zone create example.org")
     assert {"ns1": "voter", "ns2": "learner"} == roles(machines.status(1))
     assert "already used by ns2" in machines.run(3, f"{command} --name ns2", 5)

@@ -73,7 +73,9 @@ class MemoryEstimate:
         if state.class_rrsets is not self._class_rrsets:  # they are not part of a zone, nor of ``changed``
             self._class_rrsets, usage = state.class_rrsets, state.usage
             counts = ((zone, count) for (zone, limit), count in usage.items() if limit == "class_records")
-            self._class_bytes = sum(data_bytes(n, n, usage.get((zone, "bytes"), 0)) for zone, n in counts)
+            self._class_bytes = sum(
+                data_bytes(count, count, usage.get((zone, "bytes"), 0)) for zone, count in counts
+            )
         if changed is None or changed.imports:
             # The copy of an import shares the unchanged names with its zone.
             copies = (staged.zone for staged in state.imports.values())
@@ -136,4 +138,8 @@ def _changes_bytes(find: Callable[[Name, int], RRset | None], changes: Sequence[
 
 
 def _records(rrsets: Iterable[RRset | None]) -> set[tuple[Name, int, bytes]]:
-    return {(one.name, one.type, rdata) for one in rrsets if one for rdata in one.rdatas + one.disabled_rdatas}
+    return {
+        (rrset.name, rrset.type, rdata)
+        for rrset in filter(None, rrsets)
+        for rdata in rrset.rdatas + rrset.disabled_rdatas
+    }

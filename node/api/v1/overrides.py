@@ -476,7 +476,9 @@ def _overrides_proposal(context: ApiContext, command: Command, keys: Sequence[En
 
 def find_unready(state: State, commands: Sequence[Command]) -> dict[str, str]:
     """Return the endpoints that these commands put back but that are not up, like ``Confirmation.unconfirmed``."""
-    steps = (step for each in commands for step in (each.steps if isinstance(each, BatchCommand) else (each,)))
+    steps: list[Command] = []
+    for command in commands:
+        steps += command.steps if isinstance(command, BatchCommand) else (command,)
     keys = (key for step in steps if isinstance(step, ClearOverrides) for key in step.endpoints)
     return {
         f"endpoint {plain(key.fqdn)}/{key.address}": "it is not up yet"

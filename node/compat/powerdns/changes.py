@@ -223,7 +223,9 @@ def _with_comments(rrset: RRset, rrset_change: RRsetChange, present: RRset | Non
     comments = present.written.comments if present and present.written else ()
     if rrset_change.comments is not None:
         given = rrset_change.comments
-        comments = tuple(WrittenComment(each.content, each.account, each.modified_at) for each in given)
+        comments = tuple(
+            WrittenComment(comment.content, comment.account, comment.modified_at) for comment in given
+        )
         # A client that sends back what it has read leaves each comment with its record.
         # If the records that had them are all gone, the new ones get them below.
         is_unchanged = present is not None and comments == comments_of_records(present)

@@ -414,6 +414,24 @@ def test_stop_ends_streams_and_waits(cluster: FakeCluster) -> None:
     assert 3 > asyncio.run(go())
 
 
+def test_stop_breaks_download(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client must not take a part of a file for the whole."""
+    monkeypatch.setattr("node.api.app._chunk", lambda _pieces: b"; a file without an end\n")
+
+    async def go() -> None:
+        server = ApiServer(SETTINGS, cluster.context())
+        await server.start()
+        url = f"http://{server.addresses[0]}/v1/zones/example.org/file"
+        async with httpx.AsyncClient() as client, client.stream("GET", url) as stream:
+            assert 200 == stream.status_code
+            stop = asyncio.create_task(server.stop())
+            with pytest.raises(httpx.RemoteProtocolError):
+                await stream.aread()
+            await stop
+
+    asyncio.run(go())
+
+
 def test_stop_during_write(cluster: FakeCluster, capfd: pytest.CaptureFixture[str]) -> None:
     """It is answered, by a sentence that does not claim that nothing was changed, and the log has no trace."""
 

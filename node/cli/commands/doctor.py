@@ -40,6 +40,7 @@ DESCRIPTORS_MIN = 4_096
 FREE_BYTES_MIN = 512 * 1024 * 1024
 ZONES_MAX = 20
 """Maximum number of zones to query on each node."""
+_UNREACHABLE_HINT = "start the node, or check the firewall"
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,7 +211,7 @@ def _check_api(session: Session, row: NodeStatus, url: str) -> Iterator[CheckRes
             return
         # The fact about an unreachable node is "URL  reason".
         reason = failure.facts[0].partition("  ")[2] if failure.facts else failure.message
-        yield CheckResult(f"API of {name}", "warning", f"{url}: {reason}", "check the address and the firewall")
+        yield CheckResult(f"API of {name}", "warning", f"{url}: {reason}", _UNREACHABLE_HINT)
         return
     # As in NTP, the node is assumed to have read its clock halfway through the request.
     middle_s = (begun_s + time.time()) / 2
@@ -307,12 +308,8 @@ def _check_server(name: str, server: str, serials: dict[str, dict[str, int | Non
     for protocol, tcp in (("UDP", False), ("TCP", True)):
         row = send_query(server, f"{question}.", "SOA", TIMEOUT_S, tcp=tcp)
         if row["error"]:
-            yield CheckResult(
-                f"DNS of {name}",
-                "critical",
-                f"{server} over {protocol}: {row['error']}",
-                "check the firewall",
-            )
+            text = f"{server} over {protocol}: {row['error']}"
+            yield CheckResult(f"DNS of {name}", "critical", text, _UNREACHABLE_HINT)
             return
     refused = []
     for zone, by_node in serials.items():

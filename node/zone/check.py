@@ -281,7 +281,7 @@ class _ZoneCheck:
                 "warning", name, DNAME, "at a wildcard it has unexpected effects (RFC 4592 section 4.4)"
             )
         for type_ in (A, AAAA, MX):
-            if type_ in types and first != b"*" and not _is_host(name):
+            if type_ in types and first != b"*" and not is_host(name):
                 yield Finding(
                     "warning", name, type_, "is not a host name: letters, digits and - only (RFC 1123)"
                 )
@@ -565,7 +565,8 @@ def _targets_of(rrset: RRset) -> list[Name]:
     return targets
 
 
-def _is_host(name: Name) -> bool:
+def is_host(name: Name) -> bool:
+    """Return whether a name has only the characters of a host name (RFC 1123 section 2.1)."""
     if not name.translate(None, _HOST_BYTES):
         return True  # nothing but letters, digits, - and the lengths of short labels
     return all(label.replace(b"-", b"a").isalnum() for label in iter_labels(name))

@@ -18,6 +18,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
+from node.api.v1.services import delete_replaced, keeps_addresses
 from node.api.waiting.caches import seconds_of_former_addresses
 from node.health.selection import SERVICE_TYPES
 from node.responses.records import RecordLease, RRsetRow, RRsetWritten
@@ -236,15 +237,20 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
     accepts_zone_scopes=True,
 )
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
-    """Replace an RRset. Its disabled records stay, unless they are among the new records."""
+    """Replace an RRset. Its disabled records stay, unless they are among the new records.
+
+    An ALIAS to a service of the zone replaces the A and AAAA records of its name if the service has all their addresses.
+    """
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
     ttl = default_ttl(context.state(), zone) if body.ttl is None else body.ttl
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = _replacement(_find_rrset(context.state(), zone, name, type_), rrset, body)
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
-    rivals = _delete_rivals(context.state(), zone, rrset) if read_flag(request, "replace") else []
-    command = ChangeZone(zone, (PutRRset(rrset), *rivals), leases=lease)
+    is_replacing = read_flag(request, "replace") or _loses_no_address(context.state(), zone, rrset)
+    rivals = _find_rivals(context.state(), zone, rrset) if is_replacing else []
+    deletion = delete_replaced(request, zone, rivals)
+    command = ChangeZone(zone, (PutRRset(rrset), *deletion.changes), deletion.prerequisites, leases=lease)
     proposal = _propose(context, request, command, name, type_)
     if not rivals:
         return proposal
@@ -253,7 +259,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
         rdatas, cached_s = _written_rdatas(command.changes), seconds_of_former_addresses(context, zone, name)
         return write_response(after, accepted, RRsetWritten, rdatas=rdatas, replaced_cached_s=cached_s)
 
-    return replace(proposal, answer=answer)
+    return replace(proposal, answer=answer, can_replan=True)
 
 
 def _replacement(present: RRset | None, given: RRset, body: RRsetBody) -> RRset:
@@ -273,14 +279,24 @@ _RIVALS = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: (A, AAAA, ALIAS), ALI
 """The ways to give a name addresses, each with the types that it excludes."""
 
 
-def _delete_rivals(state: State, zone: Name, rrset: RRset) -> list[DeleteRRset]:
-    """Return the deletions of the RRsets that exclude this one. Raises ``Problem``."""
+def _find_rivals(state: State, zone: Name, rrset: RRset) -> list[RRset]:
+    """Return the RRsets that exclude this one. Raises ``Problem``."""
     if rrset.type not in _RIVALS:
         raise Problem(
             "invalid", f"only A, AAAA, CNAME and ALIAS replace each other, not {type_to_text(rrset.type)}"
         )
-    present = [type_ for type_ in _RIVALS[rrset.type] if _find_rrset(state, zone, rrset.name, type_)]
-    return [DeleteRRset(rrset.name, type_) for type_ in present]
+    found = (_find_rrset(state, zone, rrset.name, type_) for type_ in _RIVALS[rrset.type])
+    return [rival for rival in found if rival is not None]
+
+
+def _loses_no_address(state: State, zone: Name, rrset: RRset) -> bool:
+    """Return whether this is an ALIAS to a service of the zone that has all present addresses of the name."""
+    if rrset.type != ALIAS or rrset.disabled or not rrset.rdatas:
+        return False
+    target = state.services.get(Name(rrset.rdatas[0].lower()))
+    if target is None or target.zone != zone:
+        return False
+    return keeps_addresses(target.service, _find_rivals(state, zone, rrset))
 
 
 @Route("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", accepts_zone_scopes=True)
@@ -308,8 +324,10 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
         ttl = present.ttl if present is not None else default_ttl(context.state(), zone)
     changes = read_patch(body, zone, name, type_, ttl)
     # ``read_patch`` puts the addition last.
-    added = changes[-1].rrset.rdatas if body.add and body.lease_s is not None else ()
-    leases = tuple(LeaseRequest(LeaseKey(zone, name, type_, rdata), body.lease_s) for rdata in added)
+    added = [LeaseKey(zone, name, type_, rdata) for rdata in changes[-1].rrset.rdatas] if body.add else []
+    leases = () if body.lease_s is None else tuple(LeaseRequest(key, body.lease_s) for key in added)
+    if not leases and any(key in context.state().leases for key in added):
+        request.warnings.append(f"{plain(name)}: a record that had a lease no longer expires")
     return _propose(context, request, ChangeZone(zone, changes, leases=leases), name, type_)
 
 

@@ -39,6 +39,7 @@ from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.name_servers import needs_first_zone
 from node.state.quota_limits import zone_limits
 from node.state.state import Accepted, State, has_publisher
+from node.zone.check import is_host
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
 from node.zone.name import BadName, Name, from_text, plain, relative_text
@@ -128,7 +129,7 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
         settings, rrsets = default_settings(apex, default_servers), ()
     more_steps: list[Step] = [sign(context, apex, SignBody())] if body.sign else []
     if body.nameservers:
-        given["nameservers"] = tuple(read_host(server, apex) for server in body.nameservers)
+        given["nameservers"] = tuple(_read_name_server(server, apex) for server in body.nameservers)
     elif not body.template:
         if not is_new:
             raise invalid_body([("/nameservers", "enter at least one name server")])
@@ -151,6 +152,13 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
         return write_response(state, accepted, ZoneWritten, delegation=zone and delegation_of(state, zone))
 
     return dataclasses.replace(proposal, answer=answer)
+
+
+def _read_name_server(text: str, apex: Name) -> Name:
+    name = read_host(text, apex)
+    if not is_host(name):
+        raise invalid_body([("/nameservers", f"{text} is not a host name; give its address as an A record")])
+    return name
 
 
 def _copy_template(

@@ -209,7 +209,7 @@ def set_record(
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
-    if before is not None and reply.get("changed", True):
+    if before is not None and reply.get("changed", True) and not getattr(before, "disabled", False):
         old_ttl = "" if chosen_ttl == before.ttl else f" with TTL {before.ttl}"
         notes.insert(0, f"was: {', '.join(before.rdatas)}{old_ttl}")
     report(
@@ -309,9 +309,8 @@ def add_record(
         body["lease_s"] = lease
     reply = session.client.write("PATCH", _path(zone, name, type_, class_name), body)
     shown = f"{_dotted(name)} {type_.upper()} {_stored(reply, class_name)}"
-    report(
-        session.out, "added", _record_noun(type_, values), reply, detail=shown, note=_text_note(type_, values)
-    )
+    verb = "added" if comment is None else "saved"  # a comment may be all that is new
+    report(session.out, verb, _record_noun(type_, values), reply, detail=shown, note=_text_note(type_, values))
 
 
 @record.command("delete", example="qdns record delete www.example.org A 192.0.2.2")

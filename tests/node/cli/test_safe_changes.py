@@ -255,6 +255,25 @@ def test_disabling_a_mistyped_record_warns(run_commands: RunCommands) -> None:
     assert "warning" not in right.err
 
 
+def test_output_names_only_what_happened_to_records(run_commands: RunCommands) -> None:
+    prepare(run_commands, "record add app.example.org A 192.0.2.1 --lease 1h")
+    commented, _, replaced = run_commands(
+        "record add app.example.org A 192.0.2.1 --comment one",
+        "record set app.example.org A 192.0.2.1 --disabled",
+        "record set app.example.org A 192.0.2.2",
+    )
+    assert "A record saved" in commented.out
+    assert "no longer expires" in commented.err
+    assert "no longer expires" not in replaced.err
+    assert ("A record set" in replaced.out, "was:" in replaced.out) == (True, False)
+
+
+def test_name_server_is_a_host_name(run_commands: RunCommands) -> None:
+    created, shown = run_commands("zone create new.test --ns ns1.new.test=192.0.2.1", "zone show new.test")
+    assert "ns1.new.test=192.0.2.1 is not a host name" in created.err
+    assert 0 not in (created.code, shown.code)
+
+
 def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands, cluster: FakeCluster) -> None:
     prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
     before = cluster.state

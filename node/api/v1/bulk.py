@@ -142,7 +142,9 @@ def _step(context: ApiContext, request: Request, operation: BatchOperation) -> S
     route, values = find_route(operation.method, operation.path)
     if operation.method in SAFE_METHODS or not operation.path.startswith("/v1/") or route.scope is None:
         raise Problem("invalid", f"{operation.method} {operation.path} is not a write of /v1")
-    not_in_batch = Problem("invalid", f"{operation.method} {operation.path} is not possible in a batch")
+    not_in_batch = Problem(
+        "invalid", f"{operation.method} {operation.path} is not possible in a batch", "send it alone"
+    )
     if not route.makes_entry:
         raise not_in_batch
     # The batch itself needs only the scope ``read``, so each operation is checked as if it came alone. The

@@ -18,7 +18,7 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route, name_parameter
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
-from node.api.v1.services import delete_replaced, keeps_addresses
+from node.api.v1.services import can_take_over, delete_replaced
 from node.api.waiting.caches import seconds_of_former_addresses
 from node.health.selection import SERVICE_TYPES
 from node.responses.records import RecordLease, RRsetRow, RRsetWritten
@@ -239,7 +239,7 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset. Its disabled records stay, unless they are among the new records.
 
-    An ALIAS to a service of the zone replaces the A and AAAA records of its name if the service has all their addresses.
+    An ALIAS to a service of the zone replaces the A and AAAA records of its name if the service publishes all their addresses.
     """
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)
@@ -247,10 +247,12 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = _replacement(_find_rrset(context.state(), zone, name, type_), rrset, body)
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
-    is_replacing = read_flag(request, "replace") or _loses_no_address(context.state(), zone, rrset)
+    is_asked = read_flag(request, "replace")
+    is_replacing = is_asked or _loses_no_address(context.state(), zone, rrset)
     rivals = _find_rivals(context.state(), zone, rrset) if is_replacing else []
     deletion = delete_replaced(request, zone, rivals)
-    command = ChangeZone(zone, (PutRRset(rrset), *deletion.changes), deletion.prerequisites, leases=lease)
+    as_seen = () if is_asked else deletion.prerequisites
+    command = ChangeZone(zone, (PutRRset(rrset), *deletion.changes), as_seen, leases=lease)
     proposal = _propose(context, request, command, name, type_)
     if not rivals:
         return proposal
@@ -259,7 +261,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
         rdatas, cached_s = _written_rdatas(command.changes), seconds_of_former_addresses(context, zone, name)
         return write_response(after, accepted, RRsetWritten, rdatas=rdatas, replaced_cached_s=cached_s)
 
-    return replace(proposal, answer=answer, can_replan=True)
+    return replace(proposal, answer=answer)
 
 
 def _replacement(present: RRset | None, given: RRset, body: RRsetBody) -> RRset:
@@ -290,13 +292,13 @@ def _find_rivals(state: State, zone: Name, rrset: RRset) -> list[RRset]:
 
 
 def _loses_no_address(state: State, zone: Name, rrset: RRset) -> bool:
-    """Return whether this is an ALIAS to a service of the zone that has all present addresses of the name."""
+    """Return whether this is an ALIAS to a service of the zone that publishes all present addresses of the name."""
     if rrset.type != ALIAS or rrset.disabled or not rrset.rdatas:
         return False
     target = state.services.get(Name(rrset.rdatas[0].lower()))
     if target is None or target.zone != zone:
         return False
-    return keeps_addresses(target.service, _find_rivals(state, zone, rrset))
+    return can_take_over(state, _find_rivals(state, zone, rrset), target.published)
 
 
 @Route("DELETE", "/v1/zones/{zone}/rrsets/{name}/{type}", "records:write", accepts_zone_scopes=True)

@@ -36,9 +36,10 @@ from node.state.apply.settings import FIRST_ZONE
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, Step, ZoneSettings
 from node.state.model.settings_types import FirstZone
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.name_servers import needs_first_zone
+from node.state.name_servers import needs_first_zone, zone_name_servers
 from node.state.quota_limits import zone_limits
 from node.state.state import Accepted, State, has_publisher
+from node.util.addresses import is_host_name
 from node.zone.check import is_host
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
@@ -129,7 +130,7 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
         settings, rrsets = default_settings(apex, default_servers), ()
     more_steps: list[Step] = [sign(context, apex, SignBody())] if body.sign else []
     if body.nameservers:
-        given["nameservers"] = tuple(_read_name_server(server, apex) for server in body.nameservers)
+        given["nameservers"] = tuple(_read_name_server(state, server, apex) for server in body.nameservers)
     elif not body.template:
         if not is_new:
             raise invalid_body([("/nameservers", "enter at least one name server")])
@@ -154,9 +155,10 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     return dataclasses.replace(proposal, answer=answer)
 
 
-def _read_name_server(text: str, apex: Name) -> Name:
+def _read_name_server(state: State, text: str, apex: Name) -> Name:
+    """Read a host name, or any name server that the zone has already. Raises ``Problem``."""
     name = read_host(text, apex)
-    if not is_host(name):
+    if not (is_host_name(text) and is_host(name)) and name not in zone_name_servers(state, apex):
         raise invalid_body([("/nameservers", f"{text} is not a host name; give its address as an A record")])
     return name
 

@@ -268,10 +268,16 @@ def test_output_names_only_what_happened_to_records(run_commands: RunCommands) -
     assert ("A record set" in replaced.out, "was:" in replaced.out) == (True, False)
 
 
-def test_name_server_is_a_host_name(run_commands: RunCommands) -> None:
-    created, shown = run_commands("zone create new.test --ns ns1.new.test=192.0.2.1", "zone show new.test")
-    assert "ns1.new.test=192.0.2.1 is not a host name" in created.err
+@pytest.mark.parametrize("server", ["ns1.new.test=192.0.2.1", "192.0.2.1"])
+def test_name_server_is_a_host_name(run_commands: RunCommands, server: str) -> None:
+    created, shown = run_commands(f"zone create new.test --ns {server}", "zone show new.test")
+    assert f"{server} is not a host name" in created.err
     assert 0 not in (created.code, shown.code)
+
+
+def test_zone_keeps_an_unusual_name_server(run_commands: RunCommands) -> None:
+    prepare(run_commands, "record add example.org NS ns_2.example.net", "zone set example.org --default-ttl 5m")
+    assert "ns_2.example.net" in run_commands("record show example.org NS")[0].out
 
 
 def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands, cluster: FakeCluster) -> None:

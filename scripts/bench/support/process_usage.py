@@ -1,16 +1,24 @@
 """Processor time and memory of a server, with all its processes and threads."""
 
+import contextlib
 import ctypes
 import time
 from pathlib import Path
+
+
+def _unless_ended() -> contextlib.suppress:
+    """A thread or a helper process may end while it is being measured."""
+    return contextlib.suppress(FileNotFoundError, ProcessLookupError)
 
 
 def process_tree(pid: int) -> list[int]:
     """Return the IDs of a process and all its descendants."""
     pids = [pid]
     for parent in pids:
-        for task in Path(f"/proc/{parent}/task").glob("*/children"):
-            pids += map(int, task.read_text().split())
+        with _unless_ended():
+            for task in list(Path(f"/proc/{parent}/task").iterdir()):
+                with _unless_ended():
+                    pids += map(int, (task / "children").read_text().split())
     return pids
 
 
@@ -25,5 +33,12 @@ def processor_s(pid: int, *, with_children: bool = True) -> float:
 
 def memory_mb(pid: int) -> float:
     """Return the proportional set size: pages that several processes use count in parts."""
-    texts = (Path(f"/proc/{member}/smaps_rollup").read_text() for member in process_tree(pid))
-    return sum(int(text.partition("\nPss:")[2].split()[0]) for text in texts) * 1024 / 1e6
+    total_kib = _memory_kib(pid)
+    for descendant in process_tree(pid)[1:]:
+        with _unless_ended():
+            total_kib += _memory_kib(descendant)
+    return total_kib * 1024 / 1e6
+
+
+def _memory_kib(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/smaps_rollup").read_text().partition("\nPss:")[2].split()[0])

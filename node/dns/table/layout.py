@@ -218,8 +218,6 @@ SIGNATURE_AFTER_SERIAL = 32
 
 CONSTANTS = struct.Struct("<HHBB")
 """Maximum UDP payload, flags of REFUSED, size of the OPT record, size of REFUSED's OPT record."""
-OPT_FLAGS_BYTE = 7
-"""Offset of the byte with DO in an OPT record."""
 
 
 def slots_word(offset: int, bits: int) -> int:

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 import dns.ttl
@@ -12,6 +12,7 @@ from node.migrate.sources import source
 from node.migrate.sources.source import (
     Found,
     Loss,
+    Setting,
     Skipped,
     SourceOptions,
     SourceZone,
@@ -32,19 +33,7 @@ _GENERATORS = ("reverse-generate", "include-from")
 """Settings that add records of other zones."""
 
 
-@dataclass(slots=True)
-class _Setting:
-    """A key with the values of all its lines."""
-
-    key: str
-    place: str
-    values: list[str] = field(default_factory=list)
-
-    def __str__(self) -> str:
-        return f"{self.key}: {', '.join(self.values)}"
-
-
-_Item = dict[str, _Setting]
+_Item = dict[str, Setting]
 
 
 def _value(item: _Item, key: str, default: str = "") -> str:
@@ -64,7 +53,7 @@ class _Server:
         self.path = path
         self.files = source.ServerFiles(path, root)
         self.sections: dict[str, list[_Item]] = {}
-        self.unread: list[tuple[Skipped, _Setting]] = []
+        self.unread: list[tuple[Skipped, Setting]] = []
         self._read(path, 0)
 
     def find(self, section: str, id_: str) -> _Item | None:
@@ -91,13 +80,13 @@ class _Server:
             if not items and section == "zone" and match["indent"]:
                 raise usage(f"{place}: a Knot zone starts with '- domain:'", "run knotc conf-check")
             if match["dash"] or match["indent"]:
-                item.setdefault(key, _Setting(key, place)).values += values
+                item.setdefault(key, Setting(key, place)).values += values
             elif key == "include" and values:
-                self._include(_Setting(key, place, values), path.parent, depth)
+                self._include(Setting(key, place, values), path.parent, depth)
             else:
                 section, items, item = key, self.sections.setdefault(key, []), {}
 
-    def _include(self, setting: _Setting, folder: Path, depth: int) -> None:
+    def _include(self, setting: Setting, folder: Path, depth: int) -> None:
         name = setting.values[0]
         pattern = source.under(self.root, name) if name.startswith("/") else folder / name
         # A missing folder may not have been copied, so it is reported even for a pattern.

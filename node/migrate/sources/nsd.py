@@ -2,12 +2,11 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.cli.errors import os_reason, usage
 from node.migrate.sources import source
-from node.migrate.sources.source import Found, Loss, Skipped, SourceOptions, SourceZone, file_line
+from node.migrate.sources.source import Found, Loss, Setting, Skipped, SourceOptions, SourceZone, file_line
 from node.zone.files.zone_file import Dialect
 
 DEPTH_MAX = 10
@@ -25,19 +24,7 @@ _NOTES = {
 }
 
 
-@dataclass(slots=True)
-class _Setting:
-    """A key with its values, or the start of a section."""
-
-    key: str
-    place: str
-    values: list[str] = field(default_factory=list)
-
-    def __str__(self) -> str:
-        return f"{self.key}: {' '.join(self.values)}"
-
-
-def _value(settings: list[_Setting], key: str) -> str:
+def _value(settings: list[Setting], key: str) -> str:
     """Return the last value of a key, empty without one."""
     return next(
         (setting.values[0] for setting in reversed(settings) if setting.key == key and setting.values), ""
@@ -52,10 +39,10 @@ class _Server:
         self.root = root
         self.files = source.ServerFiles(path, root)
         self.skipped: list[Skipped] = []
-        self.settings: list[_Setting] = []
-        self.zones: list[list[_Setting]] = []
-        self.patterns: dict[str, list[_Setting]] = {}
-        sections: list[list[_Setting]] = []
+        self.settings: list[Setting] = []
+        self.zones: list[list[Setting]] = []
+        self.patterns: dict[str, list[Setting]] = {}
+        sections: list[list[Setting]] = []
         for setting in self._iter_settings(path, 0):
             if setting.key in _SECTIONS or not sections:
                 sections.append([])
@@ -73,7 +60,7 @@ class _Server:
         """Return the path of a file; a relative one is in ``folder``."""
         return source.under(self.root, name) if name.startswith("/") else folder / name
 
-    def with_patterns(self, settings: list[_Setting]) -> list[_Setting]:
+    def with_patterns(self, settings: list[Setting]) -> list[Setting]:
         """Return the settings with those of the patterns that they include. Raises ``Failure``."""
         expanded = []
         for setting in settings:
@@ -93,7 +80,7 @@ class _Server:
         # Otherwise patterns that include another one twice would double at each step.
         return list({id(setting): setting for setting in reversed(expanded)}.values())[::-1]
 
-    def _iter_settings(self, path: Path, depth: int) -> Iterator[_Setting]:
+    def _iter_settings(self, path: Path, depth: int) -> Iterator[Setting]:
         """Yield the settings of a file and those it includes. An ``include`` stays if its file cannot be read."""
         if depth > DEPTH_MAX:
             raise OSError(0, f"it is more than {DEPTH_MAX} files deep")
@@ -112,13 +99,13 @@ class _Server:
                     yield setting
 
 
-def _parse(text: str, path: Path) -> list[_Setting]:
+def _parse(text: str, path: Path) -> list[Setting]:
     """Return the settings of one file; line breaks and indentation mean nothing. Raises ``Failure``."""
-    settings: list[_Setting] = []
+    settings: list[Setting] = []
     for number, line in enumerate(text.split("\n"), 1):
         for token in _TOKEN.finditer(line):
             if token["key"]:
-                settings.append(_Setting(token["key"], file_line(path, number)))
+                settings.append(Setting(token["key"], file_line(path, number)))
             elif token.lastgroup and not settings:
                 raise usage(f"{file_line(path, number)}: this is not an NSD setting", "run nsd-checkconf")
             elif token.lastgroup:
@@ -145,18 +132,18 @@ def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
             yield _read_zone(server, name, settings)
 
 
-def _iter_added_zones(server: _Server, path: Path) -> Iterator[list[_Setting]]:
+def _iter_added_zones(server: _Server, path: Path) -> Iterator[list[Setting]]:
     """Read the lines ``add ZONE PATTERN``; NSD deletes a zone by replacing "add" with "del"."""
     for number, line in enumerate(server.files.read_configuration(path).split("\n"), 1):
         words, place = line.split(maxsplit=2), file_line(path, number)
         if words[:1] in (["add"], ["cat"]) and len(words) == 3:
-            settings = [_Setting("name", place, words[1:2]), _Setting("include-pattern", place, words[2:])]
+            settings = [Setting("name", place, words[1:2]), Setting("include-pattern", place, words[2:])]
             if words[0] == "cat":  # a member of a catalog, with its ID after the pattern
                 settings[1].values = [words[2].rpartition(" ")[0]]
             yield server.with_patterns(settings)
 
 
-def _read_zone(server: _Server, name: str, settings: list[_Setting]) -> SourceZone | Skipped:
+def _read_zone(server: _Server, name: str, settings: list[Setting]) -> SourceZone | Skipped:
     if _value(settings, "request-xfr"):
         return Skipped(name, source.SECONDARY, is_error=False)
     if _value(settings, "catalog"):

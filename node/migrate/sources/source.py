@@ -49,6 +49,18 @@ def file_line(path: Path | str, line: int) -> str:
     return str(ZoneFilePosition(str(path), line))
 
 
+@dataclass(slots=True)
+class Setting:
+    """A key in the configuration of Knot or NSD, with its values."""
+
+    key: str
+    place: str
+    values: list[str] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        return f"{self.key}: {' '.join(self.values)}"
+
+
 @dataclass(frozen=True, slots=True)
 class SourceService:
     """A name whose answers depend on health, weights or the client. The zone has no addresses or CNAME at it."""

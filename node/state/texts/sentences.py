@@ -10,7 +10,7 @@ from node.state.state import AuditEntry, Event, EventValues
 from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill, unless_removed, with_subject
 from node.util.text import pluralize
 from node.zone.name import Name, plain
-from node.zone.rrset import type_to_text
+from node.zone.rrset import RRset, split_records, type_to_text
 
 CHANGES_BYTES_MAX = 16_384
 """The records of a larger change, such as an import, are not described: reading them would make a page slow."""
@@ -140,7 +140,7 @@ def _describe(event: Event | EventValues, actor: str) -> str:
 def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
     added, removed, changed, types = 0, 0, 0, set()
     for _, before, after in pairs:
-        old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
+        old, new = _records_of(before), _records_of(after)
         added, removed = added + len(new - old), removed + len(old - new)
         changed += len(new) if old == new else 0
         types |= {type_to_text(rrset.type) for rrset in (before, after) if rrset is not None}
@@ -157,6 +157,12 @@ def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
     if removed and not added and not changed:
         return f"deleted {records} at {place}"
     return f"changed {records} at {place}"
+
+
+def _records_of(rrset: RRset | None) -> set[tuple[int, bytes]]:
+    """Return the records, each with 1 if it is disabled. So disabling a record changes it, and does not delete it."""
+    parts = split_records(rrset) if rrset else ()
+    return {(is_disabled, rdata) for is_disabled, rdatas in enumerate(parts) for rdata in rdatas}
 
 
 def _list_names(names: Iterable[Name]) -> str:

@@ -79,3 +79,15 @@ def test_a_plural_takes_the_verbs_of_its_group(run_commands: RunCommands, cluste
     shown, records = run_commands(f"events show {cluster.state.index}", "records example.org")
     assert shown.out.startswith(f"change {cluster.state.index} ")
     assert "SOA" in records.out
+
+
+def test_undo_says_what_happened_to_one_record(run_commands: RunCommands) -> None:
+    *_, disabled, _, commented = run_commands(
+        "record set b.example.org A 192.0.2.1 192.0.2.2 192.0.2.3",
+        "record set b.example.org A 192.0.2.2 --disabled",
+        "undo",
+        "record add b.example.org A 192.0.2.1 --comment rack",
+        "undo",
+    )
+    assert "local changed an A record at b.example.org" in disabled.out
+    assert "comment: rack -> comment: none" in commented.out

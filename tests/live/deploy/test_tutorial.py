@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -19,6 +20,7 @@ import dns.query
 import dns.rrset
 import pytest
 
+from node.util.behind import BEHIND_S
 from node.util.version import version
 from scripts.build_deb import debian_version
 from tests.docs.commands import ROOT, blocks
@@ -41,6 +43,8 @@ REPLACEMENTS = {
     f"{debian_version(version())}_amd64": "this",
     "1.0.1_amd64": "next",
 }
+Restarts = dict[str, tuple[float, float]]
+"""By node, when its restart began and ended, on the monotonic clock."""
 
 
 def steps(heading: str) -> list[list[str]]:
@@ -89,25 +93,41 @@ def web_server(lab: Lab, address: str, folder: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def no_lost_query(lab: Lab, *numbers: int) -> Iterator[None]:
-    """Query these nodes during the block, and require an answer to each query."""
-    is_over = threading.Event()
+def no_lost_query(lab: Lab, *numbers: int) -> Iterator[Restarts]:
+    """Query these nodes during the block, and require an answer to each query.
 
-    def query_all() -> list[set[str] | None]:
+    The block lists its restarts. On a busy machine one can last so long that the node is behind, and then it must
+    answer SERVFAIL.
+    """
+    is_over, restarts = threading.Event(), Restarts()
+
+    def query_all() -> list[tuple[int, float, set[str] | None]]:
         answers = []
         with lab.entered():
             while not is_over.wait(0.05):
-                answers += [ask(Lab.address(number), 53, "www.example.com") for number in numbers]
+                for number in numbers:
+                    answer = ask(Lab.address(number), 53, "www.example.com")
+                    answers.append((number, time.monotonic(), answer))
         return answers
+
+    def is_behind(number: int, at_s: float) -> bool:
+        began_s, ended_s = restarts.get(f"ns{number}", (0.0, 0.0))
+        return began_s + BEHIND_S <= at_s <= ended_s
 
     with ThreadPoolExecutor(1) as pool:
         queries = pool.submit(query_all)
         try:
-            yield
+            yield restarts
         finally:
             is_over.set()
     assert queries.result()
-    assert all(queries.result())
+    failed = [(number, at_s, answer) for number, at_s, answer in queries.result() if not answer]
+    lost = [
+        (number, at_s, answer)
+        for number, at_s, answer in failed
+        if answer is None or not is_behind(number, at_s)
+    ]
+    assert [] == lost, f"None is a timeout, and the restarts were {restarts}"
 
 
 def verified_addresses(number: int, printed_ds: str) -> set[str]:
@@ -141,7 +161,7 @@ def with_token(command: str, printed: str) -> list[str]:
     return commands
 
 
-def upgrade(nodes: dict[str, Machine], *, has_systemd: bool) -> None:
+def upgrade(nodes: dict[str, Machine], restarts: Restarts, *, has_systemd: bool) -> None:
     (backup, status), (install,), (finish,) = steps("5. Upgrade")
     first, waiting = nodes["ns1"], dict(nodes)
     first(backup)
@@ -157,12 +177,16 @@ def upgrade(nodes: dict[str, Machine], *, has_systemd: bool) -> None:
         wait_until(lambda: advice().get("next_node") in waiting, "the status names a node", 120, 0.5)
         name = advice()["next_node"]
         node = waiting.pop(name)
+        began_s = time.monotonic()  # under systemd, the package restarts the node
         assert "0 zones" not in node(install)
         if not has_systemd:
             (restart,) = re.findall("without systemd.*`(.+)`", PAGE.read_text())
             check, restart = restart.replace("ns1", name).split(" && ")
-            node(f"{{ {check} || [ $? = 13 ]; }} && {restart}")  # the page says to go on after that code
+            node(f"{check} || [ $? = 13 ]")  # the page says to go on after that code
+            began_s = time.monotonic()
+            node(restart)
         wait_until(lambda name=name: is_upgraded(name), f"{name} runs the new version", 120, 0.5)
+        restarts[name] = began_s, time.monotonic()
     wait_until(lambda: advice().get("step") == "none", "all nodes are ready", 120, 0.5)
     assert "nothing to finish" in first(finish)
 
@@ -243,8 +267,8 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool
         assert ds in ns1(show_ds)
         assert "signed" in ns1(show_dnssec)
 
-        with no_lost_query(lab, 1, 2, 3):
-            upgrade(nodes, has_systemd=has_systemd)
+        with no_lost_query(lab, 1, 2, 3) as restarts:
+            upgrade(nodes, restarts, has_systemd=has_systemd)
         with no_lost_query(lab, 1, 2):
             replace_ns3(nodes, lambda: machine(4, "ns3"))
         assert set(WEB_SERVERS) == verified_addresses(4, ds)

@@ -5,12 +5,14 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
+from ipaddress import ip_address
 from itertools import islice
 from uuid import uuid4
 
 import msgspec
 
 from node.health.selection import SERVICE_TYPES
+from node.imports.conflicts import MARK
 from node.imports.errors import ImportRefused
 from node.imports.keys import without_signatures
 from node.imports.name_servers import with_nameservers
@@ -35,8 +37,8 @@ from node.zone.dnssec.signatures import Finding
 from node.zone.files.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, open_text, parse
 from node.zone.files.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
 from node.zone.lease import SUBTREE, LeaseKey
-from node.zone.name import BadName, Name, iter_ancestors, plain
-from node.zone.rrset import AAAA, GENERATED_TYPES, NS, RRSIG, SOA, A, RRset, make_rrset
+from node.zone.name import BadName, Name, from_text, iter_ancestors, plain
+from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, NS, RRSIG, SOA, A, RRset, make_rrset
 from node.zone.serial import is_newer
 from node.zone.zone import Replacement, Zone, free_gradually, with_served_rrsets
 
@@ -308,7 +310,9 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     serial = int.from_bytes(soa.rdatas[0][-20:-16], "big") if soa is not None else None
     create = None if zone is not None else _new_zone_settings(rrsets, apex)
     is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
-    is_left_alone = _unmanaged_filter(state, apex, is_signed=is_signed)
+    # The file's addresses in place of such an ALIAS would be the same servers, but without failover.
+    checked = {rrset.name for rrset in rrsets if rrset.name in state.aliases and _are_endpoints(state, rrset)}
+    is_left_alone = _unmanaged_filter(state, apex, checked, is_signed=is_signed)
     present = Zone(apex, 0) if zone is None else _with_own_records(state, zone)
     kept = [] if zone is None or is_signed else _kept_rrsets(state, zone, rrsets)
     differences = zone_differences(present, [*rrsets, *kept], is_left_alone, pause, is_signed=is_signed)
@@ -316,8 +320,10 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
-    shadowed = tuple(rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and rrset.name in state.services)
-    findings = (*map(describe_shadowed, shadowed[:FINDINGS_SHOWN_MAX]), *findings)
+    addresses = (rrset for rrset in rrsets if rrset.type in SERVICE_TYPES)
+    left_out = [rrset for rrset in addresses if rrset.name in state.services or rrset.name in checked]
+    shadowed = tuple(rrset for rrset in left_out if not _are_endpoints(state, rrset))
+    findings = (*map(describe_shadowed, left_out[:FINDINGS_SHOWN_MAX]), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
     return ImportPlan(
@@ -331,6 +337,19 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         state.signing.get(apex),
         shadowed,
     )
+
+
+def _are_endpoints(state: State, rrset: RRset) -> bool:
+    """Return whether these addresses are endpoints of the service at their name, or behind its ALIAS.
+
+    Endpoints from an earlier import do not count, because this import may delete their service.
+    """
+    alias = state.aliases.get(rrset.name)
+    stored = state.services.get(rrset.name if alias is None else from_text(alias.definition.target))
+    if stored is None or rrset.type not in (A, AAAA):
+        return False
+    endpoints = {endpoint.key for endpoint in stored.service.endpoints if MARK not in endpoint.tags}
+    return all(str(ip_address(rdata)) in endpoints for rdata in rrset.rdatas)
 
 
 def describe_shadowed(rrset: RRset) -> str:
@@ -368,14 +387,21 @@ def _require_newer(state: State, zone: Zone, serial: int | None, *, is_signed: b
     )
 
 
-def _unmanaged_filter(state: State, apex: Name, *, is_signed: bool) -> Callable[[Name, int], bool]:
-    """Return a filter for the RRsets that stay: those of services and signatures, and leased ones unless the file is signed."""
+def _unmanaged_filter(
+    state: State, apex: Name, aliases: set[Name], *, is_signed: bool
+) -> Callable[[Name, int], bool]:
+    """Return a filter for the RRsets that stay.
+
+    They are those of services, of ``aliases`` and of signatures, and leased ones unless the file is signed.
+    """
     leased = {(key.name, key.type) for key in state.leases if key.zone == apex and key.type != SUBTREE}
     has_leases = bool(state.leases) and not is_signed
     is_signed_here = apex in state.signing
 
     def is_left_alone(name: Name, type_: int) -> bool:
         if (is_signed_here and type_ in GENERATED_TYPES) or (type_ in SERVICE_TYPES and name in state.services):
+            return True
+        if name in aliases and type_ in (*SERVICE_TYPES, ALIAS):
             return True
         if not has_leases:
             return False

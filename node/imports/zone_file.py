@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
-from ipaddress import ip_address
 from itertools import islice
 from uuid import uuid4
 
@@ -27,7 +26,7 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.name_servers import zone_name_servers
 from node.state.quota_limits import limits_of, zone_limits
-from node.state.state import State, ZoneSigning, is_signed_elsewhere
+from node.state.state import State, ZoneSigning, has_publisher, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
 from node.util.cancellation import raise_if_cancelled
 from node.util.decoded_data import InvalidData
@@ -38,7 +37,18 @@ from node.zone.files.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContent
 from node.zone.files.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import BadName, Name, from_text, iter_ancestors, plain
-from node.zone.rrset import AAAA, ALIAS, GENERATED_TYPES, NS, RRSIG, SOA, A, RRset, make_rrset
+from node.zone.rrset import (
+    AAAA,
+    ALIAS,
+    GENERATED_TYPES,
+    NS,
+    RRSIG,
+    SOA,
+    A,
+    RRset,
+    iter_record_texts,
+    make_rrset,
+)
 from node.zone.serial import is_newer
 from node.zone.zone import Replacement, Zone, free_gradually, with_served_rrsets
 
@@ -310,8 +320,8 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     serial = int.from_bytes(soa.rdatas[0][-20:-16], "big") if soa is not None else None
     create = None if zone is not None else _new_zone_settings(rrsets, apex)
     is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
-    # The file's addresses in place of such an ALIAS would be the same servers, but without failover.
-    checked = {rrset.name for rrset in rrsets if rrset.name in state.aliases and _are_endpoints(state, rrset)}
+    answered = [rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and has_publisher(state, rrset.name)]
+    checked = _find_checked_names(state, answered)
     is_left_alone = _unmanaged_filter(state, apex, checked, is_signed=is_signed)
     present = Zone(apex, 0) if zone is None else _with_own_records(state, zone)
     kept = [] if zone is None or is_signed else _kept_rrsets(state, zone, rrsets)
@@ -320,9 +330,8 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
-    addresses = (rrset for rrset in rrsets if rrset.type in SERVICE_TYPES)
-    left_out = [rrset for rrset in addresses if rrset.name in state.services or rrset.name in checked]
-    shadowed = tuple(rrset for rrset in left_out if not _are_endpoints(state, rrset))
+    left_out = [rrset for rrset in answered if rrset.name in state.services or rrset.name in checked]
+    shadowed = tuple(rrset for rrset in left_out if rrset.name not in checked)
     findings = (*map(describe_shadowed, left_out[:FINDINGS_SHOWN_MAX]), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
@@ -339,17 +348,24 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     )
 
 
-def _are_endpoints(state: State, rrset: RRset) -> bool:
-    """Return whether these addresses are endpoints of the service at their name, or behind its ALIAS.
+def _find_checked_names(state: State, rrsets: list[RRset]) -> set[Name]:
+    """Return the names at which these records are exactly the endpoints of the service there, or behind the ALIAS there.
 
-    Endpoints from an earlier import do not count, because this import may delete their service.
+    The records would name the same servers, but without failover. So the ALIAS stays, and leaving them out is no loss.
     """
-    alias = state.aliases.get(rrset.name)
-    stored = state.services.get(rrset.name if alias is None else from_text(alias.definition.target))
-    if stored is None or rrset.type not in (A, AAAA):
-        return False
-    endpoints = {endpoint.key for endpoint in stored.service.endpoints if MARK not in endpoint.tags}
-    return all(str(ip_address(rdata)) in endpoints for rdata in rrset.rdatas)
+    given: dict[Name, set[str]] = {}
+    for rrset in rrsets:
+        given.setdefault(rrset.name, set()).update(iter_record_texts(rrset))
+    return {name for name, addresses in given.items() if addresses == _own_endpoints(state, name)}
+
+
+def _own_endpoints(state: State, name: Name) -> set[str]:
+    """Return the endpoints that answer for a name; none if an import made any, because this one may change them."""
+    alias = state.aliases.get(name)
+    stored = state.services.get(name if alias is None else from_text(alias.definition.target))
+    if stored is None or any(MARK in endpoint.tags for endpoint in stored.service.endpoints):
+        return set()
+    return {endpoint.key for endpoint in stored.service.endpoints}
 
 
 def describe_shadowed(rrset: RRset) -> str:
@@ -388,11 +404,11 @@ def _require_newer(state: State, zone: Zone, serial: int | None, *, is_signed: b
 
 
 def _unmanaged_filter(
-    state: State, apex: Name, aliases: set[Name], *, is_signed: bool
+    state: State, apex: Name, checked: set[Name], *, is_signed: bool
 ) -> Callable[[Name, int], bool]:
     """Return a filter for the RRsets that stay.
 
-    They are those of services, of ``aliases`` and of signatures, and leased ones unless the file is signed.
+    They are those of services, of ``checked`` names and of signatures, and leased ones unless the file is signed.
     """
     leased = {(key.name, key.type) for key in state.leases if key.zone == apex and key.type != SUBTREE}
     has_leases = bool(state.leases) and not is_signed
@@ -401,7 +417,7 @@ def _unmanaged_filter(
     def is_left_alone(name: Name, type_: int) -> bool:
         if (is_signed_here and type_ in GENERATED_TYPES) or (type_ in SERVICE_TYPES and name in state.services):
             return True
-        if name in aliases and type_ in (*SERVICE_TYPES, ALIAS):
+        if name in checked and type_ in (*SERVICE_TYPES, ALIAS):
             return True
         if not has_leases:
             return False

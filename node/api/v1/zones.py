@@ -158,8 +158,8 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
 def _read_name_server(state: State, text: str, apex: Name) -> Name:
     """Read a host name, or any name server that the zone has already. Raises ``Problem``."""
     name = read_host(text, apex)
-    if not (is_host_name(text) and is_host(name)) and name not in zone_name_servers(state, apex):
-        raise invalid_body([("/nameservers", f"{text} is not a host name; give its address as an A record")])
+    if not (is_host_name(plain(name)) and is_host(name)) and name not in zone_name_servers(state, apex):
+        raise invalid_body([("/nameservers", f"{text} is not a host name, such as ns1.example.com")])
     return name
 
 

@@ -258,7 +258,7 @@ class PlanBuilder:
                 self.add("record", name, soa_with_serial(before, 0), soa_with_serial(after, 0), text)
                 continue
             texts = [_rrset_text(version) for version in (before, after) if version is not None]
-            if before and after and texts[0] == texts[1] and before.comments != after.comments:
+            if before and after and msgspec.structs.replace(before, comments=after.comments) == after:
                 texts = [
                     f"comment: {'; '.join(version.comment_texts) or 'none'}" for version in (before, after)
                 ]

@@ -268,7 +268,7 @@ def test_output_names_only_what_happened_to_records(run_commands: RunCommands) -
     assert ("A record set" in replaced.out, "was:" in replaced.out) == (True, False)
 
 
-@pytest.mark.parametrize("server", ["ns1.new.test=192.0.2.1", "192.0.2.1"])
+@pytest.mark.parametrize("server", ["ns1.new.test=192.0.2.1", "192.0.2.1", "192.0.2.1."])
 def test_name_server_is_a_host_name(run_commands: RunCommands, server: str) -> None:
     created, shown = run_commands(f"zone create new.test --ns {server}", "zone show new.test")
     assert f"{server} is not a host name" in created.err

@@ -97,21 +97,28 @@ def test_zone_import_has_advice_for_unsupported_formats(run_commands: RunCommand
     assert (3, True) == (result.code, advice in result.out), result
 
 
-def test_second_import_keeps_failover(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    export = CLOUDFLARE_EXPORT + "new.test. 1 IN A 192.0.2.1\n"
-    write({"export": export, "more": export + "new.test. 1 IN AAAA 2001:db8::1\n"})
-    write({"moved": export.replace("\nnew.test. 1 IN A 192.0.2.1", "\nnew.test. 1 IN A 192.0.2.9")})
-    results = run_commands(
-        *SET_DEFAULT,
-        "import export --yes",
-        "service create www.new.test 192.0.2.1 192.0.2.2 --check tcp://{}:80",
+@pytest.mark.parametrize(
+    ("at_apex", "is_alias_kept"),
+    [
+        ("@ A 192.0.2.1\n@ AAAA 2001:db8::1", True),
+        ("@ A 192.0.2.9\n@ AAAA 2001:db8::1", False),
+        ("@ A 192.0.2.1", False),
+        ("; qdns-disabled: @ A 192.0.2.1\n@ AAAA 2001:db8::1", False),
+    ],
+)
+def test_second_import_keeps_failover(
+    run_commands: RunCommands, cluster: FakeCluster, at_apex: str, is_alias_kept: bool
+) -> None:
+    zone = HEAD + "www A 192.0.2.1\nwww AAAA 2001:db8::1\n"
+    write({"first": zone, "second": f"{zone}{at_apex}\n", "fewer": HEAD + "www A 192.0.2.1\n"})
+    *results, fewer = run_commands(
+        "import first --zone new.test --yes",
+        "service create www.new.test 192.0.2.1 2001:db8::1 --check tcp://{}:80",
         "record set new.test ALIAS www.new.test",
-        "import export --yes",
+        "import second --zone new.test --yes",
+        "import fewer --zone new.test --yes",
     )
     assert {0} == {result.code for result in results}, results
     assert "a service answers for this name" in results[-1].out + results[-1].err
-    assert APEX in cluster.state.aliases
-    (refused,) = run_commands("import more --yes")
-    assert (3, True) == (refused.code, "new.test AAAA" in refused.out + refused.err)
-    (moved,) = run_commands("import moved --yes")
-    assert (0, False) == (moved.code, APEX in cluster.state.aliases)
+    assert is_alias_kept == (APEX in cluster.state.aliases)
+    assert (3, True) == (fewer.code, "a manually created service" in fewer.out + fewer.err)

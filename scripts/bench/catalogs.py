@@ -4,7 +4,6 @@ import argparse
 import asyncio
 import base64
 import contextlib
-import os
 import struct
 import tempfile
 import time
@@ -18,6 +17,7 @@ from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import SharedKey, sign_request
 from node.zone.name import Name, from_text
+from scripts.bench.support.process_usage import processor_s
 from tests.support.catalog_secondaries import ALLOW_KEY, CATALOG, CatalogSecondary, qdns, running
 from tests.support.netns import Lab
 from tests.support.nodes import Nodes, three_nodes
@@ -81,15 +81,6 @@ def _served_after_s(servers: list[CatalogSecondary], zones: list[str], start_s: 
 
     with ThreadPoolExecutor(len(servers)) as pool:
         return list(pool.map(wait, servers))
-
-
-def _cpu_s(pid: int) -> float:
-    """Return the processor time of a node with its UDP workers."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    children: list[int] = []
-    for task in Path(f"/proc/{pid}/task").glob("*/children"):
-        children += map(int, task.read_text().split())
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") + sum(map(_cpu_s, children))
 
 
 def measure_zones(nodes: Nodes, leader: str, arguments: argparse.Namespace) -> None:
@@ -194,13 +185,13 @@ async def _change(leader: str, zones: list[str], pid: int, arguments: argparse.N
         )
 
     def write() -> None:
-        cpu_s, start_s = _cpu_s(pid), time.monotonic()
+        cpu_s, start_s = processor_s(pid), time.monotonic()
         for number in _paced(10 * arguments.seconds, 10):
             zone = zones[number % len(zones)]
             written.note(
                 from_text(zone), _put(leader, f"{zone}/rrsets/n{number}.{zone}/A", {"rdatas": ["192.0.2.1"]})
             )
-        share, took_s = (_cpu_s(pid) - cpu_s) / arguments.seconds, time.monotonic() - start_s
+        share, took_s = (processor_s(pid) - cpu_s) / arguments.seconds, time.monotonic() - start_s
         print(f"leader: {100 * share:.0f} % of a core at ten changes per second; they took {took_s:.0f} s")
         wait_until(
             lambda: all(secondary.seen_s.keys() >= written.seen_s.keys() for secondary in (*real, *simulated)),

@@ -30,6 +30,7 @@ from scripts.bench.support import failover_systems as systems
 from scripts.bench.support.dns_servers import ORIGIN
 from scripts.bench.support.http_client import HttpConnection
 from scripts.bench.support.load_loops import closed_loop
+from scripts.bench.support.process_usage import process_tree, unless_ended
 from tests.live.interop.signing import signed
 from tests.node.dns.signed_zones import signer
 from tests.node.dns.tables import packet, refusal
@@ -114,9 +115,11 @@ class Nodes:
         os.sched_setaffinity(0, {last})
         for process in self.system.processes:
             for thread in Path(f"/proc/{process.pid}/task").iterdir():
-                os.sched_setaffinity(int(thread.name), others)
-                for worker in (thread / "children").read_text().split():
-                    os.sched_setaffinity(int(worker), {last})
+                with unless_ended():
+                    os.sched_setaffinity(int(thread.name), others)
+            for worker in process_tree(process.pid)[1:]:
+                with unless_ended():
+                    os.sched_setaffinity(worker, {last})
 
     def _are_ready(self) -> bool:
         try:

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 
-def _unless_ended() -> contextlib.suppress:
-    """A thread or a helper process may end while it is being measured."""
+def unless_ended() -> contextlib.suppress:
+    """Ignore the errors of a thread or a helper process that ends while it is being measured."""
     return contextlib.suppress(FileNotFoundError, ProcessLookupError)
 
 
@@ -15,9 +15,9 @@ def process_tree(pid: int) -> list[int]:
     """Return the IDs of a process and all its descendants."""
     pids = [pid]
     for parent in pids:
-        with _unless_ended():
+        with unless_ended():
             for task in list(Path(f"/proc/{parent}/task").iterdir()):
-                with _unless_ended():
+                with unless_ended():
                     pids += map(int, (task / "children").read_text().split())
     return pids
 
@@ -35,7 +35,7 @@ def memory_mb(pid: int) -> float:
     """Return the proportional set size: pages that several processes use count in parts."""
     total_kib = _memory_kib(pid)
     for descendant in process_tree(pid)[1:]:
-        with _unless_ended():
+        with unless_ended():
             total_kib += _memory_kib(descendant)
     return total_kib * 1024 / 1e6
 

@@ -46,7 +46,9 @@ def show_overrides(out: Printer, word: str, reply: OverridesChanged) -> None:
     verb = word if reply.changed else f"already {word}"
     notice = f"clients notice within about {format_wait(reply.cached_s)} (TTL)" if reply.cached_s else ""
     for name, endpoint in zip(names, endpoints, strict=True):
-        dns_state = "in DNS" if endpoint.published else "out of DNS"
+        # After an undrain, the nodes probe the endpoint before they publish it.
+        unpublished = "not in DNS yet" if word == "undrained" else "out of DNS"
+        dns_state = "in DNS" if endpoint.published else unpublished
         line = f"Endpoint {name} {verb}: {dns_state}"
         out.line(f"{line}; {notice}" if notice and len(endpoints) == 1 else line)
     if notice and len(endpoints) > 1:  # the time is that of the slowest service

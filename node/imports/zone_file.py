@@ -26,7 +26,7 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.name_servers import zone_name_servers
 from node.state.quota_limits import limits_of, zone_limits
-from node.state.state import State, ZoneSigning, has_publisher, is_signed_elsewhere
+from node.state.state import ServiceState, State, ZoneSigning, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
 from node.util.cancellation import raise_if_cancelled
 from node.util.decoded_data import InvalidData
@@ -62,6 +62,7 @@ _LARGE_IMPORT_BYTES = 5_000_000
 _PAUSE_S = 0.0005
 
 _UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
+_LOSES_FAILOVER = "replaces an ALIAS to a service, so this name will also give servers that are down or drained"
 _NO_DEFAULT_SERVERS = "the cluster has no default name servers yet: create the zone first, then import it"
 TRIED_CHANGES_MAX = 100_000
 """A preview runs an import of up to this number of RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
@@ -320,7 +321,7 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     serial = int.from_bytes(soa.rdatas[0][-20:-16], "big") if soa is not None else None
     create = None if zone is not None else _new_zone_settings(rrsets, apex)
     is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
-    answered = [rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and has_publisher(state, rrset.name)]
+    answered = [rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and _service_at(state, rrset.name)]
     checked = _find_checked_names(state, answered)
     is_left_alone = _unmanaged_filter(state, apex, checked, is_signed=is_signed)
     present = Zone(apex, 0) if zone is None else _with_own_records(state, zone)
@@ -333,6 +334,9 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
     left_out = [rrset for rrset in answered if rrset.name in state.services or rrset.name in checked]
     shadowed = tuple(rrset for rrset in left_out if rrset.name not in checked)
     findings = (*map(describe_shadowed, left_out[:FINDINGS_SHOWN_MAX]), *findings)
+    unchecked = [rrset for rrset in answered if rrset.name in state.aliases and rrset.name not in checked]
+    warnings = (Finding("warning", rrset.name, rrset.type, _LOSES_FAILOVER) for rrset in unchecked)
+    findings = (*map(str, islice(warnings, FINDINGS_SHOWN_MAX)), *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
     return ImportPlan(
@@ -356,13 +360,17 @@ def _find_checked_names(state: State, rrsets: list[RRset]) -> set[Name]:
     given: dict[Name, set[str]] = {}
     for rrset in rrsets:
         given.setdefault(rrset.name, set()).update(iter_record_texts(rrset))
-    return {name for name, addresses in given.items() if addresses == _own_endpoints(state, name)}
+    return {name for name, addresses in given.items() if addresses == _own_endpoints(_service_at(state, name))}
 
 
-def _own_endpoints(state: State, name: Name) -> set[str]:
-    """Return the endpoints that answer for a name; none if an import made any, because this one may change them."""
+def _service_at(state: State, name: Name) -> ServiceState | None:
+    """Return the service that answers for a name, also through an ALIAS."""
     alias = state.aliases.get(name)
-    stored = state.services.get(name if alias is None else from_text(alias.definition.target))
+    return state.services.get(name if alias is None else from_text(alias.definition.target))
+
+
+def _own_endpoints(stored: ServiceState | None) -> set[str]:
+    """Return the endpoints of a service; none if an import made any, because this one may change them."""
     if stored is None or any(MARK in endpoint.tags for endpoint in stored.service.endpoints):
         return set()
     return {endpoint.key for endpoint in stored.service.endpoints}

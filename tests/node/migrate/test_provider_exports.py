@@ -121,4 +121,5 @@ def test_second_import_keeps_failover(
     assert {0} == {result.code for result in results}, results
     assert "a service answers for this name" in results[-1].out + results[-1].err
     assert is_alias_kept == (APEX in cluster.state.aliases)
+    assert is_alias_kept != ("replaces an ALIAS to a service" in results[-1].out + results[-1].err)
     assert (3, True) == (fewer.code, "a manually created service" in fewer.out + fewer.err)

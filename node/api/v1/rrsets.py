@@ -251,6 +251,7 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     is_replacing = is_asked or _loses_no_address(context.state(), zone, rrset)
     rivals = _find_rivals(context.state(), zone, rrset) if is_replacing else []
     deletion = delete_replaced(request, zone, rivals)
+    # With ``replace``, the client wants the other records gone, also one that was added meanwhile.
     as_seen = () if is_asked else deletion.prerequisites
     command = ChangeZone(zone, (PutRRset(rrset), *deletion.changes), as_seen, leases=lease)
     proposal = _propose(context, request, command, name, type_)
@@ -287,8 +288,8 @@ def _find_rivals(state: State, zone: Name, rrset: RRset) -> list[RRset]:
         raise Problem(
             "invalid", f"only A, AAAA, CNAME and ALIAS replace each other, not {type_to_text(rrset.type)}"
         )
-    found = (_find_rrset(state, zone, rrset.name, type_) for type_ in _RIVALS[rrset.type])
-    return [rival for rival in found if rival is not None]
+    rivals = (_find_rrset(state, zone, rrset.name, type_) for type_ in _RIVALS[rrset.type])
+    return [rival for rival in rivals if rival is not None]
 
 
 def _loses_no_address(state: State, zone: Name, rrset: RRset) -> bool:

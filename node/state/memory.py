@@ -12,10 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from node.state.apply.classes import find_class_rrset
-from node.state.model.class_types import ChangeClassRRset
+from node.state.model import class_types, secondary_types
 from node.state.model.command import BatchCommand, ChangeZone, Command, PutService, PutZone, StageImport
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, PutRRset, SignZone
-from node.state.model.secondary_types import FinishRefresh
 from node.state.state import Changed, State
 from node.zone.name import Name
 from node.zone.rrset import RRset
@@ -25,7 +24,7 @@ BASE_BYTES = 150_000_000
 """An idle node, with a reserve for its log, its audit log and requests."""
 ZONE_BYTES = 5_000
 SERVICE_BYTES = 20_000
-OLD_BYTES = 300
+HISTORY_BYTES = 300
 """For each RRset in the history of a zone. A change of one RRset puts four there, with the SOA."""
 SIGNED_FACTOR = 3
 """Signing adds two RRsets to a name: the signatures, and the NSEC or NSEC3 record."""
@@ -95,7 +94,8 @@ def zone_bytes(zone: Zone | None, *, is_signed: bool = False) -> int:
         return 0
     names = len(zone.nodes) - len(zone.nsec3_owners)
     rrsets = max(zone.rrset_count, names * (SIGNED_FACTOR if is_signed else 1))
-    return ZONE_BYTES + OLD_BYTES * zone.history_rrsets + data_bytes(rrsets, zone.record_count, zone.byte_count)
+    history_bytes = HISTORY_BYTES * zone.history_rrsets
+    return ZONE_BYTES + history_bytes + data_bytes(rrsets, zone.record_count, zone.byte_count)
 
 
 def rrsets_bytes(rrsets: Iterable[RRset | None]) -> int:
@@ -107,11 +107,11 @@ def rrsets_bytes(rrsets: Iterable[RRset | None]) -> int:
 def added_bytes(state: State, command: Command) -> int:
     """Return the memory that a command adds: 0 or less for votes, deletions and all that keeps the data's size."""
     match command:
-        case ChangeZone() | StageImport() | FinishRefresh():
+        case ChangeZone() | StageImport() | secondary_types.FinishRefresh():
             factor = SIGNED_FACTOR if command.zone in state.signing else 1
             zone = state.zones.get(command.zone) or Zone(command.zone, 0)
             return factor * _changes_bytes(zone.get, command.changes)
-        case ChangeClassRRset():
+        case class_types.ChangeClassRRset():
             present = find_class_rrset(state, command.key)
             return _changes_bytes(lambda *_: present.rrset if present else None, command.changes)
         case BatchCommand():

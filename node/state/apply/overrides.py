@@ -388,7 +388,9 @@ def _put_overrides(
 def _renew_undrained(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
     """Make the endpoints that are put back new: their votes may be from before the server was changed."""
     remaining, rows = effective_overrides(after), dict(after.endpoints)
-    ended = {key: former.kind for key, former in effective_overrides(before).items() if key not in remaining}
+    ended = {
+        key: override.kind for key, override in effective_overrides(before).items() if key not in remaining
+    }
     for endpoint, state in iter_voted_endpoints(after):
         # After a failover, a server that is still down has an outage, and ``failback`` applies to its end.
         kinds = WITHDRAWN if state.verdict == "up" else ("drain",)

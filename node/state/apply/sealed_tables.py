@@ -1,6 +1,5 @@
 """Apply changes of receivers, TSIG keys and tokens of push targets that the cluster holds, encrypted."""
 
-from collections.abc import Callable
 from functools import partial
 
 from node.state.apply.notification_progress import RECEIVERS_MAX
@@ -37,18 +36,10 @@ def _apply_receiver(draft: Draft, edit: Edit[SealedTable]) -> None:
         draft.update(receivers=draft.state.receivers.delete(edit.key))
 
 
-_sealed_kind: Callable[..., Kind[SealedTable]] = partial(
-    Kind,
-    spec=SealedTable,
-    write_scope="cluster:admin",
-    needs_confirmation=("put",),
-    in_batch=("put",),
-    has_secret=True,
-)
-
-RECEIVER = _sealed_kind(
+RECEIVER = Kind(
     name="receiver",
     noun="receiver",
+    spec=SealedTable,
     table="sealed_receivers",
     count_max=RECEIVERS_MAX,  # more would push each other out of ``State.receivers``, with a log entry each time
     list_command="qdns notify list",
@@ -58,6 +49,10 @@ RECEIVER = _sealed_kind(
     problem=partial(table_problem, "receiver"),
     apply=_apply_receiver,
     read_scope="read",
+    write_scope="cluster:admin",
+    needs_confirmation=("put",),
+    in_batch=("put",),
+    has_secret=True,
 )
 
 
@@ -79,9 +74,10 @@ def _apply_key(draft: Draft, edit: Edit[SealedTable]) -> Refused | None:
     return None
 
 
-TSIG_KEY = _sealed_kind(
+TSIG_KEY = Kind(
     name="tsig",
     noun="TSIG key",
+    spec=SealedTable,
     table="tsig_keys",
     count_max=TABLES_MAX,
     list_command="qdns tsig list",
@@ -91,6 +87,10 @@ TSIG_KEY = _sealed_kind(
     problem=partial(table_problem, "tsig"),
     apply=_apply_key,
     read_scope="read",
+    write_scope="cluster:admin",
+    needs_confirmation=("put",),
+    in_batch=("put",),
+    has_secret=True,
     # A former key may be stolen, so it never comes back. A hash is enough to undo its creation.
     can_undo=lambda change, _before, _after: change.before is None,
     hashed_field="sealed",
@@ -109,9 +109,10 @@ def _apply_push_token(draft: Draft, edit: Edit[SealedTable]) -> None:
         draft.add_event("target.changed", edit.key, changed="token")
 
 
-PUSH_TOKEN = _sealed_kind(
+PUSH_TOKEN = Kind(
     name="push-token",
     noun="push token",
+    spec=SealedTable,
     table="push_tokens",
     count_max=TABLES_MAX,
     list_command="qdns push list",
@@ -119,7 +120,11 @@ PUSH_TOKEN = _sealed_kind(
     problem=partial(table_problem, "push"),
     apply=_apply_push_token,
     read_scope="cluster:admin",
+    write_scope="cluster:admin",
+    needs_confirmation=("put",),
+    in_batch=("put",),
     shown_as="target",
+    has_secret=True,
 )
 
 SEALED_KINDS: dict[SealedKind, Kind[SealedTable]] = {"receiver": RECEIVER, "tsig": TSIG_KEY, "push": PUSH_TOKEN}

@@ -15,8 +15,8 @@ from tests.support.repository import list_files
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
-CODE_LINES_MAX = 91_681
-"""The cap on lines of code in node/ and raft/. A commit that raises it changes nothing else, and says why."""
+BRANCHES_MAX = 29_500
+"""The cap on branches in node/ and raft/. A commit that raises it changes nothing else, and says why."""
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),
     "dnslib": ("node/dns/message.py", "node/dns_client.py"),
@@ -59,45 +59,42 @@ def test_public_class_names_are_unique() -> None:
     assert {} == {name: paths for name, paths in paths_by_name.items() if len(paths) > 1}
 
 
-def count_code_lines(source: str) -> int:
-    """Count the lines of a module, except for blank lines, comments, docstrings and imports."""
-    lines = enumerate(source.split("\n"), start=1)
-    code_lines = {number for number, line in lines if line.strip() and not line.lstrip().startswith("#")}
+def count_branches(source: str) -> int:
+    """Count each ``if``, loop, ``except``, ``case``, ``and`` and ``or``, also in expressions and comprehensions."""
+    count = 0
     for node in ast.walk(ast.parse(source)):
-        # Any string that stands alone is a docstring, also the one below a constant or a field.
-        is_docstring = (
-            isinstance(node, ast.Expr)
-            and isinstance(node.value, ast.Constant)
-            and isinstance(node.value.value, str)
-        )
-        if is_docstring or isinstance(node, ast.Import | ast.ImportFrom):
-            code_lines.difference_update(range(node.lineno, node.end_lineno + 1))
-    return len(code_lines)
+        match node:
+            case ast.If() | ast.IfExp() | ast.For() | ast.AsyncFor() | ast.While():
+                count += 1
+            case ast.ExceptHandler() | ast.match_case():
+                count += 1
+            case ast.BoolOp():
+                count += len(node.values) - 1
+            case ast.comprehension():
+                count += 1 + len(node.ifs)
+    return count
 
 
-def test_explanations_and_imports_are_not_counted() -> None:
-    source = '''"""A module."""
-from os import (
-    getpid,
+@pytest.mark.parametrize(
+    ("source", "branches"),
+    [
+        ("total = price * count\nprint(total)", 0),
+        ("if a: pass\nelif b: pass\nelse: pass", 2),
+        ("a if b else c", 1),
+        ("a and b and (c or d)", 3),
+        ("for a in b:\n  while c: pass", 2),
+        ("[a for b in c for a in b if a]", 3),
+        ("try: pass\nexcept A: pass\nexcept B: pass", 2),
+        ("match a:\n  case 1: pass\n  case _: pass", 2),
+    ],
 )
-
-# A comment.
-TEXT = """one
-two"""  # both lines count
-"""What the constant means."""
+def test_branches_are_counted(source: str, branches: int) -> None:
+    assert count_branches(source) == branches
 
 
-def run():
-    """A docstring
-    of two lines."""
-    return getpid()
-'''
-    assert 4 == count_code_lines(source)
-
-
-def test_program_stays_below_the_cap_on_lines() -> None:
-    """If this fails, look for something to delete. Never pack code to meet the cap."""
-    assert sum(count_code_lines(path.read_text()) for path in SOURCES) <= CODE_LINES_MAX
+def test_program_stays_below_the_cap_on_branches() -> None:
+    """If this fails, look for a special case to delete. Never hide a branch or drop a safeguard to meet the cap."""
+    assert sum(count_branches(path.read_text()) for path in SOURCES) <= BRANCHES_MAX
 
 
 def test_no_machine_paths_in_texts() -> None:

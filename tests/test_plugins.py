@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.repository import ROOT
-from tests.support.slow_tests import LIST_FILE, select_slow
+from tests.support.slow_tests import LIST_FILE, RULE_TESTS, select_slow
 
 SKIPS = {
     "mark": "@pytest.mark.skipif(True, reason='no knotd')\ndef test_it(): pass",
@@ -67,3 +67,21 @@ def test_recorded_slow_tests_are_left_out_and_new_ones_run(tmp_path: Path) -> No
     assert "2 passed" in run_pytest("slow_tests", tmp_path, "--record-durations").stdout
     (tmp_path / "test_it.py").write_text(f"{source}def test_new(): pass\n")
     assert "1 passed, 2 deselected" in run_pytest("slow_tests", tmp_path, "-m", "not slow").stdout
+
+
+def test_tests_of_the_rules_run_although_they_are_listed_as_slow(tmp_path: Path) -> None:
+    names = ("tests/node/health/test_rule.py", "tests/node/test_other.py")
+    (tmp_path / names[0]).parent.mkdir(parents=True)
+    for name in names:
+        (tmp_path / name).write_text("def test_it(): pass\n")
+    (tmp_path / LIST_FILE).write_text("".join(f"9.0 s  {name}::test_it\n" for name in names))
+    output = run_pytest("slow_tests", tmp_path, "-m", "not slow").stdout
+    assert "1 passed, 1 deselected" in output
+    assert names[0] in output
+
+
+@pytest.mark.parametrize("test_id", RULE_TESTS)
+def test_tests_of_the_rules_exist(test_id: str) -> None:
+    path, _, function = test_id.partition("[")[0].partition("::")
+    assert (ROOT / path).exists()
+    assert not function or f"def {function}(" in (ROOT / path).read_text()

@@ -1,6 +1,7 @@
 """A pytest plug-in: marks the tests in ``tests/slow_tests.txt`` as ``slow``, so that ``make test`` leaves them out.
 
 ``make durations`` measures all tests and writes that file. A new or renamed test is not in it, so it runs.
+The tests in ``RULE_TESTS`` always run.
 """
 
 from collections import defaultdict
@@ -12,6 +13,18 @@ import pytest
 LIST_FILE = "tests/slow_tests.txt"
 QUICK_SHARE = 0.06
 """The share of the whole duration that ``make test`` gets. A share, unlike seconds, is the same on every machine."""
+RULE_TESTS = (
+    "tests/node/health/",
+    "tests/node/state/test_health_evaluation.py::",
+    "tests/node/state/test_overrides.py::",
+    "tests/node/state/test_tokens.py::",
+    "tests/node/state/test_users.py::",
+    "tests/node/push/test_desired_rrsets.py::",
+    "tests/node/dns/test_access.py::",
+    "tests/node/dns/test_update.py::",
+    *(f"tests/visitors/test_model.py::test_promises_hold_after_every_step[{seed}]" for seed in range(4)),
+)
+"""The beginnings of the IDs of tests that are never slow: they guard which addresses are in DNS, and who may write."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -30,7 +43,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     lines = (config.rootpath / LIST_FILE).read_text().splitlines()
     slow_functions = {line.split()[-1] for line in lines}
     for item in items:
-        if _function_of(item.nodeid) in slow_functions:
+        if _function_of(item.nodeid) in slow_functions and not item.nodeid.startswith(RULE_TESTS):
             item.add_marker("slow")
 
 

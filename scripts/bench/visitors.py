@@ -2,7 +2,7 @@
 
 Three nodes check the servers with the default settings. The rows run side by side, each with its own names and servers;
 only the row that harms a node runs alone, after the others.
-curl cannot be given a resolver without root, so a visitor asks its cache and passes all addresses on, in their order.
+A second table shows the harm that checks do to working servers, and the price of their patience. It needs root.
 """
 
 import argparse
@@ -12,8 +12,6 @@ import json
 import os
 import shutil
 import signal
-import socket
-import sys
 import tempfile
 import time
 from collections.abc import Awaitable, Callable
@@ -21,66 +19,47 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import dns.asyncquery
-import dns.exception
-import dns.message
-import dns.rdatatype
 import requests
 
-from node.health.service import HealthSettings
-from node.util.fields import to_data
 from scripts.bench.support import failover_systems as systems
+from scripts.bench.support import harm
 from scripts.bench.support.commits import build_tree, export_commit
+from scripts.bench.support.visiting import VISIT_PERIOD_S, WARM_UP_S, ZONE, WebServer, fetch, resolve, run_qdns
+from tests.support.netns import why_not
 
-ZONE = "failover.test"
 SHORT_TTL_S = 5
 """The default TTL of a service."""
-VISIT_PERIOD_S = 1 / 3
-_WARM_UP_S = 2
-"""Seconds from the start of one visitor to that of the next, and then to the row's event.
-
-So the caches expire at different times. With TTL 5, the first asks again just after a crash, and gets the dead address once more.
-"""
 _AFTERMATH_S = 5
 """Seconds of visits after both the event and the TTL have ended."""
 _OUTAGE_S = 12
 """Seconds for which a service lacks IPv4: long enough for both caches to get the empty answer."""
 _BEHIND_S = 25
+_TABLES = ("failures", "harm")
 _REFUSED = 7
 """The exit code of ``qdns`` for a conflict."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     numbers = range(len(SCENARIOS))
-    parser.add_argument("--rows", nargs="+", type=int, choices=numbers, default=numbers, help="default: all")
+    parser.add_argument(
+        "--rows",
+        nargs="+",
+        type=int,
+        choices=numbers,
+        default=numbers,
+        help="of the table of failures; default: all",
+    )
     parser.add_argument(
         "--ttl", type=int, default=30, help="the long TTL of rows 1 to 3, in seconds (default %(default)s)"
     )
+    parser.add_argument("--tables", nargs="+", choices=_TABLES, default=_TABLES, help="default: both")
+    parser.add_argument(
+        "--seconds",
+        type=int,
+        default=90,
+        help="how long working servers are watched for harm (default %(default)s)",
+    )
     parser.add_argument("--commit", help="run the nodes and qdns of this commit, not of the working tree")
-
-
-class WebServer:
-    """Responds to each request with ``status``."""
-
-    def __init__(self, address: str, port: int) -> None:
-        self.address = address
-        self.status = 200
-        family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        self._listener = socket.create_server((address, port), family=family)
-        self._server: asyncio.Server | None = None
-
-    async def start(self) -> None:
-        self._server = await asyncio.start_server(self._respond, sock=self._listener)
-
-    def stop(self) -> None:
-        """Refuse new connections."""
-        if self._server is not None:
-            self._server.close()
-
-    async def _respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
-            await reader.readuntil(b"\r\n\r\n")
-            writer.write(b"HTTP/1.1 %d \r\nContent-Length: 0\r\nConnection: close\r\n\r\n" % self.status)
 
 
 class Ports(NamedTuple):
@@ -133,7 +112,7 @@ class Row:
             "ttl": ttl_s,
             **keys,
         }
-        await self.call("PUT", path, to_data(HealthSettings()) | body)
+        await self.call("PUT", path, body)
         async with asyncio.timeout(60):
             while True:
                 shown = await self.call("GET", path)
@@ -143,7 +122,7 @@ class Row:
 
     async def qdns(self, *words: str, may_be_refused: bool = False) -> bool:
         """Run a command, and return whether it was accepted."""
-        code, output = await _run_qdns(self.cluster, *words)
+        code, output = await run_qdns(self.cluster, *words)
         if code and not (may_be_refused and code == _REFUSED):
             raise RuntimeError(f"row {self.number}: qdns {' '.join(words)} exited with {code}: {output}")
         return code == 0
@@ -156,21 +135,6 @@ class Row:
             await asyncio.sleep(printed_wait_s)
         self.servers[0].stop()
         self.remark = f"stopped after {time.monotonic() - self.event_s:.0f} s"
-
-
-async def _run_qdns(cluster: systems.System, *words: str) -> tuple[int, str]:
-    """Return the exit code and the output of a command."""
-    environment = {**os.environ, "PYTHONPATH": str(cluster.tree), "QDNS_API": cluster.api}
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "node", *words),
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-        cwd=cluster.tree,
-        env=environment,
-    )
-    output = await process.communicate()
-    return await process.wait(), output[0].decode()
 
 
 async def _prepare_standby(row: Row) -> None:
@@ -306,28 +270,9 @@ SCENARIOS = (
 )
 
 
-async def _resolve(name: str, cache: tuple[str, int]) -> list[str]:
-    """Return the IPv4 addresses of a name in the order of the answer; none after an error."""
-    try:
-        response = await dns.asyncquery.udp(dns.message.make_query(name, "A"), cache[0], 5, cache[1])
-    except (OSError, dns.exception.DNSException):
-        return []
-    return [rdata.to_text() for rrset in response.answer if rrset.rdtype == dns.rdatatype.A for rdata in rrset]
-
-
 async def _visit(row: Row, cache: tuple[str, int]) -> bool:
     """Return whether one request succeeds. curl tries the next address if one refuses, but not after a 503."""
-    addresses = await _resolve(row.visited_name, cache)
-    if not addresses:
-        return False
-    options = ("--disable", "--silent", "--fail", "--location", "--noproxy", "*", "--max-time", "5")
-    resolve = [
-        word for port in row.ports for word in ("--resolve", f"{row.visited_name}:{port}:{','.join(addresses)}")
-    ]
-    curl = await asyncio.create_subprocess_exec(
-        "curl", *options, *resolve, f"http://{row.visited_name}:{row.visited_port}/"
-    )
-    return await curl.wait() == 0
+    return await fetch(row.visited_name, await resolve(row.visited_name, cache), row.visited_port, row.ports)
 
 
 async def _keep_visiting(row: Row, cache: tuple[str, int], ended: asyncio.Event) -> None:
@@ -343,7 +288,7 @@ async def _play(row: Row, caches: list[tuple[str, int]]) -> None:
     async with asyncio.TaskGroup() as visitors:
         for cache in caches:
             visitors.create_task(_keep_visiting(row, cache, ended))
-            await asyncio.sleep(_WARM_UP_S)
+            await asyncio.sleep(WARM_UP_S)
         row.event_s = time.monotonic()
         await asyncio.gather(row.scenario.event(row), asyncio.sleep(max(row.long_ttl_s, SHORT_TTL_S)))
         await asyncio.sleep(_AFTERMATH_S)
@@ -353,7 +298,7 @@ async def _play(row: Row, caches: list[tuple[str, int]]) -> None:
 async def _measure(
     cluster: systems.System, caches: list[tuple[str, int]], ports: Ports, arguments: argparse.Namespace
 ) -> list[Row]:
-    code, _ = await _run_qdns(cluster, "wait", "--help")
+    code, _ = await run_qdns(cluster, "wait", "--help")
     rows = [Row(number, cluster, ports, arguments.ttl, code == 0) for number in sorted(set(arguments.rows))]
     servers = [server for row in rows for server in row.servers]
     try:
@@ -371,30 +316,44 @@ async def _measure(
 
 def run(arguments: argparse.Namespace) -> int:
     """Measure and print."""
-    for program in ("curl", "unbound", "nginx"):
+    has_harm = "harm" in arguments.tables
+    for program in ("curl", "unbound", "nginx", *(["named"] if has_harm else [])):
         if not shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin"):
             raise SystemExit(f"this benchmark needs {program}; install it")
-    with tempfile.TemporaryDirectory(prefix="bench-visitors-") as home, contextlib.ExitStack() as stack:
-        cluster = systems.ours(Path(home) / "ours", [], 80)
+    if has_harm and (problem := why_not()):
+        raise SystemExit(f"{problem}; without them, use --tables failures")
+
+    with tempfile.TemporaryDirectory(prefix="bench-visitors-") as folder:
+        home, tree = Path(folder), systems.ROOT
         if arguments.commit:
-            cluster.tree = Path(home) / "tree"
-            export_commit(arguments.commit, cluster.tree)
-            build_tree(cluster.tree)
-        caches = [systems.unbound(Path(home) / f"unbound{number}", cluster.servers) for number in (1, 2)]
-        ports = Ports(*(systems.free_port() for _ in Ports._fields))
-        numbers = [number for number, scenario in enumerate(SCENARIOS) if scenario.has_nginx]
-        addresses = [address for number in numbers for address in SCENARIOS[number].addresses(number)]
-        nginx = systems.nginx(Path(home) / "nginx", addresses, *ports)
-        # Nodes and curl trust it as they would a public authority.
-        os.environ["SSL_CERT_FILE"] = os.environ["CURL_CA_BUNDLE"] = str(nginx.folder / "ca.pem")
+            tree = home / "tree"
+            export_commit(arguments.commit, tree)
+            build_tree(tree)
+        if "failures" in arguments.tables:
+            show(_measure_failures(home, tree, arguments))
+        if has_harm:
+            print("\n| what happens | result |\n|---|---|")
+            for title, result in harm.measure(home / "harm", tree, arguments.seconds):
+                print(f"| {title} | {result} |")
+    print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
+    return 0
+
+
+def _measure_failures(home: Path, tree: Path, arguments: argparse.Namespace) -> list[Row]:
+    cluster = systems.ours(home / "ours", [], 80, health="")
+    cluster.tree = tree
+    caches = [systems.unbound(home / f"unbound{number}", cluster.servers) for number in (1, 2)]
+    ports = Ports(*(systems.free_port() for _ in Ports._fields))
+    numbers = [number for number, scenario in enumerate(SCENARIOS) if scenario.has_nginx]
+    addresses = [address for number in numbers for address in SCENARIOS[number].addresses(number)]
+    nginx = systems.nginx(home / "nginx", addresses, *ports, systems.trust_new_authority(home))
+
+    with contextlib.ExitStack() as stack:
         for system in (nginx, cluster, *caches):
             stack.callback(system.stop)
             system.start()
         systems.wait_until(lambda: systems.is_serving(cluster), "the cluster")
-        rows = asyncio.run(_measure(cluster, [cache.servers[0] for cache in caches], ports, arguments))
-    show(rows)
-    print(f"\nload of the machine: {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
-    return 0
+        return asyncio.run(_measure(cluster, [cache.servers[0] for cache in caches], ports, arguments))
 
 
 def show(rows: list[Row]) -> None:

@@ -1,6 +1,6 @@
 """The systems that ``scripts.bench.failover`` compares: three nodes of ours, gdnsd and PowerDNS with Lua records.
 
-Each probes the same endpoints at its fastest sane settings: once a second where it can, one failure is enough.
+Each sends an endpoint the same number of probes: one in two seconds, the most that gdnsd allows. One failure is enough.
 """
 
 import contextlib
@@ -13,11 +13,12 @@ import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import requests
 
-from node.certificates.issuing import create_ca, issue_server_certificate
+from node.certificates.issuing import KeyPair, create_ca, issue_server_certificate
 from node.util.addresses import join
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -44,11 +45,13 @@ NGINX = """
 daemon off;
 master_process off;
 pid {folder}/pid;
-events {{}}
+events {{ worker_connections 4096; }}
 http {{
     access_log off;
     client_body_temp_path {folder}; proxy_temp_path {folder}; fastcgi_temp_path {folder};
     uwsgi_temp_path {folder}; scgi_temp_path {folder};
+    gzip on;
+    {settings}
     ssl_certificate {folder}/server.pem;
     ssl_certificate_key {folder}/server.pem;
 {servers}
@@ -72,18 +75,26 @@ rate_limit = {{ exempt = ["127.0.0.0/8"] }}
 [[zones]]
 name        = "failover.test"
 nameservers = ["ns1.failover.test"]
-[health]
-interval = "1s"
-timeout  = "900ms"
-recheck  = "500ms"
-rise     = 1
-fall     = {fall}
+{health}
 [[services]]
 fqdn        = "www.failover.test"
 zone        = "failover.test"
 ttl         = 1
 healthcheck = "http://{{}}:{port}/"
 endpoints   = [{endpoints}]
+"""
+QUICK_CHECKS = """[health]
+interval = "1s"
+timeout  = "900ms"
+recheck  = "500ms"
+rise     = 1
+fall     = {fall}
+"""
+COMPARED_CHECKS = """[health]
+interval = "2s"
+timeout  = "1s"
+rise     = 1
+fall     = 1
 """
 NODE = """
 [[nodes]]
@@ -110,7 +121,7 @@ local-address=127.0.0.1
 local-port={dns}
 socket-dir={folder}
 enable-lua-records=yes
-lua-health-checks-interval=1
+lua-health-checks-interval=2
 cache-ttl=0
 query-cache-ttl=0
 negquery-cache-ttl=0
@@ -123,6 +134,19 @@ $TTL 1
 @ NS ns1
 ns1 A 192.0.2.53
 www LUA A "ifurlup('http://www.failover.test:{port}/', {{ {{ {endpoints} }} }}, {{ timeout=1, selector='all' }})"
+"""
+
+BIND = """options {{
+    directory "{folder}"; listen-on port {dns} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }};
+    recursion no; dnssec-validation no; notify no; pid-file none; session-keyfile none;
+}};
+controls {{ }};
+zone "failover.test" {{ type primary; file "zone"; allow-update {{ any; }}; allow-transfer {{ any; }}; }};
+"""
+BIND_ZONE = """$TTL 5
+@ SOA ns1 host 1 3600 600 86400 5
+@ NS ns1
+ns1 A 192.0.2.53
 """
 
 UNBOUND = """server:
@@ -203,9 +227,20 @@ class System:
 
 
 def ours(
-    folder: Path, addresses: list[str], port: int, fall: int = 1, size: int = 3, *, tables: str = ""
+    folder: Path,
+    addresses: list[str],
+    port: int,
+    fall: int = 1,
+    size: int = 3,
+    *,
+    tables: str = "",
+    health: str = QUICK_CHECKS,
 ) -> System:
-    """Return a cluster of our nodes, in which a majority decides. ``tables`` is more text for its configuration."""
+    """Return a cluster of our nodes, in which a majority decides. ``tables`` is more text for its configuration.
+
+    ``health`` is its table ``[health]``; an empty text gives the defaults.
+    """
+    health = health.format(fall=fall)
     numbers = range(1, size + 1)
     raft, api, dns = (free_port() for _ in range(3))
     folder.mkdir(parents=True)
@@ -216,7 +251,7 @@ def ours(
     endpoints = ", ".join(f'"{address}"' for address in addresses)
     config = folder / "cluster.toml"
     config.write_text(
-        OURS.format(folder=folder, nodes=nodes, dns=dns, port=port, endpoints=endpoints, fall=fall) + tables
+        OURS.format(folder=folder, nodes=nodes, dns=dns, port=port, endpoints=endpoints, health=health) + tables
     )
     run = [sys.executable, "-m", "node", "run", "-c", str(config), "--node"]
     words = [[*run, f"ns{number}"] for number in numbers]
@@ -245,7 +280,7 @@ def gdnsd(folder: Path, addresses: list[str], port: int) -> System:
 
 
 def pdns(folder: Path, addresses: list[str], port: int) -> System:
-    """Return one PowerDNS that probes once a second. Its caches are off, as they would hide changes."""
+    """Return one PowerDNS that probes every two seconds. Its caches are off, as they would hide changes."""
     dns = free_port()
     folder.mkdir(parents=True)
     endpoints = ", ".join(f"'{address}'" for address in addresses)
@@ -266,15 +301,41 @@ def unbound(folder: Path, servers: list[tuple[str, int]]) -> System:
     return System("Unbound", [("127.0.0.1", dns)], words, folder)
 
 
-def nginx(folder: Path, addresses: list[str], app_port: int, http_port: int, tls_port: int) -> System:
+def trust_new_authority(folder: Path) -> KeyPair:
+    """Return a certificate authority that nodes and curl trust as they would a public one."""
+    authority = create_ca("visitors")
+    path = folder / "ca.pem"
+    path.write_bytes(authority.certificate)
+    os.environ["SSL_CERT_FILE"] = os.environ["CURL_CA_BUNDLE"] = str(path)
+    return authority
+
+
+def bind(folder: Path) -> System:
+    """Return a BIND that accepts all updates and transfers of the zone."""
+    dns = free_port()
+    folder.mkdir(parents=True)
+    (folder / "named.conf").write_text(BIND.format(folder=folder, dns=dns))
+    (folder / "zone").write_text(BIND_ZONE)
+    return System(
+        "BIND", [("127.0.0.1", dns)], [[_path("named"), "-g", "-c", str(folder / "named.conf")]], folder
+    )
+
+
+def nginx(
+    folder: Path,
+    addresses: list[str],
+    app_port: int,
+    http_port: int,
+    tls_port: int,
+    authority: KeyPair,
+    settings: str = "",
+) -> System:
     """Return an nginx that redirects to HTTPS, and there passes requests to ``app_port`` of the same address.
 
-    Its certificate is for all names in the zone, and comes from the authority in ``folder/ca.pem``.
+    Its certificate is for all names in the zone, and comes from ``authority``. ``settings`` are for its ``http`` block.
     """
     folder.mkdir(parents=True)
-    authority = create_ca("visitors")
     server = issue_server_certificate(authority, "nginx", ["*.failover.test"])
-    (folder / "ca.pem").write_bytes(authority.certificate)
     (folder / "server.pem").write_bytes(server.certificate + server.key)
     servers = "".join(
         NGINX_SERVER.format(
@@ -282,12 +343,12 @@ def nginx(folder: Path, addresses: list[str], app_port: int, http_port: int, tls
         )
         for host in addresses
     )
-    (folder / "nginx.conf").write_text(NGINX.format(folder=folder, servers=servers))
+    (folder / "nginx.conf").write_text(NGINX.format(folder=folder, servers=servers, settings=settings))
     return System("nginx", [], [[_path("nginx"), "-e", "stderr", "-c", str(folder / "nginx.conf")]], folder)
 
 
 SYSTEMS: dict[str, tuple[str, Callable[[Path, list[str], int], System]]] = {
-    "ours": ("", ours),
+    "ours": ("", partial(ours, health=COMPARED_CHECKS)),
     "gdnsd": ("gdnsd", gdnsd),
     "pdns": ("pdns_server", pdns),
 }

@@ -82,6 +82,7 @@ nav:
       - Failover:
           - guides/failover.md
           - guides/health-checks.md
+          - guides/many-sites.md
           - guides/standby.md
           - guides/weights.md
           - guides/host-name-endpoints.md

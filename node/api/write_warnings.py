@@ -32,6 +32,7 @@ from node.state.model.command_types import (
     SetOverrides,
 )
 from node.state.preference import describe_idle_preference
+from node.state.probe_load import describe_probe_load
 from node.state.service_explanation import describe_families
 from node.state.state import (
     EndpointState,
@@ -145,6 +146,17 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(drained)}: drained, because the site is drained"
 
 
+def iter_load_warnings(state: State, command: Command) -> Iterator[str]:
+    """Warn if the servers of the services that a command defines get too many probes.
+
+    ``state`` is what the client may read, so that it learns nothing of the services of others.
+    """
+    steps = command.steps if isinstance(command, BatchCommand) else (command,)
+    fqdns = [fqdn for fqdn in _find_redefined(steps) if fqdn in state.services]
+    if fqdns and (text := describe_probe_load(state, fqdns)):
+        yield text
+
+
 def iter_replacement_warnings(state: State, command: Command) -> Iterator[str]:
     """Warn of the services of a command that still have replaced endpoints."""
     for stored in filter(None, map(state.services.get, sorted(named_services(command)))):
@@ -242,11 +254,15 @@ def _iter_publishers_and_wildcards(state: State, step: Command) -> Iterator[tupl
             yield publisher.zone, fqdn
 
 
-def _iter_definition_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+def _find_redefined(steps: Sequence[Command]) -> list[Name]:
+    """Return the names of the services whose definition these steps write, each once."""
     definitions = (step for step in steps if isinstance(step, PutService | PutEndpoint | DeleteEndpoint))
-    for fqdn in dict.fromkeys(
-        step.service.fqdn if isinstance(step, PutService) else step.fqdn for step in definitions
-    ):
+    fqdns = (step.service.fqdn if isinstance(step, PutService) else step.fqdn for step in definitions)
+    return list(dict.fromkeys(fqdns))
+
+
+def _iter_definition_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+    for fqdn in _find_redefined(steps):
         if stored := state.services.get(fqdn):
             # Verdicts are left out: the warning is about the definition, and an added endpoint is not up yet.
             rows = tuple(

@@ -11,6 +11,7 @@ from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
 from node.health.check import read_check
 from node.health.endpoint_texts import shown_state, words_of
+from node.health.service import AUTO_TIMEOUT_S
 from node.responses.services import EndpointRow, ServiceKeys, ServiceRow
 
 SPARE_S = 10.0
@@ -63,7 +64,8 @@ def _is_ready(service: ServiceRow, endpoint: EndpointRow) -> bool:
 def _patience_s(service: ServiceRow) -> float:
     keys = decode(ServiceKeys, service.definition)
     lease_s = read_check(service.check_text).lease_s if service.check_text.startswith("push:") else 0
-    probe_s = times.duration_s(keys.interval) + times.duration_s(keys.timeout)
+    timeout_s = AUTO_TIMEOUT_S if keys.timeout == "auto" else times.duration_s(keys.timeout)
+    probe_s = times.duration_s(keys.interval) + timeout_s
     return SPARE_S + lease_s + (keys.rise + 1) * probe_s
 
 

@@ -19,6 +19,7 @@ from node.health.endpoint_texts import (
     shown_state,
     with_symbol,
 )
+from node.health.terms import RATE_LIMITED, is_rate_limited
 from node.health.verdict import is_verdict_kept, read_rule
 from node.responses.events import EventRow
 from node.responses.node_status import NodeStatus
@@ -114,6 +115,8 @@ def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Even
             f"check  {service.check_text}   every {definition.interval}   timeout {definition.timeout}   "
             f"rise {definition.rise}   fall {definition.fall}"
         )
+        if service.check_host:
+            out.line(f"host  {service.check_host}")
     else:
         out.line("check  none")
         nodes = ()
@@ -124,7 +127,12 @@ def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Even
     out.table(service.endpoints, _endpoint_columns(nodes, is_kept))
     if any(is_kept(endpoint) and not endpoint.override for endpoint in service.endpoints):
         out.line(f"kept = {VERDICT_KEPT}")
-    for line in (*override_lines(service), *_presence_lines(service), *withdrawn_votes(service)):
+    for line in (
+        *override_lines(service),
+        *_presence_lines(service),
+        *withdrawn_votes(service),
+        *_warning_lines(service),
+    ):
         out.line(line)
     if service.hosts:
         out.line()
@@ -263,6 +271,13 @@ def _presence_lines(service: ServiceRow) -> list[str]:
     return [f"{row.address}: {PRESENCE_TEXTS.get(row.presence, row.presence)}" for row in former]
 
 
+def _warning_lines(service: ServiceRow) -> list[str]:
+    lines = (
+        f"{row.address}: {vote.warning}" for row in service.endpoints for vote in row.votes if vote.warning
+    )
+    return list(dict.fromkeys(lines))
+
+
 def withdrawn_votes(service: ServiceRow) -> list[str]:
     """Return the nodes that cannot check endpoints, with the reason."""
     by_cause: dict[tuple[str, str], list[str]] = {}
@@ -312,7 +327,7 @@ def _vote(endpoint: EndpointRow, node: str) -> str:
     if vote is None:
         return "· no vote"
     if vote.up:
-        return "▲ up"
+        return f"▲ {RATE_LIMITED}" if is_rate_limited(vote.evidence) else "▲ up"
     return f"▼ {vote.evidence or 'down'}"
 
 

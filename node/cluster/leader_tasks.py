@@ -24,8 +24,6 @@ from raft.status import RaftStatus
 
 logger = structlog.get_logger()
 
-VOTE_LEASE_S_MIN = 7.0
-"""Minimum seconds for which a silent node keeps its votes. Nodes replace a connection that was silent for 4 s."""
 _SCHEDULE_S_MAX = 2.0
 """Seconds after which the schedule lets the leader's other tasks have a turn."""
 _FORMER_RECORDS_PERIOD_S = 30.0
@@ -35,8 +33,8 @@ _FORMER_RECORDS_PERIOD_S = 30.0
 class LeaderTaskSettings:
     """The times of the leader's tasks, in seconds."""
 
-    vote_lease_s: float = VOTE_LEASE_S_MIN
-    """A node without contact for this long loses its votes: three probe intervals and a timeout, or the minimum."""
+    vote_lease_s: float = 7.0
+    """A node without contact for this long loses its votes. Nodes replace a connection that was silent for 4 s."""
     period_s: float = 0.5
     import_idle_s: float = 60.0
     """An import without progress for this long is dropped."""

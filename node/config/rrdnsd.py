@@ -1,6 +1,6 @@
 """Parse rrdnsd's JSON into the data of a ``cluster.toml``.
 
-The behaviour stays that of rrdnsd: one probe per second, a single probe decides, fail-open only if enabled. Keys
+The behaviour stays that of rrdnsd: each node probes once a second, a single probe decides, fail-open only if enabled. Keys
 that begin with an underscore are comments, at any depth.
 """
 
@@ -33,7 +33,8 @@ _LOG_LEVELS = {
     "off": "error",
 }
 _ALGORITHMS = ("hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512")
-_INTERVAL = Annotated[int, Meta(ge=100, le=86_400_000)]
+_INTERVAL_MS_MIN = 100
+_INTERVAL = Annotated[int, Meta(ge=_INTERVAL_MS_MIN, le=86_400_000)]
 
 
 class ServiceObject(Table, kw_only=True):
@@ -132,7 +133,7 @@ def json_path(path: KeyPath) -> KeyPath:
             return ("services", number, "ipaddrs", position)
         case ("services", int(number), "endpoints", *_):
             return ("services", number, "ipaddrs")
-        case ("services", int(number), "interval" | "timeout" | "recheck", *_):
+        case ("services", int(number), "interval" | "timeout", *_):
             return ("services", number, "probe_interval_ms")
         case ("services", int(number), str(key), *_):
             return ("services", number, key)
@@ -208,12 +209,12 @@ def _data(root: RootObject, tsig: list[dict[str, Any]]) -> dict[str, Any]:
         "nodes": [_node(number, address, root) for number, address in enumerate(root.nodes, start=1)],
         "dns": {"listen": []},
         "health": {
-            **_times(root.probe_interval_ms),
+            **_times(root.probe_interval_ms, len(root.nodes)),
             "rise": 1,
             "fall": 1,
             "fail_open": "50%" if root.enable_fail_open else "0%",
         },
-        "services": [_service(service) for service in root.services],
+        "services": [_service(service, len(root.nodes)) for service in root.services],
         "log": {"level": _LOG_LEVELS[root.loglevel]},
         "push": push if zones else [],
         "tsig": tsig,
@@ -226,12 +227,13 @@ def _node(number: int, address: str, root: RootObject) -> dict[str, Any]:
     return {"name": f"n{number}", "raft": raft, "api": f"{root.nodes_protocol}://{address}"}
 
 
-def _times(interval_ms: int) -> dict[str, str]:
-    """Return the intervals. ``recheck`` does nothing, as a single probe decides."""
-    return {"interval": f"{interval_ms}ms", "timeout": f"{interval_ms // 2}ms", "recheck": f"{interval_ms}ms"}
+def _times(probe_interval_ms: int, node_count: int) -> dict[str, str]:
+    """Return interval and timeout. Our nodes take turns, so each of three probes once a second with 333 ms."""
+    interval_ms = max(probe_interval_ms // node_count, _INTERVAL_MS_MIN)
+    return {"interval": f"{interval_ms}ms", "timeout": f"{probe_interval_ms // 2}ms"}
 
 
-def _service(service: ServiceObject) -> dict[str, Any]:
+def _service(service: ServiceObject, node_count: int) -> dict[str, Any]:
     table: dict[str, Any] = {
         "fqdn": service.fqdn,
         "zone": service.zone,
@@ -241,9 +243,14 @@ def _service(service: ServiceObject) -> dict[str, Any]:
     }
     if service.healthcheck.lower().startswith(("http://", "https://")):
         # A redirect that passes before the move must not take the endpoint out of DNS after it.
-        table["healthcheck"] = {"url": service.healthcheck, "follow_redirects": False}
+        # Status 429 fails as before.
+        table["healthcheck"] = {
+            "url": service.healthcheck,
+            "follow_redirects": False,
+            "expect_status": ["200-399"],
+        }
     if service.probe_interval_ms is not None:
-        table |= _times(service.probe_interval_ms)
+        table |= _times(service.probe_interval_ms, node_count)
     return table
 
 
@@ -263,6 +270,10 @@ def _warnings(root: RootObject, source: Source) -> list[Diagnostic]:
         texts.append(("api.enabled is false, but the API stays on: nodes and qdns use it", "api", ""))
     if root.update_method == "dynu" and root.update_resolvers:
         texts.append(("update_resolvers has no effect: the updates go to Dynu", "unused", ""))
+    shortest_ms = _INTERVAL_MS_MIN * len(root.nodes)
+    if any((service.probe_interval_ms or root.probe_interval_ms) < shortest_ms for service in root.services):
+        text = f"probe_interval_ms is too short: each of {len(root.nodes)} nodes probes only every {shortest_ms} ms"
+        texts.append((text, "load", ""))
     return [
         Diagnostic(text, code, source.name, suggestion=suggestion, level="warning")
         for text, code, suggestion in texts

@@ -17,7 +17,7 @@ from node.util.addresses import host_of, is_loopback
 _COMMENTS = {
     "nodes": "rrdnsd's port is the API's here; the nodes talk to each other on the port 1000 above.",
     "dns": "This cluster pushes and answers no DNS itself; to change that, add [[zones]] and listen here.",
-    "health": "One bad probe decides, as in rrdnsd. Steadier: leave this table out (fall 3, rise 2, fail_open 1).",
+    "health": "One bad probe decides, as in rrdnsd. Steadier: leave this table out (fall 2, rise 2, fail_open 1).",
     "push": "Every change is also pushed to this target.",
 }
 

@@ -40,13 +40,14 @@ def build_services(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Serv
         _check_credentials(draft, service, path)
         _check_combinations(draft, service, path, nodes)
         built.append((service, path))
-    rate = sum(len(service.endpoints) * 1000 / service.interval_ms for service, _ in built)
+    voters = sum(node.role == "voter" for node in nodes) or 1
+    rate = sum(len(service.endpoints) * 1000 / service.interval_ms for service, _ in built) / voters
     if rate > PROBES_PER_SECOND_MAX:
         draft.warning(
             ("health", "interval"),
             f"every node would run {rate:.0f} probes per second; the limit is about {PROBES_PER_SECOND_MAX}",
             code="load",
-            suggestion="use longer intervals, or probe_from to share the work",
+            suggestion="use longer intervals",
         )
     return built
 
@@ -98,11 +99,3 @@ def _check_service(draft: ConfigDraft, service: Service, path: KeyPath, nodes: S
             text = f'there is no command "{check.command}"'
             hint = f"add a table [checks.exec.{check.command}] with argv"
             draft.unknown_reference((*path, "healthcheck"), text, check.command, commands, hint)
-    if service.timeout_ms >= service.interval_ms:
-        own_key = next((key for key in ("timeout", "interval") if draft.has(*path, key)), None)
-        draft.error(
-            ("health", "timeout") if own_key is None else (*path, own_key),
-            f"the timeout of {service.timeout_ms} ms must be shorter than the interval of "
-            f"{service.interval_ms} ms",
-            code="timeout",
-        )

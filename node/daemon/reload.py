@@ -37,10 +37,6 @@ def compare(old: Config, new: Config) -> ConfigDifference:
     for effect in iter_changes(old, new):
         if effect.name not in names[effect.action]:
             names[effect.action].append(effect.name)
-    # Services get a copy of these two, but they also decide when a silent node loses its votes.
-    before, after = old.service_defaults, new.service_defaults
-    if (before.interval_ms, before.timeout_ms) != (after.interval_ms, after.timeout_ms):
-        names["restart"].append("health.interval")
     return ConfigDifference(tuple(names["restart"]), tuple(names["reload"]), tuple(names["apply"]))
 
 

@@ -43,7 +43,7 @@ from node.responses.field_types import Row
 from node.responses.probes import ServiceTestRow
 from node.responses.services import EndpointRow, ServiceSummary
 from node.state.changes.older_events import iter_kept_events
-from node.state.endpoints import dead_published, effective_overrides, iter_endpoints
+from node.state.endpoints import dead_published, effective_overrides, find_certificate_warnings, iter_endpoints
 from node.state.preference import describe_idle_preference
 from node.state.state import Event, ServiceState, published_addresses
 from node.util.fields import Field, options, to_data
@@ -211,7 +211,7 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
         return render_service_page(
             "service.html.j2", context, request, stored, tab="overview", service=row, endpoints=endpoints,
             answer=_answer(stored), policy=describe_policy(service), dead=dead_published(stored),
-            is_signed=service.zone in state.signing,
+            is_signed=service.zone in state.signing, certificate_warnings=find_certificate_warnings(stored),
             check=describe_probes(service, with_secrets=request.identity.may_change(service)),
             uptime=_uptime(context.prober.history.availability(service.fqdn, span="90d")[-30:]),
             span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(row, histories),

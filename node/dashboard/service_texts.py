@@ -5,9 +5,10 @@ from collections.abc import Sequence
 from math import floor
 from typing import NamedTuple
 
-from node.health.check import describe_check, write_check
+from node.health.check import describe_check, describe_hosts, write_check
 from node.health.endpoint_texts import STATES, describe_addresses, describe_author, shown_state, words_of
 from node.health.service import Service
+from node.health.terms import RATE_LIMITED, is_rate_limited
 from node.probe.history import Bar, Cell, uptime_percent
 from node.responses.services import EndpointRow, ServiceSummary
 from node.util.text import format_seconds, pluralize
@@ -57,6 +58,8 @@ def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> Endpoi
     if failures:
         nodes = ", ".join(vote.node for vote in failures)
         return EndpointSummary(badge, tone, f"{cause} from {nodes} only", None, "")
+    if any(is_rate_limited(vote.evidence) for vote in endpoint.votes):
+        return EndpointSummary(badge, tone, RATE_LIMITED, None, _PRESENCE_NOTES[endpoint.presence])
     return EndpointSummary(badge, tone, "", endpoint.since_at, _PRESENCE_NOTES[endpoint.presence])
 
 
@@ -74,7 +77,7 @@ def describe_policy(service: Service) -> str:
 
 
 def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
-    """Return what the check does, such as ``GET https://…/health``, and how often."""
+    """Return what the check does, such as ``GET https://…/health``, and how often and for which name."""
     check = service.check
     if check.kind == "none":
         return "None", "All endpoints count as up"
@@ -85,7 +88,10 @@ def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
     if check.kind in ("http", "https"):
         text = f"{check.method} {text}"
     failures = pluralize(service.fall, "failure", "failures")
-    return text.replace("{}", "…"), f"Every {format_seconds(service.interval_ms / 1000)}, down after {failures}"
+    details = f"Every {format_seconds(service.interval_ms / 1000)}, down after {failures}"
+    if hosts := describe_hosts(check, service.fqdn):
+        details += f". Host name: {hosts.replace('{}', 'that of each endpoint')}"
+    return text.replace("{}", "…"), details
 
 
 def format_uptime(bars: Sequence[Bar]) -> str:

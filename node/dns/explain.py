@@ -362,7 +362,7 @@ def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
         return
     if stored.fail_open:
         name = plain(stored.service.fqdn)
-        yield Line(1, f"fail-open: too many endpoints of {name} are down, so they stay published")
+        yield Line(1, f"fail-open: too few endpoints of {name} are up, so failed ones stay published")
     yield from (Line(1, text) for text in describe_families(stored, stored.published))
 
 

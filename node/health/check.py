@@ -31,6 +31,8 @@ REQUEST_HEAD_CHARACTERS_MAX = 16 * 1024
 """Maximum length of the method, path, host and headers of a check together."""
 TEXT_CHARACTERS_MAX = 64 * 1024
 STATUS_RANGES_MAX = 64
+USUAL_STATUSES = ((200, 399), (429, 429))
+"""Probes use up the rate limit of their own address. A server that answers them with 429 still serves other clients."""
 PARTS_MAX = 8
 """Maximum number of parts of a composite check."""
 CheckKind = Literal[
@@ -247,7 +249,7 @@ class Check(Spec, frozen=True):
             max_length=STATUS_RANGES_MAX,
             public=True,
         ),
-    ] = ((200, 399),)
+    ] = USUAL_STATUSES
     expect_body: Annotated[
         str,
         Typed("PATTERN"),
@@ -537,6 +539,17 @@ def is_public_path(path: str) -> bool:
 def describe_check(check: Check) -> str:
     """Write the check in one line without a secret path, for events, logs and errors."""
     return write_check(_with_public_path(check))
+
+
+def describe_hosts(check: Check, fqdn: Name) -> str:
+    """Return the host names that the check of a service asks for; empty if it sends none. ``{}`` is that of each endpoint."""
+    names = []
+    for sent in [part.check for part in check.parts] or [check]:
+        if any(name.lower() == "host" for name, _ in sent.headers):
+            names.append("as in its Host header")  # headers may be secret
+        elif has_option(sent.kind, "host"):
+            names.append(sent.host or plain(fqdn))
+    return ", ".join(dict.fromkeys(names))
 
 
 def _with_public_path(check: Check) -> Check:

@@ -9,7 +9,7 @@ from node.util.field_types import parse_percent
 
 
 class FailOpen(msgspec.Struct, frozen=True, omit_defaults=True):
-    """With fewer endpoints up than this share or number, all stay in DNS. 0 turns that off."""
+    """With fewer endpoints up than this share or number, failed ones stay in DNS too. 0 turns that off."""
 
     minimum: int
     unit: Literal["percent", "endpoints"] = "percent"

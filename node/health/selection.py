@@ -1,6 +1,6 @@
 """Selection of the endpoints that are published.
 
-The result depends on the verdicts alone, not on the order in which endpoints failed.
+While any endpoint is up, the result depends on the verdicts alone, not on the order in which endpoints failed.
 """
 
 from collections import Counter
@@ -46,6 +46,7 @@ def select(
     empty: Collection[str] = (),
     new: Collection[str] = (),
     hosts: Mapping[str, str] = MappingProxyType({}),
+    accepting: Collection[str] = (),
 ) -> Selection:
     """Choose the endpoints to publish from verdicts and overrides, both by address.
 
@@ -54,6 +55,8 @@ def select(
     - The endpoints in ``new`` have never been up. While another one is up, or a fallback can answer, they are
       left out and in no count.
     - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
+    - If none is up, fail-open prefers the endpoints in ``accepting``, which still accept connections. A standby
+      among them counts only if it is in ``last``.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
     - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
@@ -65,7 +68,9 @@ def select(
     With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
     """
     families = split_families(service)
-    selections = [_select(part, verdicts, overrides, last, holds, empty, new, hosts) for part in families]
+    selections = [
+        _select(part, verdicts, overrides, last, holds, empty, new, hosts, accepting) for part in families
+    ]
     if any(selection.down < selection.counted for selection in selections):
         # A family without endpoints is not down: its fallback waits until the other family needs one too.
         selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
@@ -117,6 +122,7 @@ def _select(
     empty: Collection[str],
     new: Collection[str],
     hosts: Mapping[str, str],
+    accepting: Collection[str],
 ) -> Selection:
     withdrawn = {
         address: WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
@@ -153,13 +159,14 @@ def _select(
     outside = forced_up | withdrawn.keys() | down
     waiting = {address: _WAITING[hold.kind] for address, hold in holds.items() if address not in outside}
     ready = _remove_unready(service, eligible, down, waiting)
-    chosen = eligible if fail_open else ready
-    if service.mode == "active-standby":
-        # The best priority comes from the ready endpoints, so that fail-open does not prefer a dead one to its standby.
-        best = min((endpoint.priority for endpoint in ready or chosen), default=0)
-        chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
-    chosen = _apply_zero_weights(service, chosen, ready)
-    published = tuple(endpoint.key for endpoint in _limit_answers(service, chosen, hosts, down))
+    published = _without_standbys(service, eligible if fail_open else ready, ready, hosts, down)
+    # A share, as in rrdnsd, says that a few endpoints could not carry the load, so it keeps all.
+    if fail_open and not ready and service.fail_open.unit == "endpoints":
+        # A standby that fails its check may refuse on purpose, like a read-only copy. It must not be promoted.
+        in_use = {*published, *last}.intersection(accepting)
+        if preferred := tuple(endpoint for endpoint in eligible if endpoint.key in in_use):
+            withdrawn.update(dict.fromkeys(set(published) - in_use, "down"))
+            published = _without_standbys(service, preferred, ready, hosts, down)
     # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
     fail_open = fail_open and not down.isdisjoint(published)
     if not published:
@@ -174,6 +181,22 @@ def _select(
         for endpoint in service.endpoints
     )
     return Selection(published, fail_open, reasons, counted, counted_down)
+
+
+def _without_standbys(
+    service: Service,
+    chosen: tuple[Endpoint, ...],
+    ready: tuple[Endpoint, ...],
+    hosts: Mapping[str, str],
+    down: Collection[str],
+) -> tuple[str, ...]:
+    """Return the keys of the chosen endpoints that come first by priority, weight and ``max_answers``."""
+    if service.mode == "active-standby":
+        # The best priority comes from the ready endpoints, so that fail-open does not prefer a dead one to its standby.
+        best = min((endpoint.priority for endpoint in ready or chosen), default=0)
+        chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
+    chosen = _apply_zero_weights(service, chosen, ready)
+    return tuple(endpoint.key for endpoint in _limit_answers(service, chosen, hosts, down))
 
 
 def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str, str]) -> bool:

@@ -39,3 +39,14 @@ Reason = Literal[
 
 
 HealthVerdict = Literal["up", "down", "undecided"]
+
+
+EVIDENCE_CHARACTERS_MAX = 300
+"""Maximum length of each text in a health vote."""
+RATE_LIMITED = "HTTP 429 (rate limited)"
+"""The evidence of a probe that passed although the server turned it away."""
+
+
+def is_rate_limited(evidence: str) -> bool:
+    """Return whether a probe, or one of its parts, passed only because status 429 is accepted by default."""
+    return RATE_LIMITED in evidence

@@ -40,6 +40,7 @@ from node.monitoring.replication_problems import (
 )
 from node.monitoring.service_problems import (
     find_denial_problems,
+    find_load_problems,
     find_service_problems,
     find_wildcard_problems,
     unsettled_services,
@@ -154,6 +155,7 @@ def _find_zone_problems(
         row = services.get(stored.service.fqdn) or service_row(stored)
         yield from find_service_problems(state, row, stored, now_ms)
     yield from find_host_problems(state, now_ms)
+    yield from find_load_problems(state)
     yield from find_wildcard_problems(state, context.dns.monitor.has_secondaries)
     yield from find_denial_problems(state, context.dns.monitor.has_secondaries)
 

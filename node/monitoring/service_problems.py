@@ -5,15 +5,22 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from node.health.combinations import find_idle_settings
-from node.health.service import Endpoint, Service
+from node.health.service import AUTO_TIMEOUT_S, Endpoint, Service
 from node.health.verdict import evaluate_votes
 from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import format_some, verdict_without_votes
-from node.state.endpoints import dead_published, describe_replacement, effective_overrides, iter_endpoints
+from node.state.endpoints import (
+    dead_published,
+    describe_replacement,
+    effective_overrides,
+    find_certificate_warnings,
+    iter_endpoints,
+)
 from node.state.preference import describe_idle_preference
+from node.state.probe_load import describe_probe_load
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers, lacks_addresses
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
@@ -51,6 +58,7 @@ def unsettled_services(state: State) -> Iterator[ServiceState]:
             endpoint.verdict != "up" or endpoint.hold is not None or endpoint.withdrawn_votes
             for _, endpoint in stored.endpoints
         )
+        or find_certificate_warnings(stored)
         or any(_iter_idle_settings(state, stored.service))
     ]
     return (state.services[fqdn] for fqdn in until_cancelled(sort_names(names)))
@@ -73,6 +81,10 @@ def find_service_problems(
         yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
     for text in _iter_idle_settings(state, stored.service):
         yield problem_row("setting_without_effect", "warning", f"{fqdn}: {text}", "qdns service edit", fqdn)
+    if warnings := find_certificate_warnings(stored):
+        texts = [f"{address}: {warning}" for address, warning in warnings.items()]
+        text = f"{fqdn}: renew the certificate, or the check will fail ({format_some(texts)})"
+        yield problem_row("endpoint_certificate_ends", "warning", text, "qdns service show", fqdn)
     if stored.is_in_maintenance:
         if dead := dead_published(stored):
             text = f"{fqdn}: maintenance keeps endpoints in DNS that are down: {format_some(dead)}"
@@ -87,7 +99,7 @@ def find_service_problems(
         text = f"{fqdn} is down: {which} is down; {_published_text(row)}"
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
     elif row.fail_open or dead_published(stored):  # ``when_down`` can keep the dead addresses of one family
-        text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; all stay published (fail-open)"
+        text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; fail-open keeps {format_some(dead_published(stored))} in DNS"
         yield problem_row("fail_open", "critical", text, "qdns service show", fqdn, since_at=since_at)
     else:
         for endpoint in _without_addresses_of_dead_hosts(row, down):
@@ -117,7 +129,10 @@ def _undecided_problems(
     state: State, stored: ServiceState, fqdn: str, judged: list[EndpointRow], now_ms: int
 ) -> Iterator[StatusProblem]:
     """Report the endpoints that should have a verdict by now."""
-    patience_ms = UNDECIDED_INTERVALS * max(stored.service.interval_ms, stored.service.timeout_ms)
+    service = stored.service
+    patience_ms = (
+        1000 * UNDECIDED_INTERVALS * max(service.interval_ms / 1000, service.timeout_s or AUTO_TIMEOUT_S)
+    )
     defined_ms, states = entry_time_ms(state, stored.index), dict(stored.endpoints)
     overdue: list[EndpointRow] = []
     since_ms = now_ms
@@ -154,6 +169,12 @@ def _without_addresses_of_dead_hosts(row: ServiceSummary, down: list[EndpointRow
     dead = {endpoint.address: endpoint for endpoint in row.endpoints if endpoint.verdict == "down"}
     keys = dict.fromkeys(endpoint.host if endpoint.host in dead else endpoint.address for endpoint in down)
     return [dead[key] for key in keys]
+
+
+def find_load_problems(state: State) -> Iterator[StatusProblem]:
+    """Report that the checks of many services add up at one server."""
+    if text := describe_probe_load(state):
+        yield problem_row("many_probes", "note", text, "qdns service list")
 
 
 def find_wildcard_problems(state: State, has_secondaries: HasSecondaries) -> Iterator[StatusProblem]:

@@ -6,13 +6,14 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from pathlib import Path
 from ssl import SSLContext
-from types import TracebackType
 
 import structlog
 
 from node.health.check import Check, Part
-from node.health.service import IpAddress
+from node.health.service import AUTO_RESPONSE_S, AUTO_TIMEOUT_S, IpAddress
+from node.health.terms import EVIDENCE_CHARACTERS_MAX, is_rate_limited
 from node.probe.credentials import REREAD_S, ClientCertificate, CredentialSource, CredentialStore
+from node.probe.deadline import Deadline, DeadlineExpired, LoopLag, NodeTooBusy
 from node.probe.heartbeats import Heartbeats
 from node.probe.pattern import Patterns
 from node.probe.permissions import CheckPermissions
@@ -30,7 +31,9 @@ from node.util.tasks import start_task
 from node.util.threads import run_in_own_thread
 from node.zone.name import Name, to_text
 
-_EVIDENCE_CHARACTERS_MAX = 200
+_DATAGRAM_KINDS = ("dns", "udp", "icmp")
+_CONNECTING_KINDS = ("http", "https", "tcp", "tls", "grpc")
+_CAUSE_CHARACTERS_MIN = 40
 _LOADING_S = 5.0
 """Seconds that a probe waits for a TLS context. Reading the trust store takes up to half a second of processor time."""
 _LOADINGS_MAX = 2
@@ -52,6 +55,7 @@ def combine_results(check: Check, results: Sequence[ProbeResult]) -> ProbeResult
     up = _is_up(counted, needed)
     # The result counts only if it would be the same had the parts that could not run passed.
     tried = up == _is_up([(part, _assume_passed(result)) for part, result in counted], needed)
+    connections = [result.connected for part, result in counted if part.check.kind in _CONNECTING_KINDS]
     return ProbeResult(
         up,
         max(result.latency_ms for result in results),
@@ -59,6 +63,7 @@ def combine_results(check: Check, results: Sequence[ProbeResult]) -> ProbeResult
         any(result.answered for result in results),
         tried,
         "; ".join(result.warning for result in results if result.warning),
+        connected=bool(connections) and all(connections),
     )
 
 
@@ -75,113 +80,24 @@ def _assume_passed(result: ProbeResult) -> ProbeResult:
 def _evidence(
     parts: list[tuple[Part, ProbeResult]], counted: list[tuple[Part, ProbeResult]], needed: int
 ) -> str:
-    """Return the number of passed parts, and the evidence of the others."""
+    """Return the number of passed parts, and the evidence of those that failed or were rate limited."""
     good = sum(result.up for _, result in counted)
-    failures = [f"{_label(part.check)} {result.evidence}" for part, result in parts if not result.up]
-    text = "; ".join([f"{good} of {len(counted)} good, {needed} needed", *failures])
-    return text if len(text) <= _EVIDENCE_CHARACTERS_MAX else f"{text[: _EVIDENCE_CHARACTERS_MAX - 3]}..."
+    details = [
+        f"{_label(part.check)} {result.evidence}"
+        for part, result in parts
+        if not result.up or is_rate_limited(result.evidence)
+    ]
+    return _shorten("; ".join([f"{good} of {len(counted)} good, {needed} needed", *details]))
+
+
+def _shorten(text: str, characters_max: int = EVIDENCE_CHARACTERS_MAX) -> str:
+    return text if len(text) <= characters_max else f"{text[: characters_max - 3]}..."
 
 
 def _label(check: Check) -> str:
     if check.command:
         return f"{check.kind} {check.command}:"
     return f"{check.kind} {check.port}:" if check.port else f"{check.kind}:"
-
-
-_TICK_S = 0.025
-_LAG_SHARE_MIN = 0.1
-"""Share of the timeout by which the event loop may lag without an extension."""
-_LAG_SHARE_MAX = 0.8
-"""Share of the time for which the event loop may be blocked before the node counts as too busy to check."""
-
-
-class NodeTooBusy(TimeoutError):
-    """The event loop was blocked most of the time, so the timeout does not count."""
-
-
-class LoopLag:
-    """Measures with a timer how long the event loop was blocked while probes run."""
-
-    def __init__(self) -> None:
-        self._users = 0
-        self._lost_s = 0.0
-        self._due_s = 0.0
-        self._timer: asyncio.TimerHandle | None = None
-
-    def begin(self) -> None:
-        """Measure until ``end`` has been called as often as ``begin``."""
-        self._users += 1
-        if self._users == 1:
-            self._arm()
-
-    def end(self) -> None:
-        self._users -= 1
-        if self._users == 0 and self._timer is not None:
-            self._timer.cancel()
-
-    def lost_s(self) -> float:
-        """Return the total blocked time in seconds; only differences are meaningful."""
-        return self._lost_s + max(0.0, asyncio.get_running_loop().time() - self._due_s)
-
-    def _tick(self) -> None:
-        self._lost_s = self.lost_s()
-        self._arm()
-
-    def _arm(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._due_s = loop.time() + _TICK_S
-        self._timer = loop.call_at(self._due_s, self._tick)
-
-
-class Deadline:
-    """Ends the task's block with ``TimeoutError`` after ``timeout_s``.
-
-    While the event loop is blocked, responses wait in the sockets. So the deadline is extended once by the blocked time, at
-    most ``timeout_s``. If the loop is blocked for most of that too, the block ends with ``NodeTooBusy``.
-    """
-
-    def __init__(self, timeout_s: float, lag: LoopLag | None = None) -> None:
-        self._timeout_s = timeout_s
-        self._lag = lag or LoopLag()
-        self._loop = asyncio.get_running_loop()
-        self._task: asyncio.Task[object] | None = None
-        self._timer: asyncio.TimerHandle | None = None
-        self._since_s = 0.0
-        self._lost_before_s = 0.0
-        self._was_extended = False
-        self._has_expired = False
-        self._is_starved = False
-
-    async def __aenter__(self) -> None:
-        self._task = asyncio.current_task()
-        self._lag.begin()
-        self._arm(self._timeout_s)
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        assert self._timer is not None
-        assert self._task is not None
-        self._timer.cancel()
-        self._lag.end()
-        # As in asyncio.timeout: if somebody else has cancelled the task, too, their cancellation goes on.
-        if self._has_expired and self._task.uncancel() == 0 and kind is asyncio.CancelledError:
-            raise (NodeTooBusy if self._is_starved else TimeoutError) from error
-
-    def _arm(self, seconds: float) -> None:
-        self._since_s, self._lost_before_s = self._loop.time(), self._lag.lost_s()
-        self._timer = self._loop.call_at(self._since_s + seconds, self._expire)
-
-    def _expire(self) -> None:
-        assert self._task is not None
-        lost_s = self._lag.lost_s() - self._lost_before_s
-        if not self._was_extended and lost_s > _LAG_SHARE_MIN * self._timeout_s:
-            self._was_extended = True
-            self._arm(min(lost_s, self._timeout_s))
-            return
-        self._has_expired = True
-        self._is_starved = lost_s > _LAG_SHARE_MAX * (self._loop.time() - self._since_s)
-        self._task.cancel()
 
 
 class _ContextLoading(Exception):
@@ -279,11 +195,11 @@ async def run(
     check: Check,
     fqdn: Name,
     address: str,
-    timeout_s: float,
+    timeout_s: float | None,
     resources: ProbeResources | None = None,
     resume: bool = False,
 ) -> ProbeResult:
-    """Probe the address once, on a fresh connection, within ``timeout_s`` in all.
+    """Probe the address once, on a fresh connection, within ``timeout_s`` in all. None is the timeout ``auto``.
 
     Never raises: errors become results with evidence. With ``resume``, the handshake may resume the TLS session of an
     earlier probe, unless the check is about the certificate.
@@ -298,7 +214,7 @@ async def run(
 
 
 async def _run(
-    check: Check, fqdn: Name, address: str, timeout_s: float, resources: ProbeResources, resume: bool
+    check: Check, fqdn: Name, address: str, timeout_s: float | None, resources: ProbeResources, resume: bool
 ) -> ProbeResult:
     if reason := resources.refusal(check, address):
         return ProbeResult(False, 0, reason, tried=False)
@@ -318,12 +234,18 @@ async def _run(
 
 
 async def _attempt(
-    check: Check, fqdn: Name, address: str, timeout_s: float, resources: ProbeResources, resume: bool
+    check: Check, fqdn: Name, address: str, timeout_s: float | None, resources: ProbeResources, resume: bool
 ) -> ProbeResult:
     """Try the check once. Raises ``_ContextLoading``; all other errors become results."""
     clock_s = asyncio.get_running_loop().time
     started_s = clock_s()
-    progress = Progress()
+    progress = Progress(lag=resources.lag)
+    if timeout_s is None:
+        # An application may be slow, but the kernel of even a busy server accepts a connection at once.
+        # A datagram has no connection that would show early that the server is gone.
+        progress.connect_timeout_s = AUTO_RESPONSE_S
+        timeout_s = AUTO_RESPONSE_S if check.kind in _DATAGRAM_KINDS else AUTO_TIMEOUT_S
+
     up = False
     try:
         async with Deadline(timeout_s, resources.lag):
@@ -335,8 +257,8 @@ async def _attempt(
         raise
     except NodeTooBusy:
         outcome = ProbeFailed("this node is too busy to check", answered=progress.answered, tried=False)
-    except TimeoutError:
-        evidence = f"{progress.missing} within {round(timeout_s * 1000)} ms"
+    except DeadlineExpired as expired:
+        evidence = f"{progress.missing} within {round(expired.timeout_s * 1000)} ms"
         outcome = ProbeFailed(evidence, answered=progress.answered, tried=not progress.is_own_work)
     except OSError as error:
         outcome = explain_os_error(error, progress)
@@ -345,17 +267,32 @@ async def _attempt(
             f"internal error in the probe: {type(error).__name__}: {error}", answered=False, tried=False
         )
         logger.exception("probe.failed", kind=check.kind, fqdn=to_text(fqdn), address=address)
+
     latency_ms = round((clock_s() - started_s) * 1000)
-    evidence = str(outcome)
-    if progress.redirect and not up and not evidence.startswith(progress.redirect):
+    evidence = str(outcome) if up else _explain_failure(str(outcome), progress)
+    return ProbeResult(
+        up,
+        latency_ms,
+        evidence,
+        outcome.answered,
+        outcome.tried,
+        progress.warning,
+        connected=progress.connected,
+    )
+
+
+def _explain_failure(evidence: str, progress: Progress) -> str:
+    """Add the redirect that led to a failure, and the advice. A vote must not cut off the end of the advice."""
+    if progress.redirect and not evidence.startswith(progress.redirect):
         evidence = f"{progress.redirect}, then {evidence}"
-    if progress.advice and not up:
-        evidence = f"{evidence}; {progress.advice}"
-    return ProbeResult(up, latency_ms, evidence, outcome.answered, outcome.tried, progress.warning)
+    if not progress.advice:
+        return evidence
+    advice = f"; {progress.advice}"
+    return _shorten(evidence, max(EVIDENCE_CHARACTERS_MAX - len(advice), _CAUSE_CHARACTERS_MIN)) + advice
 
 
 async def _run_parts(
-    check: Check, fqdn: Name, address: str, timeout_s: float, resources: ProbeResources
+    check: Check, fqdn: Name, address: str, timeout_s: float | None, resources: ProbeResources
 ) -> ProbeResult:
     """Probe all parts concurrently, each with the full timeout and full TLS handshakes."""
     runs = (_run(part.check, fqdn, address, timeout_s, resources, resume=False) for part in check.parts)

@@ -8,8 +8,9 @@ from itertools import count
 from typing import NamedTuple
 
 from node.health.check import Check
-from node.health.service import Endpoint, EndpointAddress, HostName, Service
-from node.health.verdict import ProbeStreak
+from node.health.service import AUTO_TIMEOUT_S, Endpoint, EndpointAddress, HostName, Service
+from node.health.terms import is_rate_limited
+from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.probe.protocols.tls import RESUMED_S_MAX
 from node.probe.result import ProbeResult
 from node.zone.name import Name
@@ -18,13 +19,14 @@ _LISTENING_INTERVAL_MAX_S = 1.0
 _FULL_HANDSHAKES_S = 600.0
 """Seconds without TLS session resumption after its first failure; each further failure doubles them."""
 _DOUBLINGS_MAX = 8
-_FAILURE_KEPT_S = 30.0
+_EVIDENCE_KEPT_S = 30.0
 """Seconds between the first two changes of a vote's evidence; each further change doubles them.
 
 A change costs a log entry, and every probe of every dead endpoint may have other evidence, for weeks.
 """
 _LATE_S = 1.0
 """Seconds by which the probes of a busy node may be late before its votes expire."""
+_NO_RESULT = ProbeResult(False, 0, "", tried=False)
 
 
 class ProbeConfig(NamedTuple):
@@ -32,29 +34,44 @@ class ProbeConfig(NamedTuple):
 
     check: Check
     interval_s: float
-    timeout_s: float
+    """Time between two regular probes by any of the nodes."""
+    timeout_s: float | None
+    """None for ``auto``."""
     recheck_s: float
     rise: int
     fall: int
+    node_count: int = 1
+    """Number of nodes that take turns."""
+    turn: int = 0
+    """Position of this node among them."""
+
+    @property
+    def period_s(self) -> float:
+        """Seconds between two regular probes by this node."""
+        return self.interval_s * self.node_count
 
     @property
     def vote_s(self) -> float:
         """Seconds for which a vote is valid without a new result: enough for two missed probes or one timeout."""
-        return max(3 * self.interval_s, self.interval_s + self.timeout_s) + _LATE_S
+        return max(3 * self.period_s, self.period_s + (self.timeout_s or AUTO_TIMEOUT_S)) + _LATE_S
 
 
-def config_of(service: Service) -> ProbeConfig:
-    """Return the configuration for the service's endpoints; heartbeats are checked at least once a second."""
+def config_of(service: Service, node_count: int = 1, turn: int = 0) -> ProbeConfig:
+    """Return the configuration for an endpoint of the service. Each node looks for heartbeats at least once a second."""
     if service.check.kind == "push":
-        interval_s = min(service.interval_ms / 1000, _LISTENING_INTERVAL_MAX_S)
-        return ProbeConfig(service.check, interval_s, service.timeout_ms / 1000, interval_s, 1, 1)
+        period_s = min(service.interval_ms / 1000, _LISTENING_INTERVAL_MAX_S)
+        return ProbeConfig(
+            service.check, period_s / node_count, service.timeout_s, period_s, 1, 1, node_count, turn
+        )
     return ProbeConfig(
         service.check,
         service.interval_ms / 1000,
-        service.timeout_ms / 1000,
+        service.timeout_s,
         min(service.recheck_ms, service.interval_ms) / 1000,
         service.rise,
         service.fall,
+        node_count,
+        turn,
     )
 
 
@@ -93,13 +110,16 @@ class EndpointProbe:
     """Set if it is part of a trial: it runs once, and only this future gets the result."""
     is_removed: bool = False
     streak: ProbeStreak = field(default_factory=ProbeStreak)
+    connection_streak: ProbeStreak = field(default_factory=ProbeStreak)
+    """Like ``streak``, for whether the endpoint accepts connections."""
     last: ProbeResult | None = None
     down_since_s: float = 0.0
     """Time at which this node's vote became "down"."""
-    failure: str = ""
-    """The evidence of this node's vote while that is "down"."""
-    failure_kept_until_s: float = 0.0
-    failure_changes: int = 0
+    reported: ProbeResult = _NO_RESULT
+    """The result whose evidence and warning this node's vote shows."""
+    reported_until_s: float = 0.0
+    """``reported`` stays at least until this time, unless the vote changes."""
+    report_changes: int = 0
     silent_since_s: float | None = None
     """Time of the first result without a response since the endpoint was last up for this node."""
     is_blind: bool = False
@@ -139,7 +159,7 @@ class EndpointProbe:
         """Return whether a probe may resume a TLS session: the endpoint is up, and one failure does not change the vote."""
         config = self.config
         is_healthy = self.streak.vote is True and self.last is not None and self.last.up
-        is_permitted = now_s >= self.full_handshakes_until_s and 2 * config.interval_s <= RESUMED_S_MAX
+        is_permitted = now_s >= self.full_handshakes_until_s and 2 * config.period_s <= RESUMED_S_MAX
         return is_healthy and is_permitted and config.fall > 1
 
     def note_failed_resumption(self, now_s: float) -> None:
@@ -149,13 +169,54 @@ class EndpointProbe:
         )
         self.resumed_failures += 1
 
-    def update_failure(self, evidence: str, now_s: float) -> None:
-        """Let the vote "down" follow the reason for which the probes fail now."""
-        if evidence != self.failure and now_s >= self.failure_kept_until_s:
-            kept_s = _FAILURE_KEPT_S * 2 ** min(self.failure_changes, _DOUBLINGS_MAX)
-            self.failure, self.failure_kept_until_s = evidence, now_s + kept_s
-            self.failure_changes += 1
+    @property
+    def accepts_connections(self) -> bool:
+        """Whether the endpoint accepts this node's connections. Like the vote, this changes after ``rise`` or ``fall``."""
+        return self.connection_streak.vote is True
+
+    def count_result(self, result: ProbeResult, now_s: float) -> None:
+        """Update the vote from the result of a probe that ran."""
+        config = self.config
+        vote_before, accepted_before = self.streak.vote, self.accepts_connections
+        self.streak = update_streak(self.streak, result.up, config.rise, config.fall)
+        self.connection_streak = update_streak(
+            self.connection_streak, result.connected, config.rise, config.fall
+        )
+
+        if self.streak.vote != vote_before:
+            self.reported, self.reported_until_s, self.report_changes = result, now_s, 0
             self.is_replicated = False
+        elif result.up is vote_before and self._has_news(result) and now_s >= self.reported_until_s:
+            self.reported = result
+            self.reported_until_s = now_s + _EVIDENCE_KEPT_S * 2 ** min(self.report_changes, _DOUBLINGS_MAX)
+            self.report_changes += 1
+            self.is_replicated = False
+        if self.accepts_connections != accepted_before:
+            self.is_replicated = False
+
+    def _has_news(self, result: ProbeResult) -> bool:
+        """Return whether a result that agrees with the vote is worth a log entry.
+
+        A healthy endpoint causes none, even if its evidence differs each time, as a program's "OK, load 0.53" does.
+        """
+        reported = self.reported
+        if result.warning != reported.warning:
+            return True
+        if result.up:
+            return is_rate_limited(result.evidence) != is_rate_limited(reported.evidence)
+        return result.evidence != reported.evidence
+
+    def forget_results(self) -> None:
+        """Have no vote until there are enough new results."""
+        self.streak = self.connection_streak = ProbeStreak()
+
+    @property
+    def needs_recheck(self) -> bool:
+        """Whether the latest result differs from the vote, so that the next probe should be soon."""
+        last = self.last
+        if last is None or not last.tried:
+            return False
+        return wants_recheck(self.streak, last.up) or last.connected != self.accepts_connections
 
     def require_full_handshakes(self, now_s: float) -> None:
         """Use full handshakes until stored sessions have expired, because another node votes otherwise."""

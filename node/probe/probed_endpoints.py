@@ -46,6 +46,8 @@ class ProbedEndpoints:
         self._node = node
         self._isolation = isolation
         self._is_local = is_local or is_own_address
+        self._voters: list[str] = []
+        """The nodes that probe, in the order of their turns. Learners and replicas have no vote, so they send nothing."""
         self._seen: dict[Name, ServiceState] = {}
         self._probes: dict[Name, dict[str, EndpointProbe]] = {}
         self.references = tuple(_reference(text) for text in references)
@@ -80,11 +82,19 @@ class ProbedEndpoints:
             probe.is_remote = not all(map(self._is_local, addresses))
             self._isolation.watch(probe)
 
+    def has_other_voters(self, state: State) -> bool:
+        """Return whether voters have joined or left since the last refresh, which changes the turns."""
+        return _voters_of(state) != self._voters
+
     def refresh(self, state: State, fqdns: Iterable[Name] | None = None) -> Changes:
         """Update the probes of these services, or of all, from the State."""
         changes = Changes()
+        if self.has_other_voters(state):
+            self._voters = _voters_of(state)
+            self._seen.clear()
+            fqdns = None
         if fqdns is None:
-            fqdns = (*self._seen, *state.services)
+            fqdns = (*self._probes, *state.services)
         for fqdn in fqdns:
             before, now = self._seen.get(fqdn), state.services.get(fqdn)
             if now is None:
@@ -118,12 +128,13 @@ class ProbedEndpoints:
     def _configure_probes(self, stored: ServiceState, changes: Changes) -> None:
         """Keep a probe and its results until its check or target changes, or its drain ends."""
         service, limited = stored.service, frozenset(stored.limited)
-        config = config_of(service)
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
         for endpoint, state in iter_voted_endpoints(stored):
-            if endpoint.probe_from and self._node not in endpoint.probe_from:
+            nodes = [name for name in self._voters if not endpoint.probe_from or name in endpoint.probe_from]
+            if self._node not in nodes:
                 continue
+            config = config_of(service, len(nodes), nodes.index(self._node))
             probe = old.get(endpoint.key)
             target = endpoint.target
             host_name = endpoint.key if endpoint.key in stored.hosts else state.host
@@ -152,6 +163,10 @@ class ProbedEndpoints:
             probe.is_removed = True
             self._isolation.forget(probe)
             changes.removed.append(probe)
+
+
+def _voters_of(state: State) -> list[str]:
+    return sorted(member.name for member in state.members)
 
 
 def _probe_inputs(stored: ServiceState) -> tuple[object, ...]:

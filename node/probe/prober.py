@@ -15,7 +15,6 @@ import structlog
 from node.config.schema import ChecksTable
 from node.health.check import Check
 from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress
-from node.health.verdict import ProbeStreak, update_streak, wants_recheck
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
 from node.probe.checks import ProbeResources
@@ -41,7 +40,7 @@ from node.probe.shares import (
     is_limited_check,
     registration_refusal,
 )
-from node.probe.trials import LOOKUP_S, WAIT_S, Trial
+from node.probe.trials import LOOKUP_S, Trial
 from node.probe.voter import Voter, is_up_for_others, why_stale
 from node.state.endpoints import is_checked_by_address
 from node.state.model.command import Command
@@ -67,7 +66,7 @@ class ProberLimits:
 _USUAL_LIMITS = ProberLimits()
 logger = structlog.get_logger()
 
-Run = Callable[[Check, Name, str, float, ProbeResources, bool], Awaitable[ProbeResult]]
+Run = Callable[[Check, Name, str, float | None, ProbeResources, bool], Awaitable[ProbeResult]]
 """The signature of ``checks.run``."""
 
 _START_SPREAD_MAX_S = 10.0
@@ -207,7 +206,7 @@ class Prober:
         now_s = self._clock_s()
         waiting = (probe for probe in self._probed.endpoints() if probe in self._schedule)
         stale = [probe for probe in self._probed.endpoints() if probe.is_stale]
-        overdue = sum(probe.due_s + probe.config.interval_s < now_s for probe in waiting)
+        overdue = sum(probe.due_s + probe.config.period_s < now_s for probe in waiting)
         return ProbeSummary(
             len(self._probed),
             self._meter.probes,
@@ -296,7 +295,7 @@ class Prober:
         self._schedule.put(probe, self._clock_s())
         self._wake.set()
         try:
-            await asyncio.wait((result,), timeout=WAIT_S + trial.timeout_s)
+            await asyncio.wait((result,), timeout=trial.probe_s)
         finally:
             self._cancel(probe)
         if result.done():
@@ -349,6 +348,8 @@ class Prober:
             self._compared_s = now_s
             self._voter.compare(self._probed.endpoints())
         if now_s >= self._stale_checked_s + _STALE_CHECK_S:
+            if self._probed.has_other_voters(self._state()):
+                self.services_changed()
             self._withdraw_stale_votes(now_s)
             self._shares.review()
             self.lookups.review()
@@ -371,7 +372,7 @@ class Prober:
                 self._update_addresses(probe)
             probe.share_zone = probe.limited_zone or self._find_registering_zone(probe)
             if probe.share_zone is None:
-                self._meter.start(now_s - probe.due_s, probe.config.interval_s)
+                self._meter.start(now_s - probe.due_s, probe.config.period_s)
                 self._start_probe(probe, None)
             else:
                 self._shares.put(probe.share_zone, probe)
@@ -379,7 +380,7 @@ class Prober:
             return
         for probe, share in self._shares.iter_ready():
             # A zone that waits for its share does not show that the node is behind.
-            self._meter.start(0.0, probe.config.interval_s)
+            self._meter.start(0.0, probe.config.period_s)
             self._start_probe(probe, share)
             if len(self._running) >= self._limits.probes_max:
                 break
@@ -427,7 +428,7 @@ class Prober:
         for probe in changes.gained:
             # They are probed soon and in step, without the first regular probe, so that their votes share a log entry.
             # But not at once: a client that replaces 200 addresses 20 times a second would cause 4,000 probes a second.
-            probe.next_regular_s += probe.config.interval_s
+            probe.next_regular_s += probe.config.period_s
             self._schedule.put(probe, (now_s // _GAINED_S + 1) * _GAINED_S)
         for probe in changes.reconfigured:
             probe.next_regular_s = now_s + self._until_regular_s(probe)
@@ -462,30 +463,30 @@ class Prober:
             if not probe.is_stale and self._ran_s - probe.last_result_s > probe.config.vote_s
         ]
         for probe in stale:
-            probe.is_stale, probe.streak = True, ProbeStreak()
+            probe.is_stale = True
+            probe.forget_results()
         if stale:
             self._voter.compare(stale)
 
     def _schedule_first(self, probe: EndpointProbe) -> None:
-        """Schedule the first probe at its regular time, or earlier if the interval is long."""
+        """Schedule the first probe before its regular time: a first verdict must not wait for each node's turn."""
         now_s, wait_s = self._clock_s(), self._until_regular_s(probe)
+        spread_s = min(probe.config.interval_s, _START_SPREAD_MAX_S)
         probe.last_result_s = self._running_s(now_s)
         probe.next_regular_s = now_s + wait_s
-        self._schedule.put(probe, now_s + wait_s * min(1.0, _START_SPREAD_MAX_S / probe.config.interval_s))
+        self._schedule.put(probe, now_s + wait_s * (spread_s / probe.config.period_s))
 
     def _until_regular_s(self, probe: EndpointProbe) -> float:
         """Return the seconds until the next regular probe.
 
-        Endpoints are spread over the interval. The nodes probe an endpoint in turn by the wall clock, so three nodes
-        detect a failure within a third of the interval.
+        The nodes take turns by the wall clock. With three nodes and an interval of 2 s, each one probes an endpoint
+        every 6 s, and they begin 2 s apart. A hash of the endpoint spreads the probes of different ones.
         """
         seed = probe.fqdn + b"\0" + probe.address.encode()
         phase = int.from_bytes(blake2b(seed, digest_size=8).digest()) / 2**64
-        names = sorted(member.name for member in self._state().members)
-        if self._node in names:
-            phase += names.index(self._node) / len(names)
-        interval_s = probe.config.interval_s
-        return (phase * interval_s - self._wall_s()) % interval_s
+        config = probe.config
+        offset_s = phase * config.period_s + config.turn * config.interval_s
+        return (offset_s - self._wall_s()) % config.period_s
 
     def _start_probe(self, probe: EndpointProbe, share: ProbeShare | None) -> None:
         probe.task = asyncio.get_running_loop().create_task(self._run_probe(probe, share))
@@ -577,14 +578,11 @@ class Prober:
         if result.tried and not self._probed.is_reference(probe):
             self.history.add(probe.fqdn, probe.address, up=result.up, latency_ms=result.latency_ms)
         if result.tried:
-            probe.streak = update_streak(probe.streak, result.up, probe.config.rise, probe.config.fall)
+            probe.count_result(result, now_s)
         elif is_passive:
-            probe.streak = ProbeStreak()  # another node has the heartbeat, or none has one yet
+            probe.forget_results()  # another node has the heartbeat, or none has one yet
         if probe.streak.vote is False and vote_before is not False:
-            probe.down_since_s, probe.failure = now_s, result.evidence
-            probe.failure_changes, probe.failure_kept_until_s = 0, now_s
-        elif probe.streak.vote is False and result.tried and not result.up:
-            probe.update_failure(result.evidence, now_s)
+            probe.down_since_s = now_s
         if result.up and probe.streak.vote is not False:
             probe.silent_since_s = None
         elif probe.is_silent and probe.silent_since_s is None:
@@ -604,12 +602,12 @@ class Prober:
 
     def _schedule_next(self, probe: EndpointProbe, started_s: float) -> None:
         # Skip the regular times that have passed. An extra probe before the regular time skips none.
-        intervals = (started_s - probe.next_regular_s) // probe.config.interval_s + 1
-        probe.next_regular_s += max(intervals, 0) * probe.config.interval_s
-        next_s = probe.next_regular_s
+        periods = (started_s - probe.next_regular_s) // probe.config.period_s + 1
+        probe.next_regular_s += max(periods, 0) * probe.config.period_s
+        # A recheck also replaces a regular probe that would come sooner. Otherwise a restart of half a second could
+        # fail two probes in a row.
+        next_s = started_s + probe.config.recheck_s if probe.needs_recheck else probe.next_regular_s
         last = probe.last
-        if last is not None and last.tried and wants_recheck(probe.streak, last.up):
-            next_s = min(next_s, started_s + probe.config.recheck_s)
         if self._isolation.is_retrying(probe.fqdn):
             if self._isolation.review_retry(probe, started_s, has_passed=last is not None and last.up):
                 next_s = started_s
@@ -627,7 +625,7 @@ class Prober:
             return
         logger.warning("node.isolation_ended", detail="an endpoint answers again; votes start over")
         for probe in self._probed.remote_endpoints():
-            probe.streak = ProbeStreak()
+            probe.forget_results()
             if probe in self._schedule:
                 soon_s = now_s + probe.config.recheck_s * self._random()
                 self._schedule.put(probe, min(probe.due_s, soon_s))

@@ -1,6 +1,8 @@
 """Result of a probe."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+from node.probe.deadline import LoopLag
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,9 +17,11 @@ class ProbeResult:
     tried: bool = True
     """False if this node could not check (no permission, no file descriptor). Such a result is not counted."""
     warning: str = ""
-    """A coming problem, such as a certificate that expires soon."""
+    """That the certificate expires within the check's ``warn_expiry``; empty if it does not."""
     host: str = ""
     """In a trial, the host name whose address was probed."""
+    connected: bool = False
+    """Whether the endpoint accepted the probe's last TCP connection. False for checks that make none."""
 
 
 class ProbeFailed(Exception):
@@ -31,10 +35,18 @@ class ProbeFailed(Exception):
 
 @dataclass(slots=True)
 class Progress:
-    """Progress of a probe, for the evidence of a timeout."""
+    """Progress of a probe over all its connections, for its limits and for the evidence of a timeout."""
 
+    connect_timeout_s: float | None = None
+    """Seconds for each TCP connection to be accepted; None if only the timeout of the whole probe applies."""
+    lag: LoopLag = field(default_factory=LoopLag)
     missing: str = "no connection"
     answered: bool = False
+    connected: bool = False
+    pieces: int = 0
+    """Number of reads and TLS records so far."""
+    tls_overhead_bytes: int = 0
+    """Received bytes of TLS that carried no data, such as certificates and session tickets."""
     warning: str = ""
     redirect: str = ""
     """The last redirect that was followed, such as ``HTTP 302 to /login``."""

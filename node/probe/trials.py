@@ -2,7 +2,7 @@
 
 from msgspec import Struct
 
-from node.health.service import Service
+from node.health.service import AUTO_TIMEOUT_S, Service
 from node.state.state import ServiceState
 from node.zone.name import Name
 
@@ -43,11 +43,17 @@ class Trial(Struct, frozen=True):
         return cls(stored.service, stored.limited, hosts)
 
     @property
-    def timeout_s(self) -> float:
-        """The timeout of each probe."""
-        return min(self.service.timeout_ms / 1000, TIMEOUT_S_MAX)
+    def timeout_s(self) -> float | None:
+        """The timeout of each probe; None for ``auto``."""
+        timeout_s = self.service.timeout_s
+        return None if timeout_s is None else min(timeout_s, TIMEOUT_S_MAX)
+
+    @property
+    def probe_s(self) -> float:
+        """The longest time that a probe needs, with the wait for its turn."""
+        return WAIT_S + (self.timeout_s or AUTO_TIMEOUT_S)
 
     @property
     def duration_s(self) -> float:
         """The longest time that a node needs."""
-        return LOOKUP_S + WAIT_S + self.timeout_s
+        return LOOKUP_S + self.probe_s

@@ -11,7 +11,7 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
-from node.state.apply.services import EVIDENCE_CHARACTERS_MAX
+from node.state.apply.services import renew_vote
 from node.state.auto_hints import count_followers, key_weight, size_cost
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
@@ -115,11 +115,16 @@ def is_up_for_others(state: State, node: str, probes: Iterable[EndpointProbe]) -
 
 def health_vote(probe: EndpointProbe) -> HealthVote:
     """Return this node's vote on an endpoint, with its evidence."""
-    latency_ms = probe.last.latency_ms if probe.last else 0
-    evidence = probe.last.evidence if probe.last and probe.streak.vote else probe.failure
-    is_up = probe.streak.vote is True
     return HealthVote(
-        probe.fqdn, probe.address, is_up, latency_ms, evidence, probe.is_blind, probe.undrained_index
+        probe.fqdn,
+        probe.address,
+        up=probe.streak.vote is True,
+        latency_ms=probe.reported.latency_ms,
+        evidence=probe.reported.evidence,
+        is_blind=probe.is_blind,
+        if_undrained_index=probe.undrained_index,
+        accepts_connections=probe.accepts_connections,
+        warning=probe.reported.warning,
     )
 
 
@@ -253,9 +258,7 @@ def _is_replicated(probe: EndpointProbe, replicated: dict[str, Vote] | None) -> 
     if probe.is_removed or probe.streak.vote is None or replicated is None:
         return True
     vote = replicated.get(probe.address)
-    if vote is None or (vote.up, vote.is_blind) != (probe.streak.vote, probe.is_blind):
-        return False
-    return vote.up or vote.evidence == probe.failure[:EVIDENCE_CHARACTERS_MAX]
+    return vote is not None and vote == renew_vote(vote, health_vote(probe))
 
 
 def _log_cast(command: Command) -> None:

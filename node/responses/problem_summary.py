@@ -17,7 +17,7 @@ SERVICE_FAILURES = (
     "host_unresolved",
     "host_pending",
 )
-ENDPOINT_CODES = (*SERVICE_FAILURES, "failback")
+ENDPOINT_CODES = (*SERVICE_FAILURES, "failback", "endpoint_certificate_ends")
 """Problems that the servers behind a service cause, while the cluster works as it should."""
 ZONE_CODES = (
     "ds_missing",

@@ -18,6 +18,7 @@ class VoteRow(Struct):
     latency_ms: Annotated[int, doc("latency of the probe that changed the vote, not of the latest probe")]
     evidence: str
     at: Timestamp
+    warning: Annotated[str, doc("that the certificate expires within `warn_expiry`; empty if it does not")] = ""
 
 
 class WithdrawnVoteRow(Struct):
@@ -167,6 +168,7 @@ class ServiceRow(ServiceSummary):
     definition: Annotated[dict[str, Any], reference("ServiceSpec")]
     check_text: Annotated[str, doc("the health check in one line")]
     index: Index
+    check_host: Annotated[str, doc("the host name that the check asks for; empty if it sends none")] = ""
 
 
 class ServiceWritten(Written):

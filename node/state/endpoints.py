@@ -163,10 +163,27 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
         for key, host in stored.hosts.items()
         if key in verdicts and (host.is_empty if service.answer == "cname" else not host.addresses)
     ]
-    selection = select(service, verdicts, overrides, stored.published, holds, empty, new, hosts)
+    accepting = _find_accepting(stored) if "down" in verdicts.values() else ()
+    selection = select(service, verdicts, overrides, stored.published, holds, empty, new, hosts, accepting)
     if part is not None or not has_address_rows(stored):
         return selection
     return _with_host_names(stored, selection, overrides)
+
+
+def _find_accepting(stored: ServiceState) -> set[str]:
+    """Return the rows that accept the connections of at least half of the nodes that vote on them."""
+    accepting = set()
+    for key, state in stored.endpoints:
+        count = sum(vote.accepts_connections for _, vote in state.votes)
+        if key in stored.frozen_verdicts:  # during maintenance, probes must not change the answer
+            is_accepting = key in stored.published
+        elif state.votes:
+            is_accepting = 2 * count >= len(state.votes)
+        else:  # with a ``probe_address``, the votes are on the host name, whose row comes first
+            is_accepting = state.host in accepting
+        if is_accepting:
+            accepting.add(key)
+    return accepting
 
 
 def _shared_addresses(stored: ServiceState, endpoint: Endpoint, selected: Iterable[Endpoint]) -> list[str]:
@@ -255,6 +272,11 @@ def dead_published(stored: ServiceState) -> list[str]:
     return [
         key for key, state in counted_states(stored).items() if state.verdict == "down" and key in published
     ]
+
+
+def find_certificate_warnings(stored: ServiceState) -> dict[str, str]:
+    """Return a warning for each endpoint at which a node has seen a certificate that expires within ``warn_expiry``."""
+    return {key: vote.warning for key, state in stored.endpoints for _, vote in state.votes if vote.warning}
 
 
 def unhealthy_keys(stored: ServiceState) -> set[str]:

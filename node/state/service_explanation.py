@@ -20,7 +20,7 @@ from node.health.endpoint_texts import (
 from node.health.fail_open import write_fail_open
 from node.health.family_shares import describe_uneven_families
 from node.health.selection import Selection, family_service, split_families
-from node.health.service import Endpoint, Maintenance, Override, Service
+from node.health.service import AUTO_TIMEOUT_S, Endpoint, Maintenance, Override, Service
 from node.health.terms import Reason
 from node.health.verdict import is_verdict_kept
 from node.state.endpoints import (
@@ -359,7 +359,9 @@ def _selection_lines(
     up = selection.counted - selection.down
     share = f"{up} of {selection.counted} counted endpoints are up, fail_open is {write_fail_open(service.fail_open)}"
     if is_open:
-        yield Line(1, f"fail-open keeps all: {share}")
+        yield Line(1, f"fail-open applies: {share}")
+        if reason == "down":
+            yield Line(1, "it accepts no connections, so the endpoints that do are preferred")
     elif selection.down and (selection.down < selection.counted or service.when_down == "auto"):
         yield Line(1, f"fail-open does not apply: {share}")
     if 0 < selection.down == selection.counted and not is_open:
@@ -404,19 +406,26 @@ def _change_lines(
     elif service.check.kind == "push":
         yield Line(1, _report_text(service, endpoint.verdict))
     elif reason in ("down", "kept") or endpoint.verdict == "down":
-        seconds = service.rise * service.recheck_ms / 1000
+        seconds = _seconds_to_verdict(service, service.rise)
         yield Line(
             1,
-            f"it comes back up about {format_seconds(seconds)} after it recovers, "
+            f"it comes back up within about {format_seconds(seconds)} after it recovers, "
             f"once enough nodes have each seen {pluralize(service.rise, 'successful check')} in a row",
         )
     else:
-        seconds = service.fall * service.recheck_ms / 1000
+        seconds = _seconds_to_verdict(service, service.fall)
+        timeout = format_seconds(service.timeout_s or AUTO_TIMEOUT_S)
         yield Line(
             1,
             f"it goes down when reported by {service.rule}, each after {pluralize(service.fall, 'failed check')} in a row; "
-            f"that takes about {format_seconds(seconds)}, plus {format_seconds(service.timeout_ms / 1000)} for each check that times out",
+            f"that takes up to {format_seconds(seconds)}, plus up to {timeout} for each check that times out",
         )
+
+
+def _seconds_to_verdict(service: Service, probes: int) -> float:
+    """Return the time until one node has had its turn and its rechecks, and the others have then had theirs."""
+    recheck_ms = min(service.recheck_ms, service.interval_ms)
+    return (service.interval_ms + 2 * (probes - 1) * recheck_ms) / 1000
 
 
 def _report_text(service: Service, verdict: str) -> str:

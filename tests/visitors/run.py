@@ -163,7 +163,10 @@ class Run:
                     [key] if is_address(key) else self._observer.oracle.resolve(key)
                 )
                 if is_up != target.is_up:
-                    changes.append((target, HealthVote(from_text(name), key, is_up)))
+                    accepts = is_up or key.endswith(("1", "3", "5"))  # these answer 503, and others are gone
+                    changes.append(
+                        (target, HealthVote(from_text(name), key, is_up, accepts_connections=accepts))
+                    )
         if not changes:
             return
         results = dict.fromkeys(f"{vote.address} {'up' if vote.up else 'down'}" for _, vote in changes)

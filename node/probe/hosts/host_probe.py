@@ -80,7 +80,12 @@ async def _run_until_up(
 
 def _sum_up(results: dict[str, ProbeResult]) -> ProbeResult:
     """Return the most informative failure. Ignore addresses that this node cannot probe, such as for lack of IPv6."""
-    address = max(results, key=lambda address: (results[address].tried, results[address].answered))
+
+    def rank(address: str) -> tuple[bool, bool, bool]:
+        result = results[address]
+        return result.tried, result.connected, result.answered
+
+    address = max(results, key=rank)
     evidence = f"{address}: {results[address].evidence}"
     if len(results) > 1:
         evidence += f"; no success at {pluralize(len(results) - 1, 'other address', 'other addresses')}"

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from node.dns_client import BadResponse, ReceivedResponse, build_query, read_response, with_random_id
 from node.health.check import Check
 from node.probe.protocols.tcp import explain_connect_error
-from node.probe.protocols.transport import REPEAT_S
+from node.probe.protocols.transport import REPEAT_S, TRIES
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import within_share
 from node.util.text import pluralize
@@ -18,6 +18,11 @@ from node.zone.name import ROOT, Name
 from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names, rdata_from_input, rdata_from_wire
 
 _DATAGRAM_BYTES_MAX = 65_535
+STRAY_DATAGRAMS_MAX = 1_000
+"""Maximum number of datagrams that do not answer the query. While they keep coming, nothing else runs in the event loop.
+
+It is high because a raw socket also gets the replies to all other pings of the same address.
+"""
 _DNS_BYTES_MAX = 1232
 """Maximum size of a response whose records are read, which limits the cost of a probe.
 
@@ -28,24 +33,26 @@ Without EDNS, a server may send only 512 bytes (RFC 1035 section 4.2.1).
 async def exchange(
     sock: socket.socket, query: bytes, parse: Callable[[bytes], str | None], progress: Progress
 ) -> str:
-    """Send the query, once more if nothing comes back, and pass datagrams to ``parse`` until it returns evidence.
+    """Send the query, again if nothing comes back, and pass datagrams to ``parse`` until it returns evidence.
 
     ``parse`` returns None for datagrams that do not belong to the query, and raises ``ProbeFailed`` for a bad response.
     Closes the socket. Raises ``OSError``, for example if the port is closed.
     """
     loop = asyncio.get_running_loop()
-    repeat = loop.call_later(REPEAT_S, _send_again, sock, query)
+    repeats = [loop.call_later(number * REPEAT_S, _send_again, sock, query) for number in range(1, TRIES)]
     try:
         progress.missing = "no answer"
         await loop.sock_sendall(sock, query)
-        while True:
+        for _ in range(STRAY_DATAGRAMS_MAX + 1):
             datagram = await loop.sock_recv(sock, _DATAGRAM_BYTES_MAX)
             with within_share():
                 evidence = parse(datagram)
             if evidence is not None:
                 return evidence
+        raise ProbeFailed(f"more than {STRAY_DATAGRAMS_MAX:,} datagrams that do not answer the query")
     finally:
-        repeat.cancel()
+        for repeat in repeats:
+            repeat.cancel()
         sock.close()
 
 

@@ -4,11 +4,19 @@ import asyncio
 import re
 from collections.abc import Callable
 from functools import lru_cache
+from typing import NamedTuple
 
-from node.health.check import Check
+from node.health.check import USUAL_STATUSES, Check
+from node.health.terms import RATE_LIMITED
 from node.probe.pattern import NotSearched, Patterns
-from node.probe.protocols.http_request import HttpRequest, describe_location, encode_request, follow_redirect
-from node.probe.protocols.http_response import HttpReader
+from node.probe.protocols.http_request import (
+    HttpRequest,
+    advise_acceptance,
+    describe_location,
+    encode_request,
+    follow_redirect,
+)
+from node.probe.protocols.http_response import BODY_BYTES_MAX, HttpReader
 from node.probe.protocols.tcp import CheckExchange, run_exchange
 from node.probe.protocols.tls import NOT_FOR_NAME, expiry_warning, listed_names
 from node.probe.protocols.transport import Tls
@@ -17,12 +25,20 @@ from node.probe.shares import within_share
 from node.util.text import pluralize
 
 REDIRECTS_MAX = 10
+_OTHER_SERVER = "if it leads to another server"
 _SEARCH_EVERY_S = 0.1
-"""Seconds that a body may take to end before its beginning is searched."""
+"""Seconds that a body may take to end before its beginning is searched. A long one waits up to a second."""
 _NEEDS_END = re.compile(r"(?<!\\)(?:\\\\)*(?:\$|\\[ZbB]|\(\?!)")
 """Patterns that can match the beginning of a body and not the whole: ``^ok$`` matches the "ok" of "ok: no"."""
 
 _encode_cached = lru_cache(maxsize=16_384)(encode_request)
+
+
+class _Redirect(NamedTuple):
+    """A redirect, and the request that got it."""
+
+    sender: HttpRequest
+    status: int
 
 
 class HttpProbe:
@@ -42,65 +58,75 @@ class HttpProbe:
         self._patterns = patterns
         self._progress = progress
         self._tls_for = tls_for
-        self._advice = ""
-        """For a failure that suggests that the endpoint lacks the name that a redirect has led to.
+        self._renaming: _Redirect | None = None
+        """The last redirect to another name. The advice is to accept it if the endpoint seems to lack that name.
 
         After any other failure, accepting the redirect would only hide that the application is down.
         """
+        self._looping: _Redirect | None = None
+        """The redirect to accept if there are too many: the last one, unless that only leads from HTTP to HTTPS."""
 
-    async def run(self, request: HttpRequest, tls: Tls | None) -> str:
+    async def run(self, first: HttpRequest, tls: Tls | None) -> str:
         """Return the evidence of a good response. Raises ``ProbeFailed`` or ``OSError``."""
-        check, first_host = request.check, request.host
-        exchange = _HttpExchange(check, _encode_cached(request), self._progress)
+        request = first
+        exchange = _HttpExchange(request.check, _encode_cached(request), self._progress)
         redirects = 0
         while True:
             try:
                 await self._fetch(exchange, request.check.port, tls)
             except ProbeFailed as error:
                 if str(error).startswith(NOT_FOR_NAME):
-                    self._progress.advice = self._advice
+                    self._advise(_OTHER_SERVER, first, self._renaming)
                 raise
-            if (
-                request.needs_listed_name
-                and request.host != first_host
-                and request.host not in exchange.listed_names
-            ):
-                self._progress.advice = self._advice
+            if exchange.wants_names and request.host not in (first.host, *exchange.listed_names):
                 # With *.example.com, the default page would answer for an error page at status.example.com.
+                self._advise(_OTHER_SERVER, first, self._renaming)
                 raise ProbeFailed(f"certificate has only a wildcard for {request.host}")
             if not exchange.must_follow():
                 break
+
             with within_share():
-                redirect = _describe(exchange.reader, check)
-                if redirects == REDIRECTS_MAX:
-                    self._progress.advice = (
-                        f"if it needs cookies, accept it with expect_status {exchange.reader.status}"
-                    )
-                    raise ProbeFailed(f"{redirect}: more than {REDIRECTS_MAX} redirects")
-                request = self._follow(request, exchange.reader, redirect)
+                request = self._follow(first, request, exchange.reader, is_last=redirects == REDIRECTS_MAX)
             redirects += 1
-            self._progress.redirect = redirect
             self._progress.missing = "no connection"
+            self._progress.connected = False
             tls = self._tls_for(request) if request.check.kind == "https" else None
             exchange = _HttpExchange(request.check, encode_request(request), self._progress)
-            exchange.wants_names = request.needs_listed_name
+            # A redirect reaches a foreign name only by HTTPS, so its certificate was seen before any request by HTTP.
+            exchange.wants_names = request.needs_listed_name and tls is not None
+
         if 400 <= exchange.reader.status <= 499:
-            self._progress.advice = self._advice
-        evidence = await self._verify_response(exchange, check)
+            self._advise(_OTHER_SERVER, first, self._renaming)
+        evidence = await self._verify_response(exchange, first.check)
         return f"{evidence} after {pluralize(redirects, 'redirect')}" if redirects else evidence
 
-    def _follow(self, request: HttpRequest, reader: HttpReader, redirect: str) -> HttpRequest:
-        advice = f"if it leads to another server, accept it with expect_status {reader.status}"
+    def _follow(
+        self, first: HttpRequest, request: HttpRequest, reader: HttpReader, *, is_last: bool
+    ) -> HttpRequest:
+        """Return the request that follows from the response to ``request``. Raises ``ProbeFailed``."""
+        redirect = _Redirect(request, reader.status)
+        text = self._progress.redirect = _describe(reader, first.check)
         try:
             redirected = follow_redirect(request, reader.status, reader.location, self._address)
         except ProbeFailed as error:
-            self._progress.advice = advice
-            raise ProbeFailed(f"{redirect}: {error}") from None
+            self._advise(_OTHER_SERVER, first, redirect)
+            raise ProbeFailed(f"{text}: {error}") from None
+
+        if (request.check.kind, redirected.check.kind) != ("http", "https"):
+            self._looping = redirect
+        if is_last:
+            self._advise("if it needs cookies", first, self._looping)
+            raise ProbeFailed(f"{text}: more than {REDIRECTS_MAX} redirects")
         if reason := self._refusal(redirected.check, self._address):
-            raise ProbeFailed(f"{redirect}: {reason}")
+            raise ProbeFailed(f"{text}: {reason}")
+
         if redirected.host not in (request.host, request.host.partition(":")[0]):
-            self._advice = advice
+            self._renaming = redirect
         return redirected
+
+    def _advise(self, condition: str, first: HttpRequest, redirect: _Redirect | None) -> None:
+        if redirect is not None:
+            self._progress.advice = f"{condition}, {advise_acceptance(first, *redirect)}"
 
     async def _fetch(self, exchange: "_HttpExchange", port: int, tls: Tls | None) -> None:
         """Read the response until it ends, or until an unfinished body has the expected text."""
@@ -118,7 +144,8 @@ class HttpProbe:
         """End the exchange once the text has come. Streams never end, and some servers forget the last chunk."""
         while not exchange.has_matched:
             await exchange.has_more_body.wait()
-            await asyncio.sleep(_SEARCH_EVERY_S)
+            # Each search starts at the beginning, so a long body that keeps growing is searched less often.
+            await asyncio.sleep(max(_SEARCH_EVERY_S, len(exchange.reader.body) / BODY_BYTES_MAX))
             exchange.has_more_body.clear()
             try:
                 exchange.has_matched = await self._search(exchange)
@@ -135,6 +162,8 @@ class HttpProbe:
             evidence = _describe(reader, check)
         if not exchange.has_expected_status():
             raise ProbeFailed(evidence)
+        if exchange.is_rate_limited():
+            return RATE_LIMITED
         if not check.expect_body or exchange.has_matched or await self._search(exchange):
             return evidence
         mismatch = "body does not match"
@@ -165,7 +194,11 @@ class _HttpExchange(CheckExchange):
     def __init__(self, check: Check, request: bytes, progress: Progress) -> None:
         super().__init__(progress)
         self.check = check
-        self.reader = HttpReader(wants_body=bool(check.expect_body), method=check.method.upper())
+        self.reader = HttpReader(
+            wants_body=bool(check.expect_body),
+            method=check.method.upper(),
+            is_decided=self._is_decided_by_header,
+        )
         self.has_more_body = asyncio.Event()
         self.has_matched = False
         self.wants_names = False
@@ -179,7 +212,9 @@ class _HttpExchange(CheckExchange):
         session = transport.get_extra_info("ssl_object")
         if self.wants_names:
             self.listed_names = listed_names(session)
-        if self.check.warn_expiry_days:
+        if (
+            self.check.warn_expiry_days and not self.progress.warning
+        ):  # a redirect may lead to another certificate
             self.progress.warning = expiry_warning(session, self.check.warn_expiry_days)
 
     def begin(self, transport: asyncio.Transport) -> None:
@@ -187,18 +222,20 @@ class _HttpExchange(CheckExchange):
 
     def read(self, data: bytes) -> None:
         size_before = len(self.reader.body)
-        try:
-            is_complete = self.reader.feed(data)
-        except ProbeFailed:
-            if not self._is_decided_by_header():  # for a 503, the status says more than a fault in its body
-                raise
-            is_complete = True
-        if is_complete or self._is_decided_by_header():
+        if self.reader.feed(data):
             self.succeed("")
             return
         self.progress.missing = "no complete answer"
         if len(self.reader.body) > size_before:
             self.has_more_body.set()
+
+    def stop_reading(self) -> None:
+        """Treat a body in too many pieces like one that is too long."""
+        if self.finished.done() or not self.reader.status:
+            super().stop_reading()
+            return
+        self.reader.is_cut = True
+        self.succeed("")
 
     def eof_received(self) -> None:
         if self.finished.done():
@@ -212,11 +249,15 @@ class _HttpExchange(CheckExchange):
     def must_follow(self) -> bool:
         if not self.check.follow_redirects or not self.reader.location:
             return False
-        # A check that names the status of a redirect, unlike the default 200-399, wants that redirect as its answer.
+        # A check that names the status of a redirect, unlike the usual 200-399, wants that redirect as its answer.
         return not any(300 <= low <= self.reader.status <= high for low, high in self.check.expect_status)
 
     def has_expected_status(self) -> bool:
         return any(low <= self.reader.status <= high for low, high in self.check.expect_status)
 
+    def is_rate_limited(self) -> bool:
+        """Return whether the server turns the probes away but may serve others. Such a page lacks ``expect_body``."""
+        return self.reader.status == 429 and self.check.expect_status == USUAL_STATUSES
+
     def _is_decided_by_header(self) -> bool:
-        return bool(self.reader.status) and (self.must_follow() or not self.has_expected_status())
+        return self.must_follow() or not self.has_expected_status() or self.is_rate_limited()

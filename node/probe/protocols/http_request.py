@@ -6,7 +6,7 @@ from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 import msgspec
 
-from node.health.check import Check, is_public_path
+from node.health.check import Check, is_public_path, write_check
 from node.probe.result import ProbeFailed
 from node.util.fields import HIDDEN
 
@@ -16,7 +16,10 @@ _WITH_CONTENT = ("POST", "PUT", "PATCH")
 """Methods whose requests have a Content-Length even without content."""
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 """Methods that change nothing on the server (RFC 9110 section 9.2.1)."""
-_DEFAULT_FIELDS = (("User-Agent", "quorumdns-probe"), ("Accept", "*/*"), ("Accept-Encoding", "identity"))
+_DEFAULT_FIELDS = (("User-Agent", "quorumdns-probe"), ("Accept", "*/*"), ("Accept-Encoding", "gzip"))
+URL_CHARACTERS_MAX = 4096
+"""Limit for ``Location``, and for the URL that it leads to. A relative one makes that URL longer with each redirect."""
+_URL_TOO_LONG = f"its URL is longer than {URL_CHARACTERS_MAX // 1024} KiB"
 _LOCATION_CHARACTERS_MAX = 80
 _HOST_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
 
@@ -68,12 +71,17 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     A check tests one endpoint. If it connected to another host, that host's health would count, and an endpoint could
     make the nodes send requests, and secrets, to any address that they reach.
     """
+    if len(location) > URL_CHARACTERS_MAX:
+        raise ProbeFailed(_URL_TOO_LONG)
     check = request.check
     host = next((value for name, value in check.headers if name.lower() == "host"), "")
     host = quote(host, safe=_PRINTABLE)  # ``urlsplit`` would normalize other characters in quadratic time
     try:
         origin = urlsplit(f"{check.kind}://{host or authority(request.host, check.port, _PORTS[check.kind])}")
-        target = urlsplit(urljoin(origin.geturl() + check.path, _quote_location(location)))
+        url = urljoin(origin.geturl() + check.path, _quote_location(location))
+        if len(url) > URL_CHARACTERS_MAX:
+            raise ProbeFailed(_URL_TOO_LONG)
+        target = urlsplit(url)
         if target.scheme not in _PORTS:
             raise ProbeFailed("not an HTTP URL")
         is_same_port = (target.scheme, _port_of(target)) == (origin.scheme, _port_of(origin))
@@ -85,8 +93,6 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
         next_name, name, is_verified=target.scheme == "https" and check.verify
     ):
         raise ProbeFailed("redirects to other hosts are not followed")
-    if (origin.scheme, target.scheme) == ("https", "http"):
-        raise ProbeFailed("redirects from HTTPS to HTTP are not followed")
 
     path = (target.path or "/") + (f"?{target.query}" if target.query else "")
     check = msgspec.structs.replace(check, path=path)
@@ -99,7 +105,7 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
         return request._replace(check=check)
 
     # Another name or port may be another program, which gets no secrets. The step to HTTPS alone is the exception.
-    is_upgrade = is_same_name and origin.scheme != target.scheme
+    is_upgrade = is_same_name and (origin.scheme, target.scheme) == ("http", "https")
     other = "port" if is_same_name else "name"
     if check.body and not is_upgrade:
         raise ProbeFailed(f"the body is not sent to another {other}")
@@ -150,7 +156,7 @@ def describe_location(location: str, check: Check) -> str:
     Passwords, parameters and queries are left out. So is each segment that repeats a word of the check's own path, if
     that may be a secret: a server may redirect ``/ping/s3cret`` to ``s3cret/``.
     """
-    text = re.sub(r"//[^/]*@", "//", _quote_location(location), count=1)
+    text = re.sub(r"//[^/]*@", "//", _quote_location(location[:URL_CHARACTERS_MAX]), count=1)
     text = re.split(r"[?;#]", text, maxsplit=1)[0]
     own_path, _, query = check.path.partition("?")
     secret_words = _words(query if is_public_path(own_path) else check.path)
@@ -161,6 +167,18 @@ def describe_location(location: str, check: Check) -> str:
     if len(text) > _LOCATION_CHARACTERS_MAX:
         return f"{text[: _LOCATION_CHARACTERS_MAX - 3]}..."
     return text or "the same path"
+
+
+def advise_acceptance(first: HttpRequest, sender: HttpRequest, status: int) -> str:
+    """Say how a check can accept the redirect that ``sender`` got; ``first`` is the check's own request.
+
+    The status alone would be bad advice. A proxy often redirects to HTTPS with the same status, and the check would
+    end there without reaching the application.
+    """
+    url = describe_location(write_check(sender.check), first.check)
+    is_same_host = sender.host in (first.host, first.host.partition(":")[0])
+    host = "" if is_same_host else f"host {sender.host} and "
+    return f"check {url} with {host}expect_status {status}"
 
 
 def _words(text: str) -> set[str]:

@@ -3,6 +3,7 @@
 import contextlib
 import re
 import zlib
+from collections.abc import Callable
 
 import httptools
 
@@ -10,6 +11,8 @@ from node.probe.result import ProbeFailed
 
 HEAD_BYTES_MAX = 64 * 1024
 """Limit for interim responses and the final header together."""
+RESPONSES_MAX = 8
+"""Maximum number of responses to one request, with the interim ones. Each needs a parser of its own."""
 BODY_BYTES_MAX = 256 * 1024
 """Limit for the body after decompression."""
 _ENCODED_BYTES_MAX = 4 * BODY_BYTES_MAX
@@ -32,7 +35,10 @@ _STATUS_LINE = re.compile(rb"(HTTP/1\.[01]) +([1-5][0-9][0-9])(?: [^\r]*)?\r?")
 class HttpReader:
     """Parses one response; ``status`` is 0 until the final header is complete."""
 
-    def __init__(self, *, wants_body: bool, method: str = "GET") -> None:
+    def __init__(
+        self, *, wants_body: bool, method: str = "GET", is_decided: Callable[[], bool] = lambda: False
+    ) -> None:
+        """``is_decided`` says whether ``status`` and ``location`` are enough, so that even a bad body does not count."""
         self.status = 0
         self.location = ""
         """Target of a redirect, one character for each byte; empty for other responses."""
@@ -42,9 +48,11 @@ class HttpReader:
         """Whether reading ended at a limit, and not at the end of the body."""
         self._wants_body = wants_body
         self._method = method
+        self._is_decided = is_decided
         self._buffer = bytearray()
         """The header so far. httptools has no limit, so it gets a header only when that is complete."""
         self._searched_bytes = 0
+        self._interim_count = 0
         self._interim_bytes = 0
         self._encoded_bytes = 0
         self._ends_with_connection = False
@@ -64,6 +72,9 @@ class HttpReader:
             if status >= 200 or status == 101:
                 return self._begin_body(status)
             # This was an interim response (RFC 9110 section 15.2).
+            self._interim_count += 1
+            if self._interim_count == RESPONSES_MAX:
+                raise ProbeFailed(f"more than {RESPONSES_MAX} responses to one request")
             self._interim_bytes += end
             self._searched_bytes = 0
         return False
@@ -124,7 +135,7 @@ class HttpReader:
         fields = self._message.fields
         if status in _REDIRECTS:
             self.location = fields.get(b"location", b"").decode("latin-1")
-        if self._method == "HEAD" or status in (101, 204, 304):
+        if self._method == "HEAD" or status in (101, 204, 304) or self._is_decided():
             return True
         # Clients refuse a response whose length is unclear, so this counts even if the body is not wanted.
         if fields.get(b"transfer-encoding", b"chunked").lower() != b"chunked":

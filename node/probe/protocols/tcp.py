@@ -1,15 +1,22 @@
 """TCP and TLS checks."""
 
 import asyncio
+import contextlib
 import errno
 import ssl
 from typing import cast
 
 from node.health.check import Check
+from node.probe.deadline import Deadline
 from node.probe.protocols.tls import certificate_evidence, end_of_validity, expiry_warning
 from node.probe.protocols.transport import HandshakeProtocol, TcpTransport, Tls, TlsTransport
 from node.probe.result import ProbeFailed, Progress
 from node.probe.shares import EXHAUSTED
+
+PIECES_MAX = 2_000
+"""Maximum number of reads and TLS records of a probe. Each costs as much for one byte as for a thousand."""
+TLS_OVERHEAD_BYTES_MAX = 256 * 1024
+"""Limit for the handshakes of a probe and for all that follows them without data, such as endless session tickets."""
 
 _ENDPOINT_ERRORS = {
     errno.ECONNREFUSED: "connection refused",
@@ -51,12 +58,17 @@ class CheckExchange(HandshakeProtocol):
         self.transport: asyncio.Transport | None = None
         self.tls_name = ""
         """Expected name in the certificate."""
+        self.connect_deadline: Deadline | None = None
 
     def connected(self) -> None:
+        self.progress.connected = True
         self.progress.wait_for_endpoint("no TLS handshake")
+        if self.connect_deadline is not None:
+            self.connect_deadline.lift()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
+        self.connected()  # only a connection with TLS has called it already
         self.progress.wait_for_endpoint("no answer")
         self.check_connection(self.transport)
         self.begin(self.transport)
@@ -74,6 +86,25 @@ class CheckExchange(HandshakeProtocol):
                 self.read(data)
             except ProbeFailed as failure:
                 self.fail(str(failure))
+        self._count_piece()
+
+    def overhead_received(self, size: int) -> None:
+        self.progress.tls_overhead_bytes += size
+        if self.progress.tls_overhead_bytes > TLS_OVERHEAD_BYTES_MAX:
+            self.fail(f"more than {TLS_OVERHEAD_BYTES_MAX // 1024} KiB of TLS messages without data")
+        self._count_piece()
+
+    def _count_piece(self) -> None:
+        """Count a piece. Close the connection if the result is known, as one read can hold thousands of TLS records."""
+        self.progress.pieces += 1
+        if self.progress.pieces > PIECES_MAX:
+            self.stop_reading()
+        if self.finished.done() and self.transport is not None:
+            self.transport.abort()
+
+    def stop_reading(self) -> None:
+        """Finish, because the response has too many pieces."""
+        self.fail(f"answer comes in more than {PIECES_MAX:,} pieces")
 
     def read(self, data: bytes) -> None:
         """Process received data. Raises ``ProbeFailed``."""
@@ -100,11 +131,15 @@ class CheckExchange(HandshakeProtocol):
 async def run_exchange(exchange: CheckExchange, address: str, port: int, tls: Tls | None = None) -> str:
     """Connect, run the check and return its evidence; abort the connection at the end.
 
-    Raises ``ProbeFailed`` or ``OSError``; the caller sets the deadline.
+    Raises ``ProbeFailed`` or ``OSError``; the caller sets the deadline for the whole probe.
     """
+    progress = exchange.progress
+    if progress.connect_timeout_s is not None:
+        exchange.connect_deadline = Deadline(progress.connect_timeout_s, progress.lag)
     try:
-        exchange.transport = _connect(exchange, address, port, tls)
-        return await exchange.finished
+        async with exchange.connect_deadline or contextlib.nullcontext():
+            exchange.transport = _connect(exchange, address, port, tls)
+            return await exchange.finished
     finally:
         if exchange.transport is not None:
             exchange.transport.abort()

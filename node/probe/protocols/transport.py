@@ -19,8 +19,10 @@ REPEAT_S = 0.3
 """Seconds after which a query or the start of a connection is sent again.
 
 A lost packet does not mean that the endpoint is down. The kernel repeats the start of a connection only after a second,
-the usual timeout of a check.
+when a probe has usually given up.
 """
+TRIES = 3
+"""How often it is sent in all. If a tenth of the packets is lost each way, one probe in 150 fails; with two, one in 30."""
 
 
 class TcpTransport(asyncio.Transport):
@@ -40,7 +42,7 @@ class TcpTransport(asyncio.Transport):
         self._descriptor = -1
         """The event loop handles descriptors faster than socket objects."""
         self._connecting: list[socket.socket] = []
-        """At most two sockets try to connect; the first one that succeeds is used."""
+        """At most ``TRIES`` sockets try to connect; the first one that succeeds is used."""
         self._connect()
         self._repeat = self._loop.call_later(REPEAT_S, self._connect_again)
 
@@ -87,8 +89,10 @@ class TcpTransport(asyncio.Transport):
         self._loop.add_writer(connecting.fileno(), self._finish_connect, connecting)
 
     def _connect_again(self) -> None:
-        with contextlib.suppress(OSError):  # the first one may still succeed
+        with contextlib.suppress(OSError):  # an earlier one may still succeed
             self._connect()
+            if len(self._connecting) < TRIES:
+                self._repeat = self._loop.call_later(REPEAT_S, self._connect_again)
 
     def _stop_connecting(self) -> None:
         self._repeat.cancel()
@@ -167,10 +171,13 @@ class Tls(NamedTuple):
 
 
 class HandshakeProtocol(asyncio.Protocol):
-    """An ``asyncio.Protocol`` that is also called before the TLS handshake."""
+    """An ``asyncio.Protocol`` that also learns what happens below TLS."""
 
     def connected(self) -> None:
         """The TCP connection is open; the handshake begins."""
+
+    def overhead_received(self, size: int) -> None:
+        """A read has brought this many more bytes than it gave data. The size is negative if it completed a record."""
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
@@ -185,7 +192,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._session = tls.context.wrap_bio(
             self._incoming, self._outgoing, server_hostname=tls.name, session=previous
         )
-        self._acquired, self._received_bytes = tls.acquired, 0
+        self._acquired = tls.acquired
+        self._received_bytes = 0
+        self._decrypted_bytes = 0
         if tls.acquired is not None:
             tls.acquired.connection = self._session
         self._is_open = False
@@ -218,8 +227,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._received_bytes += len(data)
+        decrypted_before = self._decrypted_bytes
         self._incoming.write(data)
         self._process_input()
+        if not self._is_closed:
+            self._protocol.overhead_received(len(data) - (self._decrypted_bytes - decrypted_before))
 
     def eof_received(self) -> None:
         """Process the end of data; during the handshake it is an error."""
@@ -259,6 +271,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if not data:
                 self._end()
                 return
+            self._decrypted_bytes += len(data)
             self._protocol.data_received(data)
 
     def _end(self) -> None:

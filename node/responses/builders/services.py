@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from node.health.check import describe_check, write_check
+from node.health.check import describe_check, describe_hosts, write_check
 from node.health.flap_damping import Hold
 from node.health.hosts import HostState
 from node.health.service import Maintenance, Override, Service
@@ -89,6 +89,7 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
         **msgspec.structs.asdict(service_row(stored)),
         definition=definition,
         check_text=check_text,
+        check_host=describe_hosts(stored.service.check, stored.service.fqdn),
         index=stored.index,
     )
 
@@ -106,7 +107,7 @@ def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
             reason=reasons.get(address, ""),
             since_at=format_time(health.at_ms),
             votes=[
-                VoteRow(node, vote.up, vote.latency_ms, vote.evidence, format_time(vote.at_ms))
+                VoteRow(node, vote.up, vote.latency_ms, vote.evidence, format_time(vote.at_ms), vote.warning)
                 for node, vote in health.votes
             ],
             withdrawn_votes=[

@@ -220,7 +220,7 @@ def evaluate_service(
         after = _update_verdicts(draft, service_state)
     if after.is_in_maintenance or after.frozen_verdicts:
         after = msgspec.structs.replace(after, frozen_verdicts=_freeze_verdicts(after))
-    selection = current_selection(after)
+    selection = current_selection(_without_unproven(service_state, after))
     after = msgspec.structs.replace(
         after,
         published=selection.published,
@@ -242,6 +242,20 @@ def evaluate_service(
         store_service(draft, after)
     if is_republished:
         write_rrsets(draft, after)
+
+
+def _without_unproven(before: ServiceState, after: ServiceState) -> ServiceState:
+    """Return the service as if the endpoints without a verdict had not been published.
+
+    A standby is published before its first verdict if the primary is voted down a moment earlier. If it then fails
+    its check, it has never taken over, and fail-open must not keep it. Only a ``when_down`` needs the real addresses.
+    """
+    unproven = {key for key, state in before.endpoints if state.verdict == "undecided"}
+    if not unproven or after.service.when_down != "auto":
+        return after
+    return msgspec.structs.replace(
+        after, published=tuple(key for key in after.published if key not in unproven)
+    )
 
 
 def _update_addresses(draft: Draft, before: ServiceState) -> ServiceState:

@@ -17,6 +17,7 @@ from node.health.service import (
     redefined_endpoints,
     service_problem,
 )
+from node.health.terms import EVIDENCE_CHARACTERS_MAX
 from node.state.apply import health_evaluation, hosts
 from node.state.apply.host_addresses import with_address_rows
 from node.state.apply.leases import describe_lease, subtree_above
@@ -62,7 +63,6 @@ EVALUATED_MAX = 250
 
 An RRset whose automatic hints change counts as a service.
 """
-EVIDENCE_CHARACTERS_MAX = 200
 _SERVICE_STEPS = 100
 _ENDPOINT_STEPS = 30
 
@@ -574,18 +574,29 @@ def _with_withdrawn_vote(
     )
 
 
+def renew_vote(stored: Vote, new_vote: HealthVote) -> Vote:
+    """Return a stored vote with all that ``new_vote`` says, but with its own time and latency."""
+    return msgspec.structs.replace(
+        stored,
+        up=new_vote.up,
+        evidence=new_vote.evidence[:EVIDENCE_CHARACTERS_MAX],
+        is_blind=new_vote.is_blind,
+        accepts_connections=new_vote.accepts_connections,
+        warning=new_vote.warning[:EVIDENCE_CHARACTERS_MAX],
+    )
+
+
 def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: EndpointState) -> EndpointState:
     votes = dict(endpoint_state.votes)
     old_vote = votes.get(node)
     before = _vote_text(old_vote)
-    evidence = new_vote.evidence[:EVIDENCE_CHARACTERS_MAX]
-    is_blind = new_vote.is_blind
     if old_vote is not None and old_vote.up == new_vote.up:
-        if old_vote.is_blind == is_blind and (old_vote.up or old_vote.evidence == evidence):
+        votes[node] = renew_vote(old_vote, new_vote)
+        if votes[node] == old_vote:
             return endpoint_state
-        votes[node] = msgspec.structs.replace(old_vote, is_blind=is_blind, evidence=evidence)
         return msgspec.structs.replace(endpoint_state, votes=tuple(votes.items()))
-    votes[node] = Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms, evidence, is_blind)
+
+    votes[node] = renew_vote(Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms), new_vote)
     text = _vote_text(votes[node])
     latency = str(new_vote.latency_ms or "")
     _add_vote_event(draft, "vote.cast", new_vote, node, vote=text, before=before, latency_ms=latency)

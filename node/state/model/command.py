@@ -351,6 +351,10 @@ class HealthVote(msgspec.Struct, frozen=True, omit_defaults=True):
     """For a down vote: nothing else answers the node either, so its own network may be at fault."""
     if_undrained_index: int | None = None
     """A condition: the ``EndpointState.undrained_index`` when the probes began. Otherwise the vote is void."""
+    accepts_connections: bool = False
+    """Whether the endpoint accepts the node's TCP connections, even if it fails the check."""
+    warning: str = ""
+    """That the endpoint's certificate expires within the check's ``warn_expiry``; empty if it does not."""
 
 
 class CastVotes(BaseCommand, frozen=True):

@@ -369,7 +369,7 @@ TEXTS: dict[str, Template] = {
     "service.records_changed": _records_changed,
     "service.down": "every endpoint is down",
     "service.up": unless_removed("an endpoint is up again", _DELETED),
-    "service.fail_open_started": "too many endpoints are down: all stay published",
+    "service.fail_open_started": "too few endpoints are up: failed ones stay published",
     "service.fail_open_ended": unless_removed(
         "health checks decide again which endpoints are published", _DELETED
     ),

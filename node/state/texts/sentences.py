@@ -46,7 +46,7 @@ _SENTENCES: dict[str, Template] = {
     "node.address_changed": "{text}",
     "service.down": "{name} has no healthy endpoint",
     "service.up": unless_removed("{name} has a healthy endpoint again", "{name}: {text}"),
-    "service.fail_open_started": "{name} has too few healthy endpoints, so all stay in DNS",
+    "service.fail_open_started": "{name} has too few healthy endpoints, so failed ones stay in DNS",
     "service.fail_open_ended": unless_removed("{name} has enough healthy endpoints again", "{name}: {text}"),
     "push.failed": "The push to {name} failed: {text}",
     "notification.failed": "A notification to {name} failed: {text}",

@@ -25,6 +25,7 @@ from node.api.http.routes import ROUTES, Route
 from node.api.v1 import zone_files, zone_imports
 from node.health.check import Check
 from node.probe.protocols.http_request import HttpRequest, follow_redirect
+from node.probe.result import ProbeFailed
 from node.state.apply.tokens import TOKEN
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.command_types import ApiToken, PutUser
@@ -366,7 +367,8 @@ def test_long_host_in_a_url_is_not_normalized() -> None:
 
 def test_long_host_header_of_a_check_is_not_normalized_after_a_redirect() -> None:
     check = Check("http", 80, headers=(("Host", long_value("combining marks", 3_000)),))
-    assert "/new" == follow_redirect(HttpRequest(check, "example.org"), 302, "/new", "192.0.2.1").check.path
+    with pytest.raises(ProbeFailed, match="longer than 4 KiB"):
+        follow_redirect(HttpRequest(check, "example.org"), 302, "/new", "192.0.2.1")
 
 
 def test_long_patterns_of_endpoints_are_refused(api: Api) -> None:

@@ -87,7 +87,7 @@ def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
     assert ServiceDefaults() == cluster.state.service_defaults
 
 
-@pytest.mark.parametrize("written", ["default_ttl = 5\n", "[health]\nfall = 3\n"])
+@pytest.mark.parametrize("written", ["default_ttl = 5\n", "[health]\nfall = 2\n"])
 def test_file_can_set_the_defaults_back(api: Api, written: str) -> None:
     api.cluster.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
     request = _body(accepted(MINIMAL + written), prune=False)

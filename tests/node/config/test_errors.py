@@ -93,12 +93,7 @@ BROKEN = {
         15,
         '"htps" is not a supported check scheme',
     ),
-    "a timeout as long as the interval": (
-        MINIMAL + SERVICE + 'interval = "1s"\n',
-        10,
-        12,
-        "the timeout of 1000 ms must be shorter than the interval of 1000 ms",
-    ),
+    "a timeout of zero": (MINIMAL + SERVICE + 'timeout = "0s"\n', 10, 11, "must be at least 10ms"),
     "a node off loopback without secret": (
         '[[nodes]]\nname = "a"\nraft = "10.0.0.1:7300"\napi = "http://127.0.0.1:80"\n',
         3,

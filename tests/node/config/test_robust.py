@@ -207,7 +207,7 @@ def test_load_time_is_linear():
         ("rate_limit = false\n", ConfigDifference(reload=("dns.rate_limit",))),
         (
             '[health]\ninterval = "9s"\n',
-            ConfigDifference(("health.interval",), apply=("defaults of services",)),
+            ConfigDifference(apply=("defaults of services",)),
         ),
         (SERVICE, ConfigDifference(apply=("services",))),
         ('[[classes]]\nname = "office"\n', ConfigDifference(apply=("classes",))),

@@ -16,6 +16,7 @@ from node.config.parse import read
 from node.config.reader import load, loads
 from node.config.rrdnsd_convert import convert
 from node.health.check import Check
+from node.probe.endpoint_probe import config_of
 from node.push.clients import create_client
 from node.push.delivery import DeliveryOptions, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
@@ -73,9 +74,10 @@ def test_nodes_on_one_machine_have_own_data_directories():
 
 def test_defaults_of_rrdnsd():
     (service,) = load(SEED, {}).services
-    assert (1000, 1, 1, 0) == (service.interval_ms, service.rise, service.fall, service.fail_open.minimum)
-    assert service.timeout_ms < service.interval_ms
-    assert Check(kind="http", port=8778, follow_redirects=False) == service.check
+    assert (service.rise, service.fall, service.fail_open.minimum) == (1, 1, 0)
+    assert config_of(service, node_count=3).period_s == pytest.approx(1.0, abs=0.002)
+    assert service.timeout_ms == 500
+    assert service.check == Check(kind="http", port=8778, follow_redirects=False, expect_status=((200, 399),))
     assert (5, ("127.0.0.1", "127.0.0.2")) == (service.ttl, tuple(each.address for each in service.endpoints))
 
 
@@ -172,12 +174,18 @@ def test_errors_do_not_show_credentials(write_with):
     assert "hunter2" not in caught.value.render()
 
 
+def test_interval_too_short_for_turns_is_reported(write_with):
+    config = load(write_with(probe_interval_ms=200), {})
+    assert config.services[0].interval_ms == 100
+    assert any("each of 3 nodes probes only every 300 ms" in warning.message for warning in config.warnings)
+
+
 def test_optional_keys(write_with):
     service = SERVICE | {"probe_interval_ms": 5000}
     config = load(
         write_with(services=[service], enable_fail_open=True, loglevel="warn", api={"enabled": False}), {}
     )
-    assert (5000, 50) == (config.services[0].interval_ms, config.services[0].fail_open.minimum)
+    assert (5000 // 3, 50) == (config.services[0].interval_ms, config.services[0].fail_open.minimum)
     assert "warning" == config.log.level
     assert any("the API stays on" in each.message for each in config.warnings)
 

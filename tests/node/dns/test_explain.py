@@ -138,7 +138,7 @@ def test_reason_for_withdrawn_endpoint() -> None:
         "▼ n1 fra  HTTP 503",
         "· n3  no vote",
         "fail-open does not apply: 2 of 3 counted endpoints are up, fail_open is 1",
-        "about 1 second after it recovers, once enough nodes have each seen 2 successful checks in a row",
+        "within about 4 seconds after it recovers, once enough nodes have each seen 2 successful checks in a row",
         "push target knot does not have it yet",
         "192.0.2.2 is published: it is undecided",
     ):
@@ -159,7 +159,7 @@ def test_reason_for_fail_open_and_kept_verdict() -> None:
     cluster = Cluster()
     for address in ADDRESSES:
         cluster.cast(address, False)
-    assert "fail-open keeps all: 0 of 3 counted endpoints are up" in cluster.text("www.example.org")
+    assert "fail-open applies: 0 of 3 counted endpoints are up" in cluster.text("www.example.org")
     short_lines = [line.text for line in explain(cluster.state, WWW, A).lines]
     assert "fail-open: too many endpoints of www.example.org are down, so they stay published" in short_lines
     assert "192.0.2.1 is published: it is down, but stays published" in cluster.text("www.example.org")

@@ -115,8 +115,12 @@ class Player(TimedState):
         )
 
     def vote(self, node: str, letters: str, word: str) -> None:
-        """``vote n1 ab down``: in one entry"""
-        votes = tuple(HealthVote(WWW, LETTERS[letter], word == "up") for letter in letters)
+        """``vote n1 ab down``: in one entry. ``busy`` is down, but accepts connections."""
+        assert word in ("up", "down", "busy")
+        votes = tuple(
+            HealthVote(WWW, LETTERS[letter], word == "up", accepts_connections=word != "down")
+            for letter in letters
+        )
         self.do(CastVotes(node, votes))
 
     def all(self, letters: str, word: str) -> None:

@@ -123,7 +123,7 @@ def test_endpoints_down(cluster: FakeCluster) -> None:
 def test_undecided_endpoints(cluster: FakeCluster) -> None:
     """An endpoint without a majority is a problem once it should have had one."""
     assert [] == codes(read_status(cluster.context(), peers(cluster)))
-    cluster.now_ms = NOW_MS + 11_000
+    cluster.now_ms = NOW_MS + 26_000
     status = read_status(cluster.context(), peers(cluster))
     assert ["undecided", "push_behind"] == codes(status)
     assert "192.0.2.10, 192.0.2.11, 2001:db8::12" in status["problems"][0]["text"]

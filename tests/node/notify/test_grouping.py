@@ -16,7 +16,7 @@ from tests.node.push.memory_target import NODES, Log, run_virtually, service, un
 CHAT = Receiver("team", Chat("ntfy://chat.example.net/dns"))
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 SERVICES = {"api": (A, B), "shop": (B, C), "www": (A, B, C)}
-ALL_DOWN = "every endpoint is down; too many endpoints are down: all stay published"
+ALL_DOWN = "every endpoint is down; too few endpoints are up: failed ones stay published"
 
 
 def cluster(receiver: Receiver) -> World:

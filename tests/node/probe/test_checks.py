@@ -67,7 +67,7 @@ def test_composite_evidence():
     assert "1 of 2 good, 2 needed; http 80: HTTP 503" == combine([GOOD, BAD]).evidence
     assert "1 of 1 good, 1 needed; http 80: HTTP 503" == combine([GOOD, BAD], observe={1}).evidence
     long = ProbeResult(False, 0, "x" * 150, True)
-    assert 200 == len(combine([long] * 8).evidence)
+    assert 300 == len(combine([long] * 8).evidence)
     assert 7 == combine([GOOD, BAD]).latency_ms
 
 

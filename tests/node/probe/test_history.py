@@ -16,7 +16,7 @@ from node.state.model.command import DeleteService
 from node.state.state import EndpointState
 from node.util.faults import faults
 from node.zone.name import from_text
-from tests.node.probe.virtual_time import REFUSED, UP, World, service
+from tests.node.probe.virtual_time import ALONE, REFUSED, UP, World, service
 from tests.support.probe.probers import run_probers
 
 WWW = from_text("www.example.test")
@@ -181,7 +181,7 @@ def test_failed_save_is_a_problem_until_one_succeeds(tmp_path):
 
 
 def test_prober_records_results():
-    world = World(service("www", FIRST, SECOND, interval_ms=2000))
+    world = World(service("www", FIRST, SECOND, interval_ms=2000), nodes=ALONE)
     world.answers = {FIRST: UP, SECOND: REFUSED}
 
     async def script(prober):

@@ -17,7 +17,7 @@ from node.state.model.command_types import PutRRset
 from node.util.egress import is_own_address
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_input
-from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, service, until
+from tests.node.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, ZONE, World, service, until
 from tests.node.state.conftest import SETTINGS
 from tests.support.ports import needs_ipv6
 from tests.support.probe.probers import run_probers, vote_commands
@@ -127,13 +127,15 @@ def test_single_silent_endpoint_is_voted_down_at_once():
         await until(lambda: not world.votes("a")["192.0.2.1"])
         return asyncio.get_running_loop().time() - start
 
-    assert run_probers(world, script) < 2 + 3 * 1 + 0.2
+    assert run_probers(world, script) < 6 + 2 * 1 + 0.2  # its turn, and two timeouts
 
 
 def test_silent_endpoint_triggers_probe_of_another():
     """The other endpoint's next regular probe is far away."""
     world = World(
-        service("a", "192.0.2.1", interval_ms=1_000), service("b", "198.51.100.1", interval_ms=600_000)
+        service("a", "192.0.2.1", interval_ms=1_000),
+        service("b", "198.51.100.1", interval_ms=600_000),
+        nodes=ALONE,
     )
 
     async def script(_):
@@ -143,7 +145,7 @@ def test_silent_endpoint_triggers_probe_of_another():
         await until(lambda: not world.votes("a")["192.0.2.1"])
         return asyncio.get_running_loop().time() - start
 
-    assert run_probers(world, script) < 1 + 3 * 1 + 0.5
+    assert run_probers(world, script) < 1 + 2 * 1 + 0.5
 
 
 def test_isolation_with_rare_probes():
@@ -408,7 +410,7 @@ def test_standby_takes_over_from_a_primary_that_died_without_uplink():
         world.answers |= dict.fromkeys(NODES, SILENT)
         await asyncio.sleep(30)
         world.answers = {ACTIVE: SILENT}
-        await asyncio.sleep(4)
+        await asyncio.sleep(6)
 
     run_probers(world, script, *NODES)
     assert ((STANDBY,), []) == published_and_holds(world)

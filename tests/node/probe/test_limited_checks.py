@@ -20,7 +20,7 @@ from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening
-from tests.node.probe.virtual_time import SILENT, World, service, until
+from tests.node.probe.virtual_time import ALONE, SILENT, World, service, until
 from tests.support.probe.datagram_server import datagram_server
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
 from tests.support.probe.probers import probe_times, run_probers
@@ -147,7 +147,7 @@ def test_share_is_charged_processor_time():
 
 @pytest.mark.parametrize("is_silent", [False, True])
 def test_greedy_zone_delays_neither_administrators_nor_other_zones(is_silent):
-    world = World(service("admin", "192.0.2.1"))
+    world = World(service("admin", "192.0.2.1"), nodes=ALONE)
     other = msgspec.structs.replace(
         service("www", "192.0.2.2"), fqdn=from_text("a.test"), zone=from_text("a.test")
     )

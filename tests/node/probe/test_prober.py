@@ -17,6 +17,7 @@ from node.zone.name import from_text
 from raft.proposal import Committed, Unknown
 from tests.node.probe.faulty_servers import descriptors, eventually, listening, responds
 from tests.node.probe.virtual_time import (
+    ALONE,
     REFUSED,
     SILENT,
     UNTRIED,
@@ -31,7 +32,7 @@ from tests.support.probe.probers import probe_times, run_probers, vote_commands
 
 
 def test_probe_interval():
-    world = World(service("www", "192.0.2.1", interval_ms=2000))
+    world = World(service("www", "192.0.2.1", interval_ms=2000), nodes=ALONE)
 
     async def script(_):
         await asyncio.sleep(600)
@@ -105,7 +106,7 @@ def test_votes_have_evidence():
 
 
 def test_down_vote_follows_the_reason_but_not_each_probe():
-    world = World(service("www", "192.0.2.1", "192.0.2.2"))
+    world = World(service("www", "192.0.2.1", "192.0.2.2"), nodes=ALONE)
     world.answers["192.0.2.2"] = REFUSED
 
     def stored_evidence():
@@ -198,7 +199,7 @@ def test_vote_of_old_epoch_is_cast_again():
 def test_votes_are_batched():
     """One command has all changes within 50 ms."""
     addresses = [f"192.0.2.{number}" for number in range(1, 101)]
-    world = World(service("www", *addresses, recheck_ms=500))
+    world = World(service("www", *addresses, recheck_ms=500), nodes=ALONE)
 
     async def script(_):
         await asyncio.sleep(60)
@@ -216,7 +217,7 @@ def test_only_changed_votes_are_proposed():
         service(f"s{number}", *(f"192.0.{number}.{host}" for host in range(1, 11)), interval_ms=120_000)
         for number in range(20)
     ]
-    world = World(*services)
+    world = World(*services, nodes=ALONE)
 
     async def script(prober):
         await asyncio.sleep(100)
@@ -258,7 +259,7 @@ def test_probes_are_distributed_over_interval():
 
 
 def test_first_probe_of_long_interval():
-    world = World(service("www", "192.0.2.1", interval_ms=3_600_000, rise=1))
+    world = World(service("www", "192.0.2.1", interval_ms=3_600_000, rise=1), nodes=ALONE)
 
     async def script(_):
         begin_s = asyncio.get_running_loop().time()
@@ -272,7 +273,7 @@ def test_first_probe_of_long_interval():
 
 def test_changed_service_is_probed_at_once():
     """Unchanged endpoints keep their votes."""
-    world = World(service("www", "192.0.2.1", "192.0.2.2", interval_ms=1000))
+    world = World(service("www", "192.0.2.1", "192.0.2.2", interval_ms=1000), nodes=ALONE)
 
     async def script(_):
         await asyncio.sleep(5)
@@ -367,21 +368,21 @@ def test_same_address_in_two_services():
     assert ({"192.0.2.1": True}, {"192.0.2.1": False}) == (world.votes("a"), world.votes("b"))
 
 
-def test_non_member_does_not_vote():
+def test_non_member_neither_probes_nor_votes():
     world = World(service("www", "192.0.2.1"))
 
     async def script(prober):
         await asyncio.sleep(10)
         return prober.summary().probes
 
-    assert run_probers(world, script, "ns9") > 3
+    assert run_probers(world, script, "ns9") == 0
     assert [] == world.proposed
 
 
 def test_concurrent_probes_are_limited():
     """Late probes are counted."""
     addresses = [f"192.0.2.{number}" for number in range(1, 101)]
-    world = World(service("www", *addresses, interval_ms=1000, timeout_ms=1000))
+    world = World(service("www", *addresses, interval_ms=1000, timeout_ms=1000), nodes=ALONE)
     world.delay_s = dict.fromkeys(addresses, 0.5)
 
     async def script(prober):
@@ -400,7 +401,7 @@ def test_concurrent_probes_are_limited():
 
 
 def test_exception_in_probe_is_untried():
-    world = World(service("www", "192.0.2.1"))
+    world = World(service("www", "192.0.2.1"), nodes=ALONE)
 
     async def main():
         async def run(*_):
@@ -420,7 +421,7 @@ def test_exception_in_probe_is_untried():
 
 
 def test_untried_probe_keeps_vote():
-    world = World(service("www", "192.0.2.1", interval_ms=2000))
+    world = World(service("www", "192.0.2.1", interval_ms=2000), nodes=ALONE)
 
     async def script(_):
         await asyncio.sleep(20)
@@ -473,7 +474,7 @@ def test_late_probes_are_logged_once():
 
 def test_contrary_vote_of_other_node_triggers_probe():
     """The regular schedule does not change."""
-    world = World(service("www", "192.0.2.1", "192.0.2.2", interval_ms=60_000, fall=1, rise=1))
+    world = World(service("www", "192.0.2.1", "192.0.2.2", interval_ms=20_000, fall=1, rise=1))
 
     def cast(node, address, up):
         world.do(CastVotes(node, (HealthVote(from_text("www.example.test"), address, up),)))

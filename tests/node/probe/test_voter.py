@@ -11,7 +11,7 @@ from node.state.model.command_types import PutRRset, WithdrawVotes
 from node.state.service_explanation import explain_service
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset, rdata_from_input
-from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
+from tests.node.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
 from tests.node.state.conftest import SETTINGS
 from tests.support.probe.probers import run_probers
 from tests.support.state.signing import with_slow_key
@@ -37,7 +37,7 @@ async def until_voted_up(world, name="www", *nodes):
 @pytest.mark.parametrize("before", [UP, REFUSED])
 def test_vote_is_withdrawn_after_untried_probes(before):
     """Once for all endpoints."""
-    world = World(service("www", ONE, TWO, **OPTIONS), service("api", ONE, **OPTIONS))
+    world = World(service("www", ONE, TWO, **OPTIONS), service("api", ONE, **OPTIONS), nodes=ALONE)
     world.answers["ns1"] = before
 
     async def script(_):
@@ -145,7 +145,7 @@ def test_explain_has_isolation_as_reason():
 
 
 def test_hanging_probe_withdraws_only_its_vote():
-    world = World(service("www", ONE, TWO, **OPTIONS))
+    world = World(service("www", ONE, TWO, **OPTIONS), nodes=ALONE)
 
     async def script(prober):
         await until_voted_up(world)

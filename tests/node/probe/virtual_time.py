@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import Endpoint, Service, parse_endpoint
+from node.health.service import AUTO_RESPONSE_S, Endpoint, Service, parse_endpoint
 from node.probe import checks
 from node.probe.prober import Prober
 from node.probe.result import ProbeResult
@@ -17,6 +17,8 @@ from node.zone.name import Name, from_text
 from raft.proposal import Committed, NotCommitted, Outcome
 
 ZONE = from_text("example.test")
+ALONE = ("ns1",)
+"""The nodes of a world in which one node has all the turns."""
 UP = ProbeResult(True, 3, "HTTP 200", True)
 REFUSED = ProbeResult(False, 0, "connection refused", True)
 UNTRIED = ProbeResult(False, 0, "this node may not ping", tried=False)
@@ -124,7 +126,7 @@ class World:
         self.probers[node] = prober
         return prober
 
-    async def _probe(self, node: str, fqdn: Name, address: str, timeout_s: float) -> ProbeResult:
+    async def _probe(self, node: str, fqdn: Name, address: str, timeout_s: float | None) -> ProbeResult:
         loop = asyncio.get_running_loop()
         key = (node, fqdn, address)
         self.probed.append((loop.time(), node, fqdn, address))
@@ -134,7 +136,9 @@ class World:
         assert self.running_by_key[key] == 1, "two flights for one endpoint"
         try:
             result = self.answer(node, fqdn, address)
-            await asyncio.sleep(timeout_s if result is SILENT else self.delay_s.get(address, 0))
+            await asyncio.sleep(
+                (timeout_s or AUTO_RESPONSE_S) if result is SILENT else self.delay_s.get(address, 0)
+            )
             return result
         finally:
             self.running_by_key[key] -= 1

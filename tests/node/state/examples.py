@@ -256,7 +256,15 @@ HISTORY: tuple[Command, ...] = (
     StageImport("three", ZONE, 0, ()),
     ExpireImports((("three", 8),)),
     CastVotes("ns1", (HealthVote(WWW, "192.0.2.1", up=False, latency_ms=12, evidence="refused"),)),
-    CastVotes("ns2", (HealthVote(WWW, "192.0.2.1", up=False), HealthVote(WWW, "192.0.2.2", up=True))),
+    CastVotes(
+        "ns2",
+        (
+            HealthVote(WWW, "192.0.2.1", up=False),
+            HealthVote(
+                WWW, "192.0.2.2", up=True, accepts_connections=True, warning="certificate ends 2024-01-01"
+            ),
+        ),
+    ),
     WithdrawVotes("ns2", (WithdrawnVote(WWW, "192.0.2.2", "not tried for 7 s"),)),
     ClearVotes("ns1"),
     SetOverrides((EndpointKey(WWW, "192.0.2.3"),), "drain"),

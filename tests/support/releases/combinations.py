@@ -147,7 +147,12 @@ def record_selection() -> Recorder:
                 if name in log.state.services
                 for key, _ in log.state.services[name].endpoints
             ]
-            votes = (HealthVote(key.fqdn, key.address, chance.random() < up_share) for key in endpoints)
+            votes = (
+                HealthVote(
+                    key.fqdn, key.address, chance.random() < up_share, accepts_connections=chance.random() < 0.5
+                )
+                for key in endpoints
+            )
             log.do(CastVotes(node, tuple(votes)))
         log.try_each(*(SetOverrides((endpoint,), "drain") for endpoint in endpoints))
         drain_all = SetOverrides(tuple(endpoints), "drain")

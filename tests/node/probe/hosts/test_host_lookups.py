@@ -26,7 +26,17 @@ from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from tests.node.probe.faulty_servers import eventually, listening, responds, server_tls
-from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, ZONE, World, not_committed, service, until
+from tests.node.probe.virtual_time import (
+    ALONE,
+    REFUSED,
+    SILENT,
+    UNTRIED,
+    ZONE,
+    World,
+    not_committed,
+    service,
+    until,
+)
 from tests.support.probe.http_servers import OK, moved, recording
 from tests.support.probe.probers import probe_times, run_probers
 from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
@@ -610,7 +620,7 @@ def test_addresses_that_a_limited_client_registers_use_the_share_of_its_zone(is_
 
 
 def test_target_of_a_cname_passes_if_one_address_does():
-    world = World(service("www", LB, answer="cname"))
+    world = World(service("www", LB, answer="cname"), nodes=ALONE)
     world.answers |= {"192.0.2.1": SILENT, "2001:db8::1": UNTRIED}
 
     async def script(_):

@@ -151,7 +151,7 @@ BAD = {
     "103 without end": (
         responds_endlessly(b"", b"HTTP/1.1 103 Hints\r\nA: b\r\n\r\n"),
         {},
-        "header is longer than 64 KiB",
+        "more than 8 responses to one request",
     ),
     "never answers": (faulty_servers.never_answers, {}, "no answer within 400 ms"),
     "resets after the request": (faulty_servers.resets_after_request, {}, "connection reset"),
@@ -296,7 +296,7 @@ def test_request_headers():
         b"GET /health?a=b%20c HTTP/1.1",
         b"Host: www.example.test:%d" % received[1],
         b"Accept: */*",
-        b"Accept-Encoding: identity",
+        b"Accept-Encoding: gzip",
         b"X-Probe: qdns",
         b"user-agent: me",
         b"Connection: close",

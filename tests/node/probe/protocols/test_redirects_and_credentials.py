@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import re
 import ssl
 import threading
 from unittest.mock import Mock
@@ -23,7 +24,7 @@ from tests.node.probe.faulty_servers import listening, server_tls
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
 
 SECRETS = {"credentials": "shop", "headers": (("X-Key", "hunter2"),)}
-ADVICE = "; if it leads to another server, accept it with expect_status 307"
+ADVICE = r"; if it leads to another server, check https?://\{\}:\d+/ with expect_status 307$"
 
 
 def resources_with(authority, table=None, **options):
@@ -81,7 +82,7 @@ def test_other_failures_behind_a_redirect_get_no_advice_to_accept_it(authority):
 def test_wildcard_certificate_does_not_show_that_the_endpoint_has_a_name(authority):
     result, _ = follow(authority, "http", "https://status.example.test:{}/", name="*.example.test")
     assert not result.up
-    assert result.evidence.endswith(f"certificate has only a wildcard for status.example.test{ADVICE}")
+    assert re.search(f"certificate has only a wildcard for status.example.test{ADVICE}", result.evidence)
 
 
 def test_another_name_on_the_same_port_gets_no_secrets():
@@ -94,7 +95,7 @@ def test_another_name_on_the_same_port_gets_no_secrets():
 def test_redirect_to_another_server_fails_with_advice(authority):
     result, requests = follow(authority, "http", "https://login.test:{}/")
     assert (False, True, []) == (result.up, result.tried, requests)
-    assert result.evidence.endswith(f"then certificate is not for login.test{ADVICE}")
+    assert re.search(f"then certificate is not for login.test{ADVICE}", result.evidence)
     accepted, _ = follow(authority, "http", "https://login.test:{}/", expect_status=((307, 307),))
     assert accepted.up
 
@@ -104,9 +105,9 @@ def test_verification_does_not_depend_on_the_version_of_python(authority):
     assert ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN == context.verify_flags
 
 
-@pytest.mark.parametrize("kind", ["http", "https"])
-def test_another_port_gets_no_secrets(authority, kind):
-    result, (request,) = follow(authority, kind, kind + "://www.example.test:{}/new")
+@pytest.mark.parametrize(("kind", "scheme"), [("http", "http"), ("https", "https"), ("https", "http")])
+def test_another_port_gets_no_secrets(authority, kind, scheme):
+    result, (request,) = follow(authority, kind, scheme + "://www.example.test:{}/new")
     assert result.up
     assert b"t0ken" not in request
     assert b"hunter2" not in request
@@ -126,7 +127,13 @@ def test_another_port_gets_no_secrets(authority, kind):
             {"method": "POST", "body": "a"},
             "the body is not sent to another name",
         ),
-        ("https", "http://www.example.test:{}/", {}, "redirects from HTTPS to HTTP are not followed"),
+        (
+            "https",
+            "http://www.example.test:{}/",
+            {"method": "POST", "body": "a"},
+            "the body is not sent to another port",
+        ),
+        ("https", "http://login.test:{}/", {}, "redirects to other hosts are not followed"),
         (
             "http",
             "http://www.example.test:{}/",
@@ -144,7 +151,9 @@ def test_refused_redirects(authority, kind, target, options, reason):
     assert (False, True, []) == (result.up, result.tried, requests)
     assert result.evidence.startswith("HTTP 307 to ")
     assert f": {reason}" in result.evidence
-    assert result.evidence.endswith(ADVICE if target != "/" else "cookies, accept it with expect_status 307")
+    assert re.search(
+        ADVICE if target != "/" else ADVICE.replace("leads to another server", "needs cookies"), result.evidence
+    )
 
 
 @pytest.mark.parametrize(
@@ -202,7 +211,12 @@ def client_certificate(authority, path):
 
 @pytest.mark.parametrize(
     ("schemes", "is_offered"),
-    [(("http", "https"), True), (("https", "https"), False), (("http", "http", "https"), False)],
+    [
+        (("http", "https"), True),
+        (("https", "https"), False),
+        (("http", "http", "https"), False),
+        (("https", "http", "https"), False),
+    ],
 )
 def test_another_port_gets_no_client_certificate(authority, tmp_path, schemes, is_offered):
     resources = resources_with(authority, client_certificate(authority, tmp_path / "client.pem"))

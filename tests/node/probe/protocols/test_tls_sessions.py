@@ -15,7 +15,7 @@ from node.probe.protocols.tls import RESUMED_S_MAX
 from node.state.model.command import CastVotes, HealthVote
 from node.zone.name import from_text
 from tests.node.probe.faulty_servers import listening, read_head, server_tls
-from tests.node.probe.virtual_time import REFUSED, World, run_virtually, service, until
+from tests.node.probe.virtual_time import ALONE, REFUSED, World, run_virtually, service, until
 
 FQDN = from_text("www.example.test")
 OTHER = from_text("other.example.test")
@@ -310,7 +310,7 @@ def test_number_of_sessions_is_limited(authority, monkeypatch):
 def test_only_frequent_probes_may_resume(options, resumes):
     """And only if a vote needs several results."""
     fields = {"interval_ms": 1_000, "fall": 3, "rise": 2, **options}
-    world = World(service("web", "192.0.2.1", **fields))
+    world = World(service("web", "192.0.2.1", **fields), nodes=ALONE)
 
     async def main():
         prober = world.prober()
@@ -368,7 +368,7 @@ def test_no_resumption_for_long_after_failure():
 
 
 def test_probe_after_contrary_vote_does_not_resume():
-    world = World(service("web", "192.0.2.1", interval_ms=1_000, fall=3, rise=2))
+    world = World(service("web", "192.0.2.1", interval_ms=333, fall=3, rise=2))
 
     async def main():
         prober = world.prober()

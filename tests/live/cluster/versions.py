@@ -10,7 +10,7 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
-CANDIDATE_COMMIT = "fb1ebd38c88abcf0871178b490eb844c8d929f01"
+CANDIDATE_COMMIT = "ba380243c22835925f755397f5b1f8d2a3e2fcd0"
 """The commit that stands for 1.0.0rc2 in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1

@@ -74,8 +74,9 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     if len(location) > URL_CHARACTERS_MAX:
         raise ProbeFailed(_URL_TOO_LONG)
     check = request.check
-    host = next((value for name, value in check.headers if name.lower() == "host"), "")
-    host = quote(host, safe=_PRINTABLE)  # ``urlsplit`` would normalize other characters in quadratic time
+    host = quote(
+        _host_header(check), safe=_PRINTABLE
+    )  # ``urlsplit`` would normalize other characters in quadratic time
     try:
         origin = urlsplit(f"{check.kind}://{host or authority(request.host, check.port, _PORTS[check.kind])}")
         url = urljoin(origin.geturl() + check.path, _quote_location(location))
@@ -128,6 +129,10 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     )
 
 
+def _host_header(check: Check) -> str:
+    return next((value for name, value in check.headers if name.lower() == "host"), "")
+
+
 def _may_ask_for(next_name: str, name: str, *, is_verified: bool) -> bool:
     """Return whether the endpoint's response for another name would count.
 
@@ -176,7 +181,10 @@ def advise_acceptance(first: HttpRequest, sender: HttpRequest, status: int) -> s
     end there without reaching the application.
     """
     url = describe_location(write_check(sender.check), first.check)
-    is_same_host = sender.host in (first.host, first.host.partition(":")[0])
+    if "?" in sender.check.path:
+        url += f"?{HIDDEN}"
+    own_hosts = (first.host, _host_header(first.check))
+    is_same_host = any(sender.host in (host, host.lower().partition(":")[0]) for host in own_hosts)
     host = "" if is_same_host else f"host {sender.host} and "
     return f"check {url} with {host}expect_status {status}"
 

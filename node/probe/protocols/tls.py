@@ -158,6 +158,10 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
+    # With DHE the server chooses the modulus, and a large one costs a second. Browsers have dropped it, too.
+    context.set_ciphers(
+        ":".join(cipher["name"] for cipher in context.get_ciphers() if cipher["kea"] != "kx-dhe")
+    )
     if protocols:
         context.set_alpn_protocols(protocols)
     context.sslobject_class = _Session
@@ -165,12 +169,14 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
 
 
 def load_client_certificate(context: ssl.SSLContext, cert: Path, key: Path) -> None:
-    """Offer this certificate to servers that ask for one. Raises ``OSError``."""
+    """Offer this certificate to servers that ask for one in the handshake. Raises ``OSError``.
+
+    Like most browsers, do not allow later requests (RFC 8446 section 4.6.2): one record could ask for 900 signatures.
+    """
     try:
         load_key_pair(context, cert, key)
     except BadCertificate as error:
         raise BadCertificate(f"the client certificate cannot be used: {error}") from None
-    context.post_handshake_auth = True  # for servers that ask only at some paths (RFC 8446 section 4.6.2)
 
 
 def _has_trust_store(context: ssl.SSLContext) -> bool:

@@ -11,6 +11,7 @@ from node.health.terms import EVIDENCE_CHARACTERS_MAX, RATE_LIMITED
 from node.probe import checks
 from node.probe.checks import ProbeResources, run
 from node.probe.protocols import datagram, tcp
+from node.probe.protocols.http_request import HttpRequest, advise_acceptance, follow_redirect
 from node.probe.result import ProbeFailed, Progress
 from tests.node.probe.faulty_servers import (
     PATIENCE_S,
@@ -154,7 +155,7 @@ def test_redirect_through_http_and_back(authority):
         ),
         ("/", {"/": "http://www.example.test:{plain}/"}, "/ with expect_status 307"),
         ("/t0ken", {"/t0ken": "http://login.test/"}, "/(hidden) with expect_status 307"),
-        ("/?key=t0ken", {"/?key=t0ken": "http://login.test/"}, "/ with expect_status 307"),
+        ("/?key=t0ken", {"/?key=t0ken": "http://login.test/"}, "/?(hidden) with expect_status 307"),
     ],
     ids=["login", "later", "long", "other name", "loop", "secret path", "secret query"],
 )
@@ -163,6 +164,12 @@ def test_advice_names_the_url_of_the_application_and_no_secret(authority, path, 
     assert result.evidence.endswith(f", check https://{{}}:{port}{advice}")
     assert len(result.evidence) <= EVIDENCE_CHARACTERS_MAX
     assert "t0ken" not in result.evidence
+
+
+def test_advice_does_not_show_a_host_header():
+    first = HttpRequest(Check("http", 80, headers=(("Host", "S3cret.internal"),)), "www.example.test")
+    sender = follow_redirect(first, 302, "https://192.0.2.1:8443/", "192.0.2.1")
+    assert advise_acceptance(first, sender, 302) == "check https://{}:8443/ with expect_status 302"
 
 
 # --- hostile servers ------------------------------------------------------------------------------
@@ -211,6 +218,17 @@ def test_flood_of_session_tickets_is_limited(authority):
             )
 
     assert asyncio.run(main()).evidence == "more than 256 KiB of TLS messages without data"
+
+
+@pytest.mark.parametrize("verify", [False, True])
+def test_server_cannot_choose_expensive_cryptography(authority, tmp_path, verify):
+    path = tmp_path / "client.pem"
+    authority.issue_cert("probe.test").private_key_and_cert_chain_pem.write_to_path(path)
+    context = checks.make_context(verify=verify, ca_file=authority.path)
+    checks.load_client_certificate(context, path, path)
+    assert not context.post_handshake_auth
+    assert {cipher["kea"] for cipher in context.get_ciphers()} >= {"kx-ecdhe"}
+    assert "kx-dhe" not in {cipher["kea"] for cipher in context.get_ciphers()}
 
 
 def test_stream_of_stray_datagrams_ends():

@@ -47,6 +47,7 @@ def select(
     new: Collection[str] = (),
     hosts: Mapping[str, str] = MappingProxyType({}),
     accepting: Collection[str] = (),
+    unproven: Collection[str] = (),
 ) -> Selection:
     """Choose the endpoints to publish from verdicts and overrides, both by address.
 
@@ -56,7 +57,7 @@ def select(
       left out and in no count.
     - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
     - If none is up, fail-open prefers the endpoints in ``accepting``, which still accept connections. A standby
-      among them counts only if it is in ``last``.
+      among them counts only if it has taken over: it is in ``last``, and not in ``unproven``.
     - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
     - Endpoints on hold are left out while enough others are up.
     - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
@@ -69,7 +70,8 @@ def select(
     """
     families = split_families(service)
     selections = [
-        _select(part, verdicts, overrides, last, holds, empty, new, hosts, accepting) for part in families
+        _select(part, verdicts, overrides, last, holds, empty, new, hosts, accepting, unproven)
+        for part in families
     ]
     if any(selection.down < selection.counted for selection in selections):
         # A family without endpoints is not down: its fallback waits until the other family needs one too.
@@ -123,6 +125,7 @@ def _select(
     new: Collection[str],
     hosts: Mapping[str, str],
     accepting: Collection[str],
+    unproven: Collection[str],
 ) -> Selection:
     withdrawn = {
         address: WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
@@ -163,9 +166,11 @@ def _select(
     # A share, as in rrdnsd, says that a few endpoints could not carry the load, so it keeps all.
     if fail_open and not ready and service.fail_open.unit == "endpoints":
         # A standby that fails its check may refuse on purpose, like a read-only copy. It must not be promoted.
-        in_use = {*published, *last}.intersection(accepting)
-        if preferred := tuple(endpoint for endpoint in eligible if endpoint.key in in_use):
-            withdrawn.update(dict.fromkeys(set(published) - in_use, "down"))
+        in_use = _find_equals(eligible, published) | set(last).difference(unproven)
+        if preferred := tuple(
+            endpoint for endpoint in eligible if endpoint.key in in_use and endpoint.key in accepting
+        ):
+            withdrawn.update(dict.fromkeys(set(published).difference(accepting), "down"))
             published = _without_standbys(service, preferred, ready, hosts, down)
     # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
     fail_open = fail_open and not down.isdisjoint(published)
@@ -197,6 +202,19 @@ def _without_standbys(
         chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
     chosen = _apply_zero_weights(service, chosen, ready)
     return tuple(endpoint.key for endpoint in _limit_answers(service, chosen, hosts, down))
+
+
+def _find_equals(eligible: tuple[Endpoint, ...], published: tuple[str, ...]) -> set[str]:
+    """Return the published endpoints, and those that only ``max_answers`` leaves out. The others are standbys."""
+    keys = set(published)
+    kept = [endpoint for endpoint in eligible if endpoint.key in keys]
+    worst_priority = max(endpoint.priority for endpoint in kept)
+    weight_min = 1 if all(endpoint.weight for endpoint in kept) else 0
+    return {
+        endpoint.key
+        for endpoint in eligible
+        if endpoint.priority <= worst_priority and endpoint.weight >= weight_min
+    }
 
 
 def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str, str]) -> bool:

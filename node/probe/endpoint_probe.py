@@ -112,6 +112,12 @@ class EndpointProbe:
     streak: ProbeStreak = field(default_factory=ProbeStreak)
     connection_streak: ProbeStreak = field(default_factory=ProbeStreak)
     """Like ``streak``, for whether the endpoint accepts connections."""
+    accepts_connections: bool = False
+    """Whether this node's vote is "down", but says that the endpoint accepts connections."""
+    refusing_until_s: float = 0.0
+    """``accepts_connections`` stays false at least until this time, unless the vote changes."""
+    refusals: int = 0
+    """How often the endpoint has stopped accepting connections since the vote changed."""
     last: ProbeResult | None = None
     down_since_s: float = 0.0
     """Time at which this node's vote became "down"."""
@@ -169,15 +175,10 @@ class EndpointProbe:
         )
         self.resumed_failures += 1
 
-    @property
-    def accepts_connections(self) -> bool:
-        """Whether the endpoint accepts this node's connections. Like the vote, this changes after ``rise`` or ``fall``."""
-        return self.connection_streak.vote is True
-
     def count_result(self, result: ProbeResult, now_s: float) -> None:
         """Update the vote from the result of a probe that ran."""
         config = self.config
-        vote_before, accepted_before = self.streak.vote, self.accepts_connections
+        vote_before = self.streak.vote
         self.streak = update_streak(self.streak, result.up, config.rise, config.fall)
         self.connection_streak = update_streak(
             self.connection_streak, result.connected, config.rise, config.fall
@@ -185,14 +186,31 @@ class EndpointProbe:
 
         if self.streak.vote != vote_before:
             self.reported, self.reported_until_s, self.report_changes = result, now_s, 0
+            self.accepts_connections, self.refusing_until_s, self.refusals = False, now_s, 0
             self.is_replicated = False
         elif result.up is vote_before and self._has_news(result) and now_s >= self.reported_until_s:
             self.reported = result
             self.reported_until_s = now_s + _EVIDENCE_KEPT_S * 2 ** min(self.report_changes, _DOUBLINGS_MAX)
             self.report_changes += 1
             self.is_replicated = False
-        if self.accepts_connections != accepted_before:
-            self.is_replicated = False
+        if self.streak.vote is False:
+            self._update_acceptance(result, now_s)
+
+    def _update_acceptance(self, result: ProbeResult, now_s: float) -> None:
+        """Let a down vote say whether the endpoint accepts connections.
+
+        A server that keeps crashing must not change the answer, or cause log entries, for weeks. So from its second
+        crash on, it counts as refusing for a time that doubles.
+        """
+        streak_vote = self.connection_streak.vote
+        accepts = result.connected if streak_vote is None else streak_vote
+        if accepts == self.accepts_connections or (accepts and now_s < self.refusing_until_s):
+            return
+        if not accepts:
+            self.refusing_until_s = now_s + _EVIDENCE_KEPT_S * (2 ** min(self.refusals, _DOUBLINGS_MAX) - 1)
+            self.refusals += 1
+        self.accepts_connections = accepts
+        self.is_replicated = False
 
     def _has_news(self, result: ProbeResult) -> bool:
         """Return whether a result that agrees with the vote is worth a log entry.
@@ -216,7 +234,9 @@ class EndpointProbe:
         last = self.last
         if last is None or not last.tried:
             return False
-        return wants_recheck(self.streak, last.up) or last.connected != self.accepts_connections
+        if self.streak.vote is False and wants_recheck(self.connection_streak, last.connected):
+            return True
+        return wants_recheck(self.streak, last.up)
 
     def require_full_handshakes(self, now_s: float) -> None:
         """Use full handshakes until stored sessions have expired, because another node votes otherwise."""

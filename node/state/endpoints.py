@@ -164,26 +164,19 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
         if key in verdicts and (host.is_empty if service.answer == "cname" else not host.addresses)
     ]
     accepting = _find_accepting(stored) if "down" in verdicts.values() else ()
-    selection = select(service, verdicts, overrides, stored.published, holds, empty, new, hosts, accepting)
+    selection = select(
+        service, verdicts, overrides, stored.published, holds, empty, new, hosts, accepting, stored.unproven
+    )
     if part is not None or not has_address_rows(stored):
         return selection
     return _with_host_names(stored, selection, overrides)
 
 
 def _find_accepting(stored: ServiceState) -> set[str]:
-    """Return the rows that accept the connections of at least half of the nodes that vote on them."""
-    accepting = set()
-    for key, state in stored.endpoints:
-        count = sum(vote.accepts_connections for _, vote in state.votes)
-        if key in stored.frozen_verdicts:  # during maintenance, probes must not change the answer
-            is_accepting = key in stored.published
-        elif state.votes:
-            is_accepting = 2 * count >= len(state.votes)
-        else:  # with a ``probe_address``, the votes are on the host name, whose row comes first
-            is_accepting = state.host in accepting
-        if is_accepting:
-            accepting.add(key)
-    return accepting
+    """Return the rows that are down but accept connections. During maintenance, probes must not change the answer."""
+    accepting = {key for key, state in stored.endpoints if state.accepts_connections}
+    frozen = stored.frozen_verdicts.keys()
+    return (accepting - frozen) | (frozen & stored.published)
 
 
 def _shared_addresses(stored: ServiceState, endpoint: Endpoint, selected: Iterable[Endpoint]) -> list[str]:

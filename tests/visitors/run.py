@@ -163,7 +163,9 @@ class Run:
                     [key] if is_address(key) else self._observer.oracle.resolve(key)
                 )
                 if is_up != target.is_up:
-                    accepts = is_up or key.endswith(("1", "3", "5"))  # these answer 503, and others are gone
+                    accepts = not is_up and key.endswith(
+                        ("1", "3", "5")
+                    )  # these answer 503, and others are gone
                     changes.append(
                         (target, HealthVote(from_text(name), key, is_up, accepts_connections=accepts))
                     )

@@ -220,10 +220,11 @@ def evaluate_service(
         after = _update_verdicts(draft, service_state)
     if after.is_in_maintenance or after.frozen_verdicts:
         after = msgspec.structs.replace(after, frozen_verdicts=_freeze_verdicts(after))
-    selection = current_selection(_without_unproven(service_state, after))
+    selection = current_selection(after)
     after = msgspec.structs.replace(
         after,
         published=selection.published,
+        unproven=_find_unproven(after, set(selection.published)),
         fail_open=selection.fail_open,
         is_unsettled=after.is_unsettled if after.is_in_maintenance else _is_unsettled(after),
         # The service is down if at least one endpoint counts and all that count are down.
@@ -244,17 +245,16 @@ def evaluate_service(
         write_rrsets(draft, after)
 
 
-def _without_unproven(before: ServiceState, after: ServiceState) -> ServiceState:
-    """Return the service as if the endpoints without a verdict had not been published.
+def _find_unproven(service_state: ServiceState, published: Collection[str]) -> tuple[str, ...]:
+    """Return ``ServiceState.unproven`` for a new selection.
 
-    A standby is published before its first verdict if the primary is voted down a moment earlier. If it then fails
-    its check, it has never taken over, and fail-open must not keep it. Only a ``when_down`` needs the real addresses.
+    For example, a standby is published before its first verdict if the primary is voted down a moment earlier.
     """
-    unproven = {key for key, state in before.endpoints if state.verdict == "undecided"}
-    if not unproven or after.service.when_down != "auto":
-        return after
-    return msgspec.structs.replace(
-        after, published=tuple(key for key in after.published if key not in unproven)
+    proven = set(service_state.published).difference(service_state.unproven)
+    return tuple(
+        key
+        for key, state in service_state.endpoints
+        if state.verdict != "up" and key in published and key not in proven
     )
 
 
@@ -359,10 +359,17 @@ def _update_verdicts(draft: Draft, service_state: ServiceState) -> ServiceState:
         if key in addresses and is_checked_by_address(service_state.service, endpoint):
             _update_host_verdicts(draft, service_state, key, addresses[key], states, sites)
             continue
-        state = states[key] = _update_verdict(draft, service_state, endpoint, states[key], sites)
+        state = states[key] = _with_acceptance(
+            _update_verdict(draft, service_state, endpoint, states[key], sites)
+        )
         for address in addresses.get(key, ()):
             states[address.key] = EndpointState(
-                verdict=state.verdict, index=state.index, at_ms=state.at_ms, is_new=state.is_new, host=key
+                verdict=state.verdict,
+                index=state.index,
+                at_ms=state.at_ms,
+                is_new=state.is_new,
+                host=key,
+                accepts_connections=state.accepts_connections,
             )
     return msgspec.structs.replace(service_state, endpoints=tuple(states.items()))
 
@@ -383,7 +390,7 @@ def _update_host_verdicts(
     # A name that comes back with other addresses must not get round ``failback``.
     must_wait = has_failed and service.failback.kind != "auto" and name not in service_state.published
     for address in addresses:
-        state = _update_verdict(draft, service_state, address, states[address.key], sites)
+        state = _with_acceptance(_update_verdict(draft, service_state, address, states[address.key], sites))
         if must_wait and states[address.key].is_new and not state.is_new:
             hold = Hold("failback", draft.index, draft.entry.at_ms)
             _report_hold(draft, service, address.key, hold)
@@ -458,6 +465,21 @@ def _update_verdict(
     if is_blind or state.is_blind:
         return after
     return _update_hold(draft, service_state, endpoint.key, after)
+
+
+def _with_acceptance(state: EndpointState) -> EndpointState:
+    """Return an endpoint with the ``accepts_connections`` that follows from its verdict and its votes."""
+    if state.verdict != "down":
+        accepts = False
+    elif said := [vote.accepts_connections for _, vote in state.votes if not vote.up]:
+        accepts = 2 * said.count(True) >= len(said)
+    else:
+        return state
+    return (
+        state
+        if accepts == state.accepts_connections
+        else msgspec.structs.replace(state, accepts_connections=accepts)
+    )
 
 
 def _is_blind(

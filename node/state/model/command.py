@@ -352,7 +352,7 @@ class HealthVote(msgspec.Struct, frozen=True, omit_defaults=True):
     if_undrained_index: int | None = None
     """A condition: the ``EndpointState.undrained_index`` when the probes began. Otherwise the vote is void."""
     accepts_connections: bool = False
-    """Whether the endpoint accepts the node's TCP connections, even if it fails the check."""
+    """For a down vote: the endpoint fails the check, but accepts the node's TCP connections."""
     warning: str = ""
     """That the endpoint's certificate expires within the check's ``warn_expiry``; empty if it does not."""
 

@@ -72,6 +72,7 @@ class Player(TimedState):
         result = self.try_(command, allow_empty=allow_empty).result
         assert self._is_refused == isinstance(result, Refused), result
         if WWW in self.state.services:
+            assert current_selection(self.known).published == self.known.published
             told = {each.address for each in self.explanations() if each.published}
             assert told == set(self.known.published) & {address for address, _ in self.known.endpoints}
 
@@ -118,7 +119,7 @@ class Player(TimedState):
         """``vote n1 ab down``: in one entry. ``busy`` is down, but accepts connections."""
         assert word in ("up", "down", "busy")
         votes = tuple(
-            HealthVote(WWW, LETTERS[letter], word == "up", accepts_connections=word != "down")
+            HealthVote(WWW, LETTERS[letter], word == "up", accepts_connections=word == "busy")
             for letter in letters
         )
         self.do(CastVotes(node, votes))

@@ -174,3 +174,23 @@ def test_up_vote_follows_rate_limits_and_warnings_but_no_other_evidence():
 
     run_probers(world, script)
     assert len(world.proposed) == 5
+
+
+def test_first_down_vote_knows_of_connections_before_rise_probes():
+    world = World(service("www", ONE, rise=5), nodes=("ns1",))
+    world.answers[ONE] = BUSY
+    run_probers(world, lambda _: asyncio.sleep(20))
+    assert [vote.accepts_connections for command in vote_commands(world) for vote in command.votes] == [True]
+
+
+@pytest.mark.parametrize("up", [False, True])
+def test_server_that_keeps_crashing_causes_few_log_entries(up):
+    world = World(service("www", ONE), nodes=("ns1",))
+
+    async def script(_):
+        for number in range(180):
+            world.answers[ONE] = ProbeResult(up, 1, "the same", True, connected=number % 2 == 0)
+            await asyncio.sleep(10)
+
+    run_probers(world, script)
+    assert 1 <= len(world.proposed) <= (1 if up else 15)

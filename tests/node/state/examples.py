@@ -260,9 +260,7 @@ HISTORY: tuple[Command, ...] = (
         "ns2",
         (
             HealthVote(WWW, "192.0.2.1", up=False),
-            HealthVote(
-                WWW, "192.0.2.2", up=True, accepts_connections=True, warning="certificate ends 2024-01-01"
-            ),
+            HealthVote(WWW, "192.0.2.2", up=True, warning="certificate ends 2024-01-01"),
         ),
     ),
     WithdrawVotes("ns2", (WithdrawnVote(WWW, "192.0.2.2", "not tried for 7 s"),)),

@@ -6,10 +6,11 @@ WORKERS ?= auto
 PYTEST_ARGS ?=
 MARKERS ?= not live
 DIST ?= dist
+NEW_PYTHON ?= /usr/bin/python3
 # Keep compiled modules: without them each start of a node takes a second longer.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: check fmt lint types arrows docs test test-all durations check-python check-live check-deploy faults soak sim fuzz native openapi bench run lock dist clean
+.PHONY: check fmt lint types arrows docs test test-all durations check-readme check-live check-deploy faults soak sim fuzz native openapi bench run lock dist clean
 
 check: lint  ## what must pass before each commit
 	$(MAKE) --no-print-directory -j3 types arrows docs test-all
@@ -42,13 +43,8 @@ test-all:  ## the slow tests too, but not the live ones
 durations:  ## measure again which tests are slow
 	$(PYTEST) --record-durations
 
-# What differs most between versions of Python: the state machine, parsers, annotations, asyncio and the start of a node.
-PYTHON_TESTS = tests/releases $(addprefix tests/node/,zone health config daemon metrics test_*.py state/test_same_on_all_nodes.py \
-    state/test_command.py state/test_snapshot.py api/test_kinds.py cli/test_kinds.py) tests/raft/storage/test_journal.py \
-    tests/raft/network/test_secret.py
-
-check-python:  ## a part of the fast tests, for a further interpreter: make check-python PYTHON=python3.15
-	$(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal $(PYTEST_ARGS) $(PYTHON_TESTS)
+check-readme:  ## the README's commands for the demo and the tests, as a new user runs them (as root): NEW_PYTHON=python3.15
+	$(PYTHON) -m scripts.check_readme $(NEW_PYTHON)
 
 LIVE = tests
 

@@ -2,25 +2,32 @@
 
 ``make dist`` builds it. The environment runs with /usr/bin/python3, which may be any of ``PYTHONS``. They share one
 folder of libraries: the file name of a compiled module says which Python it is for (PEP 3149), and the rest is equal.
-The build runs none of these modules, so it needs neither those interpreters nor a machine of the package's kind.
+The build runs none of these modules, so it needs no machine of the package's kind. Of the interpreters, it needs only
+``COMPILED_PYTHON``, for its headers.
 """
 
 import gzip
 import hashlib
 import os
+import platform
 import re
 import shutil
 import subprocess
 import sys
 import tomllib
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
+
+from scripts.build_native import compiler, cross_compiler
 
 ROOT = Path(__file__).resolve().parent.parent
 HOME = "usr/lib/quorumdns"
 LIBRARIES = f"{HOME}/lib/python3/site-packages"
-PYTHONS = ("3.11", "3.12", "3.13")
-"""The versions of Debian 12, Ubuntu 24.04 and Debian 13. Each compiled library must have a wheel for each of them."""
+PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+"""The versions of Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 26.04."""
+COMPILED_PYTHON = "3.14"
+"""Each compiled library must have a wheel for each Python. Only immutables has none for this one, so it is compiled here."""
 GLIBC = "2.34"
 """The libraries may need this version of the C library, but no later one."""
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -50,7 +57,9 @@ def build_package(wheel: Path, work: Path) -> Path:
     if machine is None:
         sys.exit("the Debian package is only for x86-64 and aarch64; on this machine, run: pip install .")
     stage = work / "stage"
-    for python in PYTHONS:
+    headers = find_headers()
+    pythons = PYTHONS if headers else PYTHONS[:-1]
+    for python in pythons:
         install_libraries(
             work / python,
             f"--python-version={python}",
@@ -58,15 +67,18 @@ def build_package(wheel: Path, work: Path) -> Path:
             # A library would be compiled for the Python of the build. PySyncObj has no wheel, but also no C.
             "--only-binary=:all:",
             "--no-binary=pysyncobj",
+            without="immutables" if python == COMPILED_PYTHON else "",
         )
         merge_libraries(work / python, stage / LIBRARIES)
+    if headers:
+        compile_immutables(work / "immutables", headers, machine, stage / LIBRARIES)
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(stage / LIBRARIES)
-    create_environment(stage / HOME)
+    create_environment(stage / HOME, pythons)
     copy(stage)
     install_libraries(work / "host")
     documents(stage, work / "host")
-    control(stage, ARCHITECTURES[machine])
+    control(stage, ARCHITECTURES[machine], pythons)
     version = debian_version(project()["version"])
     package = work / f"quorumdns_{version}_{ARCHITECTURES[machine]}.deb"
     settle(stage)
@@ -74,11 +86,65 @@ def build_package(wheel: Path, work: Path) -> Path:
     return package
 
 
-def install_libraries(folder: Path, *options: str) -> None:
+def install_libraries(folder: Path, *options: str, without: str = "") -> None:
     """Install the locked libraries. Unlike pip, uv evaluates the lock's markers for the Python that it is told."""
     uv = (sys.executable, "-m", "uv", "pip", "install", f"--python={sys.executable}", "--no-build-isolation")
-    lock = ("--no-deps", "--require-hashes", "-r", str(ROOT / "requirements/runtime.txt"))
-    run(*uv, *lock, f"--target={folder}", *options)
+    lock = write_lock(folder, lambda name: name != without)
+    run(*uv, "--no-deps", "--require-hashes", "-r", str(lock), f"--target={folder}", *options)
+
+
+def write_lock(folder: Path, is_wanted: Callable[[str], bool]) -> Path:
+    """Write beside a folder the entries of the lock file whose libraries are wanted, and return that file."""
+    entries = re.split(r"\n(?=\w)", (ROOT / "requirements/runtime.txt").read_text())
+    lock = folder.with_name(f"{folder.name}.txt")
+    lock.parent.mkdir(parents=True, exist_ok=True)
+    lock.write_text("".join(f"{entry}\n" for entry in entries if is_wanted(entry.partition("==")[0])))
+    return lock
+
+
+def find_headers() -> Path | None:
+    """Return the folder with the headers of ``COMPILED_PYTHON``. Without them, say what the package will lack."""
+    if python := shutil.which(f"python{COMPILED_PYTHON}"):
+        folder = Path(run(python, "-c", "import sysconfig; print(sysconfig.get_path('include'))").strip())
+        if (folder / "Python.h").exists():
+            return folder
+    print(
+        f"the package is not for Ubuntu 26.04: that needs python{COMPILED_PYTHON} and its headers",
+        file=sys.stderr,
+    )
+    return None
+
+
+def compile_immutables(work: Path, headers: Path, machine: str, libraries: Path) -> None:
+    """Add the compiled module of immutables for ``COMPILED_PYTHON``. Its other files come with the other wheels."""
+    lock = write_lock(work, lambda name: name == "immutables")
+    download = (
+        sys.executable,
+        "-m",
+        "pip",
+        "download",
+        "--no-deps",
+        "--no-binary=:all:",
+        "--no-build-isolation",
+    )
+    run(*download, "--require-hashes", "-r", str(lock), f"--dest={work}")
+    (archive,) = work.iterdir()
+    run("tar", "--extract", "--strip-components=1", f"--file={archive}", cwd=work)
+
+    module = libraries / f"immutables/_map.cpython-{COMPILED_PYTHON.replace('.', '')}-{machine}-linux-gnu.so"
+    command = compiler() if machine == platform.machine() else [cross_compiler(machine)]
+    options = (
+        "-shared",
+        "-fPIC",
+        "-s",
+        "-O2",
+        "-DNDEBUG",
+        "-std=c99",
+        "-fsigned-char",
+        "-fwrapv",
+        f"-I{headers}",
+    )
+    run(*command, *options, "immutables/_map.c", "-o", str(module), cwd=work)
 
 
 def merge_libraries(source: Path, target: Path) -> None:
@@ -95,15 +161,15 @@ def merge_libraries(source: Path, target: Path) -> None:
             sys.exit(f"{name} differs between versions of Python; lock another version of its library")
 
 
-def create_environment(home: Path) -> None:
+def create_environment(home: Path, pythons: tuple[str, ...] = PYTHONS) -> None:
     """Write a virtual environment (PEP 405). That of ``venv`` would be tied to one version of Python."""
     (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
-    for python in PYTHONS:
+    for python in pythons:
         (home / f"lib/python{python}").symlink_to("python3")
     (home / "bin").mkdir()
     (home / "bin/python3").symlink_to("/usr/bin/python3")
     (home / "bin/qdns").write_text(
-        fill_template("qdns.in", OLDEST_PYTHON=PYTHONS[0], NEWEST_PYTHON=PYTHONS[-1])
+        fill_template("qdns.in", OLDEST_PYTHON=pythons[0], NEWEST_PYTHON=pythons[-1])
     )
     (home / "bin/qdns").chmod(0o755)
 
@@ -137,11 +203,11 @@ def documents(stage: Path, host_libraries: Path) -> None:
         (stage / target).write_bytes(gzip.compress(text.encode(), mtime=0))
 
 
-def control(stage: Path, architecture: str) -> None:
+def control(stage: Path, architecture: str, pythons: tuple[str, ...]) -> None:
     """Write the control files for dpkg."""
     folder = stage / "DEBIAN"
     folder.mkdir()
-    major, minor = PYTHONS[-1].split(".")
+    major, minor = pythons[-1].split(".")
     size_bytes = sum(
         file.stat().st_size for file in stage.rglob("*") if file.is_file() and not file.is_symlink()
     )
@@ -150,7 +216,7 @@ def control(stage: Path, architecture: str) -> None:
         VERSION=debian_version(project()["version"]),
         ARCHITECTURE=architecture,
         SIZE=str(size_bytes // 1024),
-        PYTHON=f"python3 (>= {PYTHONS[0]}), python3 (<< {major}.{int(minor) + 1}~)",
+        PYTHON=f"python3 (>= {pythons[0]}), python3 (<< {major}.{int(minor) + 1}~)",
         GLIBC=GLIBC,
     )
     (folder / "control").write_text(text)

@@ -67,18 +67,14 @@ def pytest_collection():
         gc.enable()
 
 
-class _NodeLoopPolicy(asyncio.DefaultEventLoopPolicy):
-    def new_event_loop(self) -> asyncio.AbstractEventLoop:
-        return EventLoop()
-
-
 @pytest.fixture(autouse=True)
 def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
     """Make ``asyncio.run`` use it. Live tests start real nodes, and their clients keep asyncio's loop."""
-    if request.node.get_closest_marker("live") is None:
-        asyncio.set_event_loop_policy(_NodeLoopPolicy())
-    yield
-    asyncio.set_event_loop_policy(None)
+    with pytest.MonkeyPatch.context() as patch:  # a test may undo its own ``monkeypatch``
+        if request.node.get_closest_marker("live") is None:
+            patch.setattr(asyncio, "new_event_loop", EventLoop)
+            patch.setattr(asyncio.events, "new_event_loop", EventLoop)
+        yield
 
 
 @pytest.fixture(scope="session", autouse=True)

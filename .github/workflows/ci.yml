@@ -56,6 +56,8 @@ jobs:
         run: |
           python3 -m venv .venv
           .venv/bin/pip install -r requirements/build.txt
+          .venv/bin/uv python install 3.14
+          export PATH="$PATH:$HOME/.local/bin"
           SOURCE_DATE_EPOCH="$(git log -1 --format=%ct)" make dist PYTHON=.venv/bin/python
       - name: Check that the tag names this version
         run: ls "dist/quorumdns-${GITHUB_REF_NAME#v}.tar.gz"

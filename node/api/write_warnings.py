@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.fail_open import write_fail_open
+from node.health.terms import PUBLISHED_UNCHECKED
 from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
@@ -141,7 +142,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         elif event.kind == "endpoint.drained" and "site" in event.data:
             drained.append(f"{service.removesuffix('.')}/{event.data['endpoint']}")
     if unchecked:
-        yield f"{format_some(list(dict.fromkeys(unchecked)))}: endpoints are published unchecked until their first verdict"
+        yield f"{format_some(list(dict.fromkeys(unchecked)))}: {PUBLISHED_UNCHECKED}"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"
 

@@ -4,6 +4,7 @@ from node.cli.api_address import segment
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
+from node.health.terms import PUBLISHED_UNCHECKED
 from node.responses.probes import ServiceTestRow
 from node.util.progress import show_progress
 
@@ -41,6 +42,8 @@ def show_first_results(session: Session, fqdn: str, *, must_pass: bool = False) 
             nodes_by_result.setdefault(result, []).append(node.name)
     for result, nodes in sorted(nodes_by_result.items()):
         session.remark(f"  {result} ({', '.join(nodes)})")
+    if nodes_by_result:
+        session.warnings[:] = [text for text in session.warnings if not text.endswith(PUBLISHED_UNCHECKED)]
     results = {probe.result for node in test.nodes for probe in node.probes}
     if must_pass and "down" in results and "up" not in results:
         message = f"the change is saved, but the check fails on all endpoints of {fqdn}"

@@ -106,6 +106,11 @@ def is_about(event: EventRow, fqdn: str) -> bool:
     return event.data.get("service", "").rstrip(".") == fqdn.rstrip(".").lower()
 
 
+def is_shown(event: EventRow, *, with_votes: bool) -> bool:
+    """Return whether to list an event. Each verdict comes with a vote of every node, which would hide the rest."""
+    return with_votes or event.kind != "vote.cast"
+
+
 def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[EventRow], out: Printer) -> None:
     """Print a service with its endpoints, votes and recent events."""
     definition = decode(ServiceKeys, service.definition)
@@ -123,10 +128,7 @@ def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Even
     for line in map(out.commands, settings(service, definition)):
         out.line(line)
     out.line()
-    is_kept = partial(_is_kept, service, definition, nodes)
-    out.table(service.endpoints, _endpoint_columns(nodes, is_kept))
-    if any(is_kept(endpoint) and not endpoint.override for endpoint in service.endpoints):
-        out.line(f"kept = {VERDICT_KEPT}")
+    show_votes(service, nodes, out)
     for line in (
         *override_lines(service),
         *_presence_lines(service),
@@ -143,6 +145,14 @@ def show(service: ServiceRow, nodes: Sequence[NodeStatus], events: Sequence[Even
         out.line()
         out.heading("Events")
         out.table(events, event_columns(is_brief=True))
+
+
+def show_votes(service: ServiceRow, nodes: Sequence[NodeStatus], out: Printer) -> None:
+    """Print the table of the endpoints, with the vote of each of these nodes."""
+    is_kept = partial(_is_kept, service, decode(ServiceKeys, service.definition), nodes)
+    out.table(service.endpoints, _endpoint_columns(nodes, is_kept))
+    if any(is_kept(endpoint) and not endpoint.override for endpoint in service.endpoints):
+        out.line(f"kept = {VERDICT_KEPT}")
 
 
 def host_lines(service: ServiceRow) -> list[str]:

@@ -2,7 +2,8 @@
 
 import shlex
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import MappingProxyType
 
 from node.cli.decoding import decode
 from node.cli.output import Column, Printer, age_column, field_column, or_dash, state_column
@@ -40,6 +41,7 @@ PUSH_STATES: dict[str, str] = {
     "idle": "-",
     "paused": "! paused",
 }
+_NO_PIDS: Mapping[str, int] = MappingProxyType({})
 _PUSH_ORDER = ("failing", "paused", "behind", "synced")
 """The states of a push target, the worst first."""
 
@@ -110,13 +112,15 @@ def _milliseconds(title: str, duration_ms: Callable[[NodeStatus], float | None])
     return Column(title, text, right=True, raw=duration_ms)
 
 
-def node_columns(own: str) -> tuple[Column[NodeStatus], ...]:
-    """Return the columns of the nodes; the node that answered, ``own``, gets a star."""
+def node_columns(own: str, pids: Mapping[str, int] = _NO_PIDS) -> tuple[Column[NodeStatus], ...]:
+    """Return the columns of the nodes; the node that answered, ``own``, gets a star. ``pids`` are by name."""
+    pid_column: Column[NodeStatus] = field_column("PID", lambda row: pids.get(row.name), right=True)
     return (
         Column("NODE", lambda row: f"{row.name} *" if row.name == own else row.name),
         field_column("SITE", lambda row: row.site),
         Column("ROLE", _role, raw=lambda row: row.role),
         state_column(NODE_STATES, lambda row: row.state),
+        *([pid_column] if pids else []),
         _raft_number("TERM", lambda row: row.term),
         _raft_number("COMMIT", lambda row: row.commit_index),
         _raft_number("APPLIED", lambda row: row.applied_index),
@@ -235,11 +239,13 @@ def problem_lines(problems: Iterable[StatusProblem], out: Printer) -> list[str]:
     return lines
 
 
-def show(status: ClusterStatus, out: Printer, *, has_details: bool = True) -> None:
+def show(
+    status: ClusterStatus, out: Printer, *, has_details: bool = True, pids: Mapping[str, int] = _NO_PIDS
+) -> None:
     """Print one sentence and the problems; the details are the tables of nodes and services."""
     out.heading(headline(status))
     if has_details:
-        _show_details(status, out)
+        _show_details(status, out, pids)
     if status.problems:
         out.line()
         out.heading("# Problems")
@@ -247,17 +253,17 @@ def show(status: ClusterStatus, out: Printer, *, has_details: bool = True) -> No
             out.line(line)
 
 
-def _show_details(status: ClusterStatus, out: Printer) -> None:
+def _show_details(status: ClusterStatus, out: Printer, pids: Mapping[str, int]) -> None:
     leader = f"Leader {status.leader}" if status.leader else "No leader"
     position = f", term {status.term}, commit index {grouped(status.commit_index)}"
     out.line(leader + position if out.format == "wide" else leader)
     out.line()
     others, replicas = split_replicas(status.nodes)
     if len(replicas) <= REPLICA_ROWS_MAX:
-        out.table(status.nodes, node_columns(status.node))
+        out.table(status.nodes, node_columns(status.node, pids))
     else:
         own = [node for node in replicas if node.name == status.node]
-        out.table([*others, *own], node_columns(status.node))
+        out.table([*others, *own], node_columns(status.node, pids))
         out.line(f"{_replica_summary(replicas)}  -> {out.commands('qdns node list')}")
     if len(status.nodes) > 1:
         out.line(f"* as seen by {status.node}; --api URL asks another node")

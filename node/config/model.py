@@ -37,6 +37,8 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A
 
 NodeSource = Literal["flag", "environment", "file", "address", "data", "only", "unknown"]
+LOCAL_SECRET_FILE = "encryption-secret"  # noqa: S105 - the name of a file
+"""The secret that ``qdns dev`` creates in its data directory, and ``qdns cluster up`` beside those of the nodes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ import msgspec
 
 from node.config import rrdnsd, rules, seed
 from node.config.errors import ConfigError, Diagnostic, did_you_mean, locate
-from node.config.model import Config, Node, NodeSource
+from node.config.model import LOCAL_SECRET_FILE, Config, Node, NodeSource
 from node.config.nodes import UnknownNode, build_nodes, check_nodes, choose, default_data_dir, is_data_of
 from node.config.parse import ConfigDraft, Source, find, normalize_newlines, parse_toml, read
 from node.config.schema import LOCAL_TABLES, Root, ZoneTable, service_defaults
@@ -65,6 +65,9 @@ def load_source(
     own, node_source = _choose(draft, source, members, node, environ, in_file, needs_node=needs_node)
     rules.check_shared_paths(draft)
     root = draft.root = _with_environment(draft, localized(written, source.base, own.name), environ)
+    data_dir = _data_dir(root.raft.data_dir, source, environ, own)
+    if not root.encryption.secret and root.cluster.node is None:
+        root.encryption = msgspec.structs.replace(root.encryption, secret=_find_local_secret(data_dir))
     inline_secret = None if file.credentials is None else Secret(rrdnsd.CREDENTIALS, file.credentials)
     if inline_secret is not None:
         root.tsig = [msgspec.structs.replace(key, secret=inline_secret) for key in root.tsig]
@@ -83,7 +86,7 @@ def load_source(
         nodes=members,
         node=own,
         node_source=node_source,
-        data_dir=_data_dir(root.raft.data_dir, source, environ, own),
+        data_dir=data_dir,
         cluster=root.cluster,
         raft=root.raft,
         dns=root.dns,
@@ -183,6 +186,16 @@ def _choose(
 
 def _data_dir(configured: Path | None, source: Source, environ: Mapping[str, str], node: Node) -> Path:
     return configured or source.base / default_data_dir(environ) / node.name
+
+
+def _find_local_secret(data_dir: Path) -> list[Secret]:
+    """Return the secret that ``qdns cluster up`` has created, if any. In a folder such as /tmp, it may be a stranger's."""
+    path = data_dir.absolute().parent / LOCAL_SECRET_FILE
+    try:
+        is_ours = path.lstat().st_uid == os.geteuid()
+    except OSError:
+        return []
+    return [Secret(f"file:{path}")] if is_ours else []
 
 
 def _with_environment(draft: ConfigDraft, root: Root, environ: Mapping[str, str]) -> Root:

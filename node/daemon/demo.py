@@ -1,4 +1,4 @@
-"""Three web servers for ``qdns dev --with-demo``."""
+"""Three web servers for ``--with-demo``. ``qdns dev`` runs them itself, and ``qdns cluster up`` as a process."""
 
 import asyncio
 from dataclasses import dataclass
@@ -12,6 +12,8 @@ from node.zone.rrset import A, make_rrset
 
 ADDRESSES = ("127.0.0.11", "127.0.0.12", "127.0.0.13")
 PORT = 8778
+ZONE = "demo.test"
+SERVICE = f"www.{ZONE}"
 _REQUEST_BYTES_MAX = 8192
 _REQUEST_TIME_S = 5.0
 
@@ -44,7 +46,7 @@ class Demo:
 
     def zone(self) -> PutZone:
         """Return the zone of the demo."""
-        apex = from_text("demo.test")
+        apex = from_text(ZONE)
         nameserver = from_text("ns1.demo.test")
         settings = ZoneSettings(nameservers=(nameserver,), contact=from_text("hostmaster.demo.test"))
         return PutZone(apex, settings, (make_rrset(nameserver, A, 5, [bytes((127, 0, 0, 1))]),))
@@ -52,12 +54,11 @@ class Demo:
     def service(self) -> Service:
         """Return the service with the web servers as endpoints."""
         return Service(
-            fqdn=from_text("www.demo.test"),
-            zone=from_text("demo.test"),
+            fqdn=from_text(SERVICE),
+            zone=from_text(ZONE),
             check=Check("http", self.port),
             endpoints=tuple(Endpoint(IpAddress(address)) for address in ADDRESSES),
             interval_ms=1000,
-            timeout_ms=500,
             recheck_ms=250,
         )
 
@@ -93,3 +94,12 @@ def _response(status: str, text: str) -> bytes:
         f"HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {len(body)}\r\nConnection: close\r\n"
     )
     return head.encode() + b"\r\n" + body
+
+
+async def _serve_until_killed() -> None:
+    await Demo().start()
+    await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    asyncio.run(_serve_until_killed())

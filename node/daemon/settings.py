@@ -20,12 +20,11 @@ from node.certificates.server import Certificate
 from node.cluster.cluster_tables import token_key
 from node.cluster.peers import TOKEN_PREFIX, PeerTokens
 from node.cluster.restore import BackupFile
-from node.config.model import Config
+from node.config.model import LOCAL_SECRET_FILE, Config
 from node.config.reader import loads
 from node.config.schema import ClusterTlsTable, TokenTable
 from node.config.secret import Secret, SecretError
 from node.config.tsig import tsig_secret
-from node.daemon.demo import Demo
 from node.daemon.table_follower import FileTables
 from node.dns.server.settings import dns_settings
 from node.monitoring.context import FileSettings, Token
@@ -55,8 +54,6 @@ cluster = { name = "dev" }
 nodes = [{ name = "dev", raft = "127.0.0.1:7300" }]
 dns = { udp_workers = 1 }
 """
-
-DEV_SECRET_FILE = "encryption-secret"  # noqa: S105 - the name of a file
 
 
 class StartError(Exception):
@@ -131,6 +128,7 @@ class DevSettings:
     dns_port: int = 9000
     api_port: int = 7380
     with_demo: bool = False
+    is_verbose: bool = False
 
 
 @contextlib.contextmanager
@@ -312,11 +310,9 @@ def _token_sha256(table: TokenTable, environ: Mapping[str, str]) -> str:
     return table.sha256
 
 
-def dev_settings(settings: DevSettings, demo: Demo | None = None) -> NodeSettings:
+def dev_settings(settings: DevSettings) -> NodeSettings:
     """Return the settings of development mode: one node, with its data in memory by default."""
     config = _dev_config(settings)
-    if demo is not None:
-        config = replace(config, zones=(demo.zone(),), services=(demo.service(),))
     node = config.node
     raft = RaftSettings(
         node=node.name,
@@ -354,7 +350,7 @@ def _dev_secret(data_dir: Path | None) -> bytes:
     """Return a new secret for signed zones, or the one in the data directory. Raises ``OSError``."""
     if data_dir is None:
         return secrets.token_bytes(32)
-    path = data_dir / DEV_SECRET_FILE
+    path = data_dir / LOCAL_SECRET_FILE
     if not path.exists():
         data_dir.mkdir(0o700, parents=True, exist_ok=True)
         path.touch(0o600)

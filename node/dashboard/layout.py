@@ -221,7 +221,12 @@ def fields_to_repeat(context: ApiContext, request: Request) -> dict[str, str | S
     return {**sent, **lists}
 
 
-_TYPES = {"css": "text/css; charset=utf-8", "js": "text/javascript; charset=utf-8", "svg": "image/svg+xml"}
+_TYPES = {
+    "css": "text/css; charset=utf-8",
+    "js": "text/javascript; charset=utf-8",
+    "svg": "image/svg+xml",
+    "woff2": "font/woff2",
+}
 _STYLE_ICONS = ("square-2-stack", "check")
 """Icons that style.css loads as files, because a table may have hundreds of them."""
 _POLICY = (
@@ -257,9 +262,7 @@ def render_template(
 
 def static_file(name: str) -> Response | None:
     """Return a static file, or None."""
-    if name == "inter.ttf":
-        body, content_type = _read_font(), "font/ttf"
-    elif name.removesuffix(".svg") in _STYLE_ICONS:
+    if name.removesuffix(".svg") in _STYLE_ICONS:
         svg = _icon(name.removesuffix(".svg"), 16).replace("<svg", '<svg xmlns="http://www.w3.org/2000/svg"', 1)
         body, content_type = svg.encode(), _TYPES["svg"]
     elif name in _STATIC:
@@ -267,11 +270,6 @@ def static_file(name: str) -> Response | None:
     else:
         return None
     return Response(body, headers={"Cache-Control": "max-age=31536000, immutable"}, media_type=content_type)
-
-
-@cache
-def _read_font() -> bytes:
-    return (files("fontpkg_inter") / "files" / "Inter[opsz,wght].ttf").read_bytes()
 
 
 @cache

@@ -50,3 +50,7 @@ RATE_LIMITED = "HTTP 429 (rate limited)"
 def is_rate_limited(evidence: str) -> bool:
     """Return whether a probe, or one of its parts, passed only because status 429 is accepted by default."""
     return RATE_LIMITED in evidence
+
+
+PUBLISHED_UNCHECKED = "endpoints are published unchecked until their first verdict"
+"""A warning of the API. ``qdns`` leaves it out where it shows the first results of the check."""

@@ -1,16 +1,23 @@
 """A line on standard error that shows the progress of long work."""
 
+import itertools
+import os
 import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import click
+
 from node.util.text import one_line
 
 DELAY_S = 1.0
-"""Seconds before the progress line appears. Shorter work avoids the cost of importing rich."""
+"""Seconds before the progress line appears."""
 REFRESH_S = 0.1
+_SPINNER = "-\\|/"
+_ERASE_LINE = "\r\x1b[K"
+_USUAL_COLUMNS = 80
 
 
 class WorkProgress:
@@ -35,7 +42,7 @@ def show_progress(activity: str) -> Iterator[WorkProgress]:
     The line is erased at the end. The block should print nothing.
     """
     progress, ended = WorkProgress(activity), threading.Event()
-    if not sys.stderr.isatty():
+    if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
         yield progress
         return
     thread = threading.Thread(target=_draw, args=(progress, ended), name="progress", daemon=True)
@@ -51,25 +58,14 @@ def _draw(progress: WorkProgress, ended: threading.Event) -> None:
     started_s = time.monotonic()
     if ended.wait(DELAY_S):
         return
-    from rich.console import Console  # noqa: PLC0415
-    from rich.live import Live  # noqa: PLC0415
-    from rich.spinner import Spinner  # noqa: PLC0415
-    from rich.text import Text  # noqa: PLC0415
 
-    console = Console(stderr=True)
-    spinner = Spinner("line" if console.options.ascii_only else "dots")
-    # Standard output may carry a backup, so rich must not redirect it.
-    with Live(
-        spinner,
-        console=console,
-        transient=True,
-        auto_refresh=False,
-        redirect_stdout=False,
-        redirect_stderr=False,
-    ) as live:
-        while not ended.is_set():
-            detail = f": {progress.detail}" if progress.detail else ""
-            elapsed_s = int(time.monotonic() - started_s)
-            spinner.update(text=Text(one_line(f"{progress.activity}{detail} ({elapsed_s} s)")))
-            live.refresh()
-            ended.wait(REFRESH_S)
+    for frame in itertools.cycle(_SPINNER):
+        detail = f": {progress.detail}" if progress.detail else ""
+        elapsed_s = int(time.monotonic() - started_s)
+        # A line that wraps could not be erased.
+        width = (os.get_terminal_size(sys.stderr.fileno()).columns or _USUAL_COLUMNS) - 1
+        line = one_line(f"{frame} {progress.activity}{detail} ({elapsed_s} s)", width)
+        click.echo(_ERASE_LINE + line, err=True, nl=False)
+        if ended.wait(REFRESH_S):
+            break
+    click.echo(_ERASE_LINE, err=True, nl=False)

@@ -12,6 +12,7 @@ import pytest
 
 from tests.support.repository import ROOT
 
+PYTHON_3_14 = ROOT / ".ci/image-python/bin/python3.14"
 MIRROR = "http://deb.debian.org/debian"
 UBUNTU_MIRROR = "http://archive.ubuntu.com/ubuntu"
 
@@ -47,7 +48,8 @@ def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
         pytest.skip("needs dpkg-deb")
 
     def make(folder: Path) -> None:
-        run("make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
+        path = f"PATH={os.environ['PATH']}:{PYTHON_3_14.parent}"
+        run("env", path, "make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
 
     return _make_once(tmp_path_factory, "dist", make)
 
@@ -95,11 +97,21 @@ def _debian_13(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(name="ubuntu", scope="session")
 def _ubuntu(debian_13: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The root of a minimal Ubuntu 24.04."""
+    return _make_ubuntu(debian_13, tmp_path_factory, "noble")
+
+
+@pytest.fixture(name="ubuntu_26", scope="session")
+def _ubuntu_26(debian_13: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The root of a minimal Ubuntu 26.04."""
+    return _make_ubuntu(debian_13, tmp_path_factory, "resolute")
+
+
+def _make_ubuntu(debian_13: Path, factory: pytest.TempPathFactory, suite: str) -> Path:
     keyring = debian_13 / "usr/share/keyrings/ubuntu-archive-keyring.gpg"
 
     def make(root: Path) -> None:
         options = ("--variant=minbase", "--include=python3,adduser", f"--keyring={keyring}")
         # The script "gutsy" is for all versions of Ubuntu, also those that debootstrap does not know.
-        run("debootstrap", *options, "noble", root, UBUNTU_MIRROR, "gutsy")
+        run("debootstrap", *options, suite, root, UBUNTU_MIRROR, "gutsy")
 
-    return _make_once(tmp_path_factory, "ubuntu", make)
+    return _make_once(factory, suite, make)

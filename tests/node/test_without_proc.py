@@ -1,7 +1,6 @@
 """Where the kernel shows no ``/proc`` (other systems, strict containers) all goes on that can."""
 
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from node.cli.errors import Failure
 from node.cli.machine import local_cluster
 from node.dns.worker import ipc, process, udp_workers
 from tests.support.netns import why_not
@@ -52,21 +52,10 @@ def test_the_socket_where_they_meet() -> None:
         directory.close()
 
 
-def test_a_process_is_known_by_its_words(tmp_path: Path) -> None:
-    """``ps`` tells them: one with others is not ours, nor one that has ended."""
-    words = (sys.executable, "-c", "import time; time.sleep(60)")
-    program = local_cluster.NodeProcess("sleeper", words, tmp_path / "pid", tmp_path / "log")
-    child = program.start(tmp_path, {})
-    try:
-        assert child.pid == program.pid()
-        other = local_cluster.NodeProcess("other", (*words, "more"), tmp_path / "pid", tmp_path / "log")
-        assert other.pid() is None
-        assert program.send(signal.SIGTERM)
-        wait_until(lambda: program.pid() is None, "a zombie is none of ours")
-    finally:
-        child.kill()
-        child.wait()
-    assert program.pid() is None
+def test_nodes_are_not_started_in_the_background(tmp_path: Path) -> None:
+    """They could not be found again, and so not be stopped."""
+    with pytest.raises(Failure, match="needs /proc"), local_cluster.LocalCluster([], tmp_path, {}).locked():
+        pass
 
 
 @pytest.mark.live

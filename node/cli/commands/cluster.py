@@ -9,21 +9,26 @@ from types import FrameType
 
 import click
 
-from node.cli.errors import ExitCode, Failure
+from node.cli import service_view
+from node.cli.commands.status import cluster_status
+from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine import local_cluster
 from node.cli.machine.local_cluster import LocalCluster, LocalNode, Ready
 from node.cli.main import Group
-from node.cli.options import CONFIG, complete_nodes, daemon_options, output_options
-from node.cli.output import Column
+from node.cli.options import complete_nodes, daemon_options
 from node.cli.session import Session
-from node.cli.times import now_s
-from node.util.text import format_duration
+from node.cli.status_view import split_replicas
+from node.responses.services import ServiceRow
+from node.responses.status import ClusterStatus
 
 FOLLOW_S = 0.2
 LOG_LINES = 20
 
 
-@click.group(cls=Group, example="qdns cluster up\nqdns cluster kill ns2\nqdns status -w")
+@click.group(
+    cls=Group,
+    example="qdns cluster up --with-demo --detach\nqdns cluster kill ns2\nqdns cluster status\nqdns cluster restart ns2",
+)
 def cluster() -> None:
     """Run all nodes on this machine for testing.
 
@@ -36,19 +41,24 @@ def _cluster(session: Session) -> LocalCluster:
     return local_cluster.load(session.settings.config, os.environ, local_cluster.NODE_COMMAND)
 
 
-@cluster.command(example="qdns cluster up --detach && qdns status")
+@cluster.command(example="qdns cluster up --with-demo --detach\nqdns cluster status\nqdns cluster down")
+@click.option("--with-demo", is_flag=True, help="Add a demo service with three web servers.")
 @click.option("--detach", is_flag=True, help="Return when all nodes are ready and keep them running.")
 @daemon_options
-def up(session: Session, detach: bool) -> int:
+def up(session: Session, with_demo: bool, detach: bool) -> int:
     """Start all nodes.
 
     Waits until they are ready, and stops them at Ctrl-C.
+
+    If all nodes are on this machine and the configuration names no [encryption] secret, one is created beside their data.
     """
     nodes = _cluster(session)
+    if with_demo and not nodes.is_whole:
+        raise usage("--with-demo needs a cluster with all nodes on this machine", "qdns dev --with-demo")
     with _interrupts() as interrupts:
         with nodes.locked():
-            ready = _start(nodes, lambda: bool(interrupts))
-        _show_started(session, nodes, ready, detach=detach)
+            ready, service = _start(nodes, lambda: bool(interrupts), with_demo=with_demo)
+        _show_started(session, nodes, ready, service, detach=detach)
         if detach:
             return ExitCode.DONE
         try:
@@ -82,36 +92,59 @@ def _interrupts() -> Iterator[list[int]]:
             signal.signal(number, handler)
 
 
-def _start(nodes: LocalCluster, is_interrupted: Callable[[], bool]) -> Ready:
-    """Start the nodes that do not run and wait for all; stop the started ones again if that fails."""
+def _start(
+    nodes: LocalCluster, is_interrupted: Callable[[], bool], *, with_demo: bool
+) -> tuple[Ready, ServiceRow | None]:
+    """Start what does not run, wait for all nodes, and return the demo's service, too. A failure undoes the starts."""
+    from node.cli import demo
+
     running = nodes.running()
     stopped = [member for member in nodes.members if member not in running]
-    nodes.start(stopped)
-    try:
-        return nodes.wait_ready(nodes.members, is_interrupted=is_interrupted)
-    except BaseException:
+    with contextlib.ExitStack() as undo:
+        if with_demo and nodes.web_servers.pid() is None:
+            demo.require_web_ports()
+            undo.callback(local_cluster.stop_all, [nodes.web_servers], local_cluster.STOP_TIMEOUT_S)
+            nodes.start_web_servers()
         if stopped:
-            nodes.stop(stopped)
-        raise
+            nodes.create_secret()
+            nodes.start(stopped)
+            undo.callback(nodes.stop, stopped)
+        ready = nodes.wait_ready(nodes.members, is_interrupted=is_interrupted)
+        service = demo.create_service(nodes.client(), nodes.web_servers) if with_demo else None
+        undo.pop_all()
+    return ready, service
 
 
-def _show_started(session: Session, nodes: LocalCluster, ready: Ready, *, detach: bool) -> None:
-    """Print the addresses and the next commands."""
+def _show_started(
+    session: Session, nodes: LocalCluster, ready: Ready, service: ServiceRow | None, *, detach: bool
+) -> None:
+    """Print the addresses, the votes on the demo's service, and the next commands."""
+    from node.cli import demo
+
     out = session.out
     names = "   ".join(f"{member.name} {_host(member)}" for member in nodes.members)
     state = f"leader {ready.leader}" if ready.leader else "ready"
     out.line(f"  {names}      {state} after {ready.after_s:.1f} seconds")
     out.line(f"  dashboards {' '.join(member.api for member in nodes.members)}")
-    served = [member for member in nodes.members if member.dns]
-    if served:
-        host, _, port = served[0].dns[0].rpartition(":")
-        out.line(f"  DNS        {' '.join(member.dns[0] for member in served)}      dig NAME @{host} -p {port}")
+    dns = [member.dns[0] for member in nodes.members if member.dns]
+    if dns:
+        out.line(f"  DNS        {' '.join(dns)}")
     out.line(f"  logs       {nodes.directory}")
-    example = next(
-        (member.name for member in nodes.members if member.name == ready.leader), nodes.members[-1].name
-    )
+
+    commands = ["qdns cluster status"]
+    if service is not None:
+        out.line()
+        out.heading(f"The nodes check the web servers of {service.fqdn}, and a majority decides:")
+        voters, _ = split_replicas(nodes.client().read(ClusterStatus, "/v1/status").nodes)
+        service_view.show_votes(service, voters, out)
+        out.line()
     if len(nodes.members) > 1:  # a single node may be the last one of a real cluster
-        out.line(f"  try:  qdns status     qdns cluster kill {example}     qdns status -w")
+        commands.append(f"qdns cluster kill {nodes.members[-1].name}")
+    if service is not None and dns:
+        commands += demo.demo_commands(dns[0])
+    out.line(f"  try:  {commands[0]}")
+    for command in commands[1:]:
+        out.line(f"        {command}")
     out.line("  stop: qdns cluster down" if detach else "  Ctrl-C stops everything.")
     out.flush()
 
@@ -123,7 +156,10 @@ def _host(member: LocalNode) -> str:
 @cluster.command(example="qdns cluster down")
 @daemon_options
 def down(session: Session) -> None:
-    """Stop all nodes and keep their data."""
+    """Stop all nodes and keep their data.
+
+    The web servers of the demo stop, too.
+    """
     nodes = _cluster(session)
     with nodes.locked():
         stopped = nodes.stop()
@@ -131,42 +167,10 @@ def down(session: Session) -> None:
     session.out.line(f"stopped {names}" if stopped else "no node was running")
 
 
-@cluster.command(example="qdns cluster status")
-@CONFIG
-@output_options
-def status(session: Session) -> None:
-    """Show the processes of the nodes.
-
-    For the state of the cluster use qdns status.
-    """
-    nodes = _cluster(session)
-    rows = [_row(member) for member in nodes.members]
-    columns = (
-        Column("NODE", "name"),
-        Column("PROCESS", lambda row: "● running" if row["pid"] else "✕ stopped"),
-        Column("PID", "pid", right=True),
-        Column("UPTIME", lambda row: "-" if row["uptime_s"] is None else format_duration(row["uptime_s"])),
-        Column("API", "api"),
-        Column("DNS", "dns"),
-        Column("LOG", "log"),
-    )
-    session.out.rows(rows, columns, lambda row: str(row["name"]))
+cluster.add_command(cluster_status, "status")
 
 
-def _row(member: LocalNode) -> dict[str, object]:
-    pid, started_s = member.program.pid(), member.program.started_s()
-    uptime_s = max(0, int(now_s() - started_s)) if pid is not None and started_s is not None else None
-    return {
-        "name": member.name,
-        "pid": pid,
-        "uptime_s": uptime_s,
-        "api": member.api,
-        "dns": list(member.dns),
-        "log": str(member.program.log_path),
-    }
-
-
-@cluster.command(example="qdns cluster kill ns2")
+@cluster.command(example="qdns cluster kill ns2\nqdns cluster restart ns2")
 @click.argument("node", shell_complete=complete_nodes)
 @daemon_options
 def kill(session: Session, node: str) -> None:

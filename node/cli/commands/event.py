@@ -92,8 +92,13 @@ def event() -> None:
 def list_events(
     session: Session, follow: bool, since: str | None, kind: str | None, service: str | None, limit: int
 ) -> None:
-    """List recent events."""
-    matches = _filter(since, service)
+    """List recent events.
+
+    The table has the votes of single nodes only with -v, or with --kind.
+    """
+    matches = _filter(
+        since, service, with_votes=bool(kind) or session.settings.verbose or not session.out.is_for_people
+    )
     # --follow continues after the last event of this response, so it needs those of other services, too.
     params = _params(limit=LIMIT_MAX, kind=kind, service=None if follow else service)
     answer = session.client.request("GET", "/v1/events", params=params)
@@ -216,7 +221,7 @@ def _params(**params: str | int | None) -> dict[str, str]:
     return {key: str(value) for key, value in params.items() if value is not None}
 
 
-def _filter(since: str | None, service: str | None) -> Callable[[EventRow], bool]:
+def _filter(since: str | None, service: str | None, *, with_votes: bool) -> Callable[[EventRow], bool]:
     """Return a function that selects events. Raises ``Failure``."""
     try:
         earliest = times.since(since) if since else None
@@ -225,6 +230,8 @@ def _filter(since: str | None, service: str | None) -> Callable[[EventRow], bool
 
     def matches(row: EventRow) -> bool:
         if earliest is not None and (not row.at or times.parse(row.at) < earliest):
+            return False
+        if not service_view.is_shown(row, with_votes=with_votes):
             return False
         return service is None or service_view.is_about(row, service)
 

@@ -3,7 +3,6 @@
 import contextlib
 import gc
 import os
-from collections.abc import Iterable
 from pathlib import Path
 
 import click
@@ -141,27 +140,32 @@ def restore(session: Session, file: Path, node: str | None, cluster: str | None,
 def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api_port: int) -> int:
     """Run a single node without a configuration.
 
-    It listens on loopback only.
+    It listens on loopback only. It prints warnings and failovers; -v shows the whole log.
     """
     if session.settings.config is not None:
         raise usage("qdns dev does not read a configuration", "remove --config, or use qdns run")
     require_own_packages()
     login, url = read_login(session.environ), f"http://127.0.0.1:{api_port or 'PORT'}"
     _prepare_process()
+    from node.cli import demo
     from node.daemon import run as daemon
     from node.daemon.settings import DevSettings
 
-    def announce(lines: Iterable[str]) -> None:
-        _announce(lines)
+    def announce(info: daemon.RunInfo) -> None:
+        for line in demo.dev_instructions(info.api, info.dns, data, with_demo=with_demo):
+            print(f"  {line}".rstrip(), flush=True)
         if login is not None and url not in login.urls:
             write_stderr(
                 f"warning: you are logged in to {login.urls[0]}, so qdns commands need an address while this node runs\n"
                 f"To use this node, run: export QDNS_API={url}"
             )
 
-    settings = DevSettings(data_dir=data, dns_port=dns_port, api_port=api_port, with_demo=with_demo)
+    demo.require_dev_ports(dns_port, api_port)
+    if with_demo:
+        demo.require_web_ports()
+    settings = DevSettings(data, dns_port, api_port, with_demo, is_verbose=session.settings.verbose)
     with mark_dev_running(session.environ, url):
-        return daemon.run_dev(settings, ready=lambda info: announce(info.lines))
+        return daemon.run_dev(settings, ready=announce)
 
 
 def _prepare_process() -> None:
@@ -176,11 +180,6 @@ def _prepare_process() -> None:
     # These are for a kind of tracebacks, for Windows and for a kind of threads that we do not use.
     import_without("structlog", ("rich", "colorama", "greenlet"))
     import_requests()
-
-
-def _announce(lines: Iterable[str]) -> None:
-    for line in lines:
-        print(f"  {line}", flush=True)
 
 
 def require_own_packages() -> None:

@@ -59,10 +59,9 @@ def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
         with open_new(path) as file:
             yield file
         return
-    try:
-        target = path.resolve()
-    except RuntimeError:  # Python 3.11 and 3.12 raise it for circular links
-        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path)) from None
+    target = Path(os.path.realpath(path))
+    if target.is_symlink():  # only a loop of links leaves one
+        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
     # A rename is atomic only within one file system, so the temporary file is beside the target.
     temporary = target.with_name(f".qdns-{secrets.token_hex(8)}")
     try:

@@ -1,13 +1,13 @@
 """Run all nodes of a configuration as local processes.
 
-A pid file counts only while ``/proc/<pid>/cmdline`` (without ``/proc``: ``ps``) has the command that was started, as the
-system can reuse the number.
+A pid file counts only while ``/proc/<pid>/cmdline`` has the command that was started, as the system can reuse the number.
 """
 
 import contextlib
 import errno
 import fcntl
 import os
+import secrets
 import signal
 import socket
 import subprocess
@@ -20,12 +20,15 @@ from typing import TYPE_CHECKING
 
 from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
+from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
+from node.util.addresses import host_of, is_loopback
 from node.util.regular_files import NotRegularFile, open_regular
 from node.util.text import format_seconds
 
 if TYPE_CHECKING:
     import requests
 
+    from node.cli.client import Client
     from node.config.model import Node
 
 POLL_S = 0.05
@@ -34,7 +37,6 @@ VISIBLE_TIMEOUT_S = 1.0
 VISIBLE_POLL_S = 0.001
 LOG_TAIL_BYTES = 16_384
 PID_BYTES_MAX = 32
-PS_TIMEOUT_S = 5.0
 PROC = Path("/proc")
 
 
@@ -106,13 +108,6 @@ class NodeProcess:
         """Remove the pid file."""
         self.pid_path.unlink(missing_ok=True)
 
-    def started_s(self) -> float | None:
-        """Return the start time in seconds since 1970, from the pid file."""
-        try:
-            return self.pid_path.stat().st_mtime
-        except OSError:
-            return None
-
     def log_tail(self, lines: int) -> list[str]:
         """Return the last lines of the log."""
         try:
@@ -140,15 +135,7 @@ def _is_running(pid: int, words: Sequence[str]) -> bool:
             return _is_exiting(pid)
         return command.split(b"\0")[:-1][-len(expected) :] == expected
     except OSError:
-        if (PROC / "self").exists():  # the system has /proc, so the process is gone
-            return False
-    try:
-        ps = ["ps", "-ww", "-o", "stat=,args=", "-p", f"{pid}"]
-        listing = subprocess.run(ps, capture_output=True, check=False, timeout=PS_TIMEOUT_S).stdout  # noqa: S603
-    except (OSError, subprocess.TimeoutExpired):
         return False
-    state, _, command = listing.strip().partition(b" ")
-    return not state.startswith(b"Z") and (b" " + command).endswith(b" " + b" ".join(expected))
 
 
 def _is_exiting(pid: int) -> bool:
@@ -202,6 +189,7 @@ def _wait_ended(programs: Sequence[NodeProcess], timeout_s: float) -> list[NodeP
 
 
 NODE_COMMAND = (sys.executable, "-m", "node")
+DEMO_COMMAND = (sys.executable, "-m", "node.daemon.demo")
 START_TIMEOUT_S = 120.0
 """Seconds to wait for the nodes, enough on a busy machine; a node that ends is reported at once."""
 STOP_TIMEOUT_S = 10.0
@@ -246,14 +234,47 @@ class LocalCluster:
         ca: Path | None = None,
         *,
         may_send_token: bool = False,
+        is_whole: bool = False,
+        has_secret: bool = False,
     ) -> None:
         """``ca`` verifies the API certificates; by default the system's CA certificates do."""
+        self.is_whole = is_whole
+        """Whether all nodes of the cluster are on this machine."""
+        self._has_secret = has_secret
         self._may_send_token = may_send_token
         self._ca = ca
         self.members = tuple(members)
         self.directory = directory
         """Directory for pid files, logs and the lock."""
         self._environ = environ
+        self.web_servers = NodeProcess(
+            "demo", DEMO_COMMAND, directory / "demo-web.pid", directory / "demo-web.log"
+        )
+        """The web servers of the demo. They are a process of their own, so that they survive any node."""
+
+    def client(self) -> "Client":
+        """Return a client for these nodes, whatever cluster the user is logged in to."""
+        from node.cli.client import Client
+
+        urls = tuple(member.api for member in self.members)
+        ca = None if self._ca is None else str(self._ca)
+        return Client(urls, token=self._token(), timeout_s=START_TIMEOUT_S, environ=self._environ, ca=ca)
+
+    def _token(self) -> str | None:
+        return token(None, self._environ) if self._may_send_token else None
+
+    def create_secret(self) -> None:
+        """Give the nodes an encryption secret if all are here and have none. Raises ``Failure``."""
+        from node.config.model import LOCAL_SECRET_FILE
+
+        if self.is_whole and not self._has_secret:
+            secret = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
+            write_new(
+                {member.data_dir.absolute().parent / LOCAL_SECRET_FILE: secret for member in self.members}
+            )
+
+    def start_web_servers(self) -> None:
+        self.web_servers.start(_code_directory(), self._environ)
 
     def member(self, name: str) -> LocalNode:
         """Return the node with this name. Raises ``Failure``."""
@@ -271,6 +292,10 @@ class LocalCluster:
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
         """Lock out other ``qdns cluster`` commands that start or stop nodes. Raises ``Failure``."""
+        if not (PROC / "self").exists():
+            raise Failure(
+                "this command needs /proc to find the nodes", ExitCode.CONFIG, hint="mount it, or use qdns run"
+            )
         self.directory.mkdir(parents=True, exist_ok=True)
         with open(self.directory / "lock", "a+", opener=_open_or_fail) as lock:
             try:
@@ -314,7 +339,7 @@ class LocalCluster:
         """Wait until these nodes are ready and a leader is known. Raises ``Failure``, ``KeyboardInterrupt`` if ``is_interrupted``."""
         begun_s = time.monotonic()
         waiting = list(members)
-        api_token = token(None, self._environ) if self._may_send_token else None
+        api_token = self._token()
         while time.monotonic() - begun_s < timeout_s:
             self._require_alive(members)
             if is_interrupted():
@@ -340,10 +365,11 @@ class LocalCluster:
             raise Failure(f"{names} stopped right after starting", ExitCode.UNREACHABLE, facts=log_facts(dead))
 
     def stop(self, members: Sequence[LocalNode] | None = None) -> list[LocalNode]:
-        """Stop nodes, all by default; return those that were running."""
+        """Stop nodes, by default all and the demo; return those that were running."""
         running = [member for member in members or self.members if member.program.pid() is not None]
         stop_all([member.program for member in members or self.members], STOP_TIMEOUT_S)
         if members is None:
+            stop_all([self.web_servers], STOP_TIMEOUT_S)
             for member in self.members:
                 _stop_workers(member)
         return running
@@ -401,9 +427,22 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
     tls = config.api.tls
     # A file that was only found may name a stranger's API. Without the token, only the leader's name is not shown.
     is_named = path is not None or bool(environ.get("CONF"))
+    is_whole = config.cluster.node is None and all(_is_here(host_of(node.raft)) for node in config.nodes)
     return LocalCluster(
-        members, directory, environ, tls.ca if tls is not None else None, may_send_token=is_named
+        members,
+        directory,
+        environ,
+        tls.ca if tls is not None else None,
+        may_send_token=is_named,
+        is_whole=is_whole,
+        has_secret=bool(config.encryption.secret),
     )
+
+
+def _is_here(host: str) -> bool:
+    from node.util.egress import is_own_address
+
+    return is_loopback(host) or is_own_address(host)
 
 
 def _member(

@@ -7,7 +7,7 @@ import warnings
 from pathlib import Path
 
 from raft.formats import FORMAT
-from tests.support.repository import ROOT, list_tags
+from tests.support.repository import ROOT, list_tags, run_git
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
 CANDIDATE_COMMIT = "ba380243c22835925f755397f5b1f8d2a3e2fcd0"
@@ -59,10 +59,7 @@ def find_last_release() -> str | None:
     tags = [tag for tag in list_tags() or () if re.fullmatch(r"v\d+\.\d+\.\d+", tag)]
     if tags:
         return max(tags, key=lambda tag: tuple(map(int, tag[1:].split("."))))
-    lookup = subprocess.run(
-        ["git", "cat-file", "-e", CANDIDATE_COMMIT], cwd=ROOT, check=False, capture_output=True
-    )
-    if lookup.returncode == 0:
+    if run_git("cat-file", "-e", CANDIDATE_COMMIT) is not None:
         return CANDIDATE_COMMIT
     warnings.warn(
         f"no upgrade from a real release is tested: the git history has neither a release tag nor {CANDIDATE_COMMIT}; "

@@ -14,7 +14,7 @@ from scripts.build_deb import LIBRARIES, PYTHONS
 from tests.docs.commands import QDNS, blocks
 from tests.live.deploy.conftest import CHECK_READER, check_demo, needs
 from tests.live.deploy.machines import boot, boot_without_systemd, overlay
-from tests.live.release import MIRROR, run
+from tests.live.release import MIRROR, PYTHON_3_14, run
 from tests.support.netns import Lab
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
@@ -85,6 +85,7 @@ def list_bytecode_tags(root: Path) -> list[str]:
         ("debian", "cpython-311"),
         pytest.param("ubuntu", "cpython-312", marks=pytest.mark.machines),
         pytest.param("debian_13", "cpython-313", marks=pytest.mark.machines),
+        pytest.param("ubuntu_26", "cpython-314", marks=pytest.mark.machines),
     ],
 )
 def test_install_and_remove(
@@ -100,6 +101,7 @@ def test_install_and_remove(
     assert "700 quorumdns" == inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip()
     assert [tag] == list_bytecode_tags(root)
     inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", CHECK_READER)
+    inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", "import immutables._map")
     mounts = f"mount -t proc proc {root}/proc && mount -t tmpfs tmpfs {root}/dev/shm"
     check_demo(["unshare", "--mount", "sh", "-c", f'{mounts} && exec chroot {root} qdns "$@"', "-"], tmp_path)
     (root / "var/lib/quorumdns/journal").write_text("data")
@@ -116,6 +118,15 @@ def test_install_and_remove(
     assert "" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
     inside(root, "getent", "passwd", "quorumdns", code=2)
     assert "data" == (root / "root/quorumdns-old/data/journal").read_text()
+
+
+@pytest.mark.skipif(not PYTHON_3_14.exists(), reason="needs the Python 3.14 that .ci/run installs")
+def test_libraries_of_the_package_run_with_python_3_14(package: Path, tmp_path: Path) -> None:
+    assert "python3 (<< 3.15~)" in run("dpkg-deb", "--field", package, "Depends")
+    run("dpkg-deb", "--extract", package, tmp_path)
+    python = ["env", f"PYTHONPATH={tmp_path / LIBRARIES}", str(PYTHON_3_14), "-S", "-P"]
+    run(*python, "-c", "import immutables._map")
+    check_demo([*python, "-m", "node"], tmp_path)
 
 
 def test_removal_stops_a_node_without_systemd(package: Path, debian: Path, tmp_path: Path) -> None:

@@ -25,23 +25,22 @@ def write_key(shell: Shell, name: str) -> None:
     shell(f"umask 077; echo '{clause}' > {name}.key")
 
 
-def expect_push(shell: Shell, page: Path, bind: Named, name: str, addresses: set[str]) -> None:
+def expect_push(shell: Shell, bind: Named, name: str, addresses: set[str]) -> None:
     """Run the page's commands for a push target, and wait until BIND has the addresses."""
     write_key(shell, "push")
     bind.start()
     try:
-        shell(titled(page, "send updates").replace("192.0.2.53", f"{bind.address}:{bind.port}"))
+        shell(titled(MIGRATION, "send updates").replace("192.0.2.53", f"{bind.address}:{bind.port}"))
         wait_until(lambda: addresses == ask(bind.address, bind.port, name), f"BIND has {name}")
     finally:
         bind.stop()
     shell("qdns push delete old --yes; qdns tsig delete push --yes; qdns tsig delete dhcp --yes")
 
 
-def test_readme(shell: Shell, tmp_path: Path) -> None:
+def test_readme(shell: Shell) -> None:
     shell(titled(README, "accept updates"))
     assert {"192.0.2.7"} == ask("127.0.0.1", 9000, "pc.lan.demo.test")
-    bind = Named(tmp_path, "127.0.0.1", free_port(), "demo.test")
-    expect_push(shell, README, bind, "www.demo.test", {"127.0.0.11", "127.0.0.12", "127.0.0.13"})
+    shell("qdns tsig delete dhcp --yes")
 
 
 def test_migration(shell: Shell, tmp_path: Path) -> None:
@@ -50,4 +49,4 @@ def test_migration(shell: Shell, tmp_path: Path) -> None:
     write_key(shell, "dhcp")
     shell(titled(MIGRATION, "accept updates").replace("198.51.100.1 53", "127.0.0.1 9000"))
     bind = Named(tmp_path, "127.0.0.1", free_port(), "example.org")
-    expect_push(shell, MIGRATION, bind, "pc.lan.example.org", {"192.0.2.7"})
+    expect_push(shell, bind, "pc.lan.example.org", {"192.0.2.7"})

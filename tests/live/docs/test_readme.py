@@ -1,60 +1,110 @@
 """Run the commands of the README."""
 
+import contextlib
 import re
 import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from node.dns.worker.process import read_state, still_running
-from tests.docs.commands import README, ROOT, blocks
-from tests.docs.transcripts import read_commands
+from tests.docs.commands import QDNS, README, ROOT, blocks
+from tests.docs.transcripts import GuideCommand, read_commands, shows_output
 from tests.live.conftest import Shell, user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 
-def test_three_nodes_on_one_machine(tmp_path: Path) -> None:
-    """A killed node is reported; the other nodes answer."""
-    (script,) = blocks(README, "", heading="Three nodes on one machine")
-    up, status, kill, _, down = script.splitlines()
+ADDRESSES = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
+DIG = "dig +short www.demo.test @127.0.0.1 -p 9000"
+
+
+@pytest.fixture(name="trial")
+def _trial(tmp_path: Path) -> Iterator[Shell]:
+    """Return a shell beside a copy of cluster.toml; at the end, stop what it has started."""
     shutil.copy(ROOT / "cluster.toml", tmp_path)
     shell = user_shell(tmp_path)
-    try:
-        shell(up)
-        wait_until(lambda: "exit 0" in shell(f"{status} && echo exit 0 || true"), "the cluster is healthy")
-        healthy = shell(status)
-        assert (3, True) == (healthy.count("ready"), "healthy" in healthy), healthy
-        shell(kill)
-        reported = re.compile(r"unreachable.*exit 10", re.DOTALL)
-        wait_until(lambda: reported.search(shell(f"{status} || echo exit $?")), "ns2 is reported")
-        assert shell("dig +short ns1.demo.test @127.0.0.3 -p 9000") == "127.0.0.1\n"
-    finally:
-        workers = read_state(tmp_path / ".dev-cluster/ns2/udp_workers")
-        shell(down)
+    yield shell
+    shell("qdns cluster down")
+
+
+def wait_for_output(shell: Shell, command: GuideCommand) -> None:
+    shown_lines = command.shown_lines or []
+    wait_until(lambda: shows_output(shown_lines, shell(command.text)), f"{command.text} prints {shown_lines}")
+
+
+def test_three_nodes_on_one_machine(trial: Shell, tmp_path: Path) -> None:
+    """Two of three nodes withdraw a failed web server, and publish it again."""
+    for command in read_commands(README.read_text()):
+        if command.text.startswith(("dig", "qdns service show")):
+            wait_for_output(trial, command)
+        else:
+            output = trial(command.text.partition("&& sleep")[0])
+            assert shows_output(command.shown_lines or [], output), output
+    wait_until(lambda: ADDRESSES == sorted(trial(DIG).split()), "the web server is back")
+
+    status = trial("qdns cluster status || echo exit $?")
+    assert re.search(r"degraded.*ns3 .* unreachable.*exit 10", status, re.DOTALL), status
+    assert (tmp_path / ".dev-cluster/ns1.pid").read_text().strip() in status.split()
+
+    workers = read_state(tmp_path / ".dev-cluster/ns3/udp_workers")
+    trial("qdns cluster down")
     wait_until(lambda: not still_running(workers), "the UDP workers of the killed node have ended")
+    assert "exit 7\n" == trial("curl -s http://127.0.0.11:8778/ || echo exit $?")
+    assert re.search(r"stopped .*ns1\.log.*exit 4", trial("qdns cluster status || echo exit $?"), re.DOTALL)
+
+
+def test_three_nodes_have_a_secret_and_add_the_demo_to_existing_data(trial: Shell, tmp_path: Path) -> None:
+    trial("qdns cluster up --detach")
+    trial(
+        "qdns zone create example.com --sign; qdns tsig create dhcp; qdns notify create chat webhook --url http://127.0.0.1:1/"
+    )
+    trial("qdns zone delete demo.test --yes; qdns cluster down")
+
+    assert "▲ up" in trial("qdns cluster up --with-demo --detach")
+    trial("qdns cluster kill ns1; qdns cluster restart ns1")
+    assert ADDRESSES == sorted(trial(DIG).split())
+    assert "RRSIG" in trial("dig +dnssec example.com SOA @127.0.0.1 -p 9000")
+    assert (ROOT / "cluster.toml").read_text() == (tmp_path / "cluster.toml").read_text()
+
+
+def test_one_node_adds_the_demo_to_existing_data_and_prints_only_failovers(
+    trial: Shell, tmp_path: Path
+) -> None:
+    output = tmp_path / "output"
+
+    @contextlib.contextmanager
+    def running(*options: str) -> Iterator[None]:
+        with output.open("wb") as file:
+            process = subprocess.Popen(
+                [QDNS, "dev", "--data", tmp_path / "data", *options], stdout=file, stderr=file
+            )
+        try:
+            wait_until(lambda: "Ctrl-C" in output.read_text(), "the node has started")
+            yield
+        finally:
+            process.send_signal(signal.SIGINT)
+            assert 0 == process.wait(30)
+
+    with running():
+        trial("qdns zone create example.com")
+    with running("--with-demo"):
+        wait_until(lambda: "3 up" in trial("qdns service list"), "the web servers are up")
+        trial("curl -s -X POST http://127.0.0.11:8778/fail")
+        wait_until(lambda: "127.0.0.11 out" in output.read_text(), "the failover is printed")
+    (line,) = output.read_text().partition("Ctrl-C stops everything.\n")[2].splitlines()
+    assert line.endswith("www.demo.test: 127.0.0.11 out (down); 2 addresses are in DNS")
 
 
 def test_quick_start(shell: Shell) -> None:
-    """A failed web server leaves DNS and returns; the printed commands create what they say."""
-    demo, own = blocks(README, "", heading="Quick start")
-    show, recover = demo.splitlines()
-    before, fail, after = read_commands(README.read_text())
-    addresses = ["127.0.0.11", "127.0.0.12", "127.0.0.13"]
-
-    def answer() -> list[str]:
-        return sorted(shell(before.text).split())
-
-    wait_until(lambda: before.shown_lines == answer(), "three addresses")
-    shell(fail.text.partition("&& sleep")[0])
-    wait_until(lambda: after.shown_lines == answer(), "the failed web server is withdrawn")
-    assert "✕ down" in shell(show)
-    shell(recover)
-    wait_until(lambda: addresses == answer(), "the web server is back")
-
+    """The printed commands create what they say."""
+    (own,) = blocks(README, "", heading="Quick start")
     *create, query_apex = own.splitlines()
     shell("\n".join(create))
-    assert addresses[1:] == sorted(shell(query_apex).split())
+    assert ADDRESSES[1:] == sorted(shell(query_apex).split())
     assert "192.0.2.7\n" == shell("dig +short mail.example.com @127.0.0.1 -p 9000")
-    assert addresses[1:] == sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split())
+    assert ADDRESSES[1:] == sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split())

@@ -49,14 +49,14 @@ def test_short_help_equals_help_of_command() -> None:
     [
         (["--help"], {"requests", "msgspec", "node.config", "dns", "subprocess"}),
         (["record", "set", "--help"], {"requests", "msgspec", "node.config", "dns"}),
-        (["cluster", "up", "--help"], {"requests", "msgspec", "node.config", "dns"}),
+        (["cluster", "up", "--help"], {"requests", "node.config", "dns"}),
         (["status", "--api", "http://127.0.0.1:1"], {"node.config", "node.util.fields", "dns"}),
         (["record", "list", "--api", "http://127.0.0.1:1"], {"node.config", "node.util.fields", "dns"}),
     ],
 )
 def test_imports_of_commands(words: list[str], forbidden: set[str]) -> None:
     """Client commands start fast."""
-    never = {"structlog", "starlette", "uvicorn", "pysyncobj", "raft", "pydantic", "rich", "jinja2"}
+    never = {"structlog", "starlette", "uvicorn", "pysyncobj", "raft", "pydantic", "jinja2"}
     never |= {"charset_normalizer", "node.state.state"}
     script = (
         "import contextlib, io, json, sys; from node.cli.main import main\n"

@@ -110,7 +110,7 @@ def test_follow_events(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch
             raise KeyboardInterrupt
 
     monkeypatch.setattr(Printer, "flush", flush_)
-    result = qdns("event", "list", "--follow")
+    result = qdns("event", "list", "--follow", "--verbose")
     *lines, last = result.out.splitlines()
     expected = "14:08:02    48190  vote.cast         www.example.com. 2001:db8::12  ns2 down: HTTP 503"
     assert (130, expected) == (result.code, lines[2])
@@ -128,7 +128,7 @@ def test_follow_events_after_outage(qdns: Qdns, serve: Serve, steps: list[Any]) 
         lambda: None,
         lambda: node.answers.update({after_first: events_page(events[3:5], 48194), later: not_ready}),
     ]
-    result = qdns("event", "list", "--follow")
+    result = qdns("event", "list", "--follow", "--verbose")
     lines = result.out.splitlines()
     assert (130, "(no node is ready; waiting for a node)") == (result.code, lines[3])
     assert [each["kind"] for each in events[:5]] == [line.split()[2] for line in (*lines[:3], *lines[4:6])]

@@ -51,7 +51,7 @@ def test_progress_is_shown_and_erased() -> None:
             progress.add_bytes(600_000)
             progress.add_bytes(600_000)
             wait_for("Downloading [red]: 1.2 MB")
-        wait_for("\x1b[1A\x1b[2K")
+        wait_for("\r\x1b[K")
 
 
 def test_no_progress_without_terminal() -> None:

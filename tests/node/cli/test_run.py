@@ -2,25 +2,28 @@
 
 import gc
 import shutil
+import socket
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from node.cli import demo
+from node.cli.errors import ExitCode
+from node.cli.machine.local_cluster import unavailable_addresses
 from node.cli.session import Session, Settings
 from node.cli.stored_login import write_login
+from node.daemon.run import RunInfo
 from node.daemon.settings import DevSettings
 from tests.node.cli.conftest import Qdns
 from tests.node.cli.fake import DATA
 
 
-@dataclass
-class Info:
-    """What a started node tells of itself."""
-
-    lines: tuple[str, ...] = ("one node", "Ctrl-C stops everything.")
+@pytest.fixture(autouse=True)
+def _free_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A real demo may run on this machine."""
+    monkeypatch.setattr(demo, "unavailable_addresses", lambda _name, _listens: [])
 
 
 @pytest.fixture(name="arguments")
@@ -32,7 +35,7 @@ def fixture_arguments(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
         chosen = {key: value for key, value in options.items() if value}
         arguments.extend([what, chosen] if chosen else [what])
         if ready is not None:
-            ready(Info())
+            ready(RunInfo(("127.0.0.1:9000",), "http://127.0.0.1:7380"))
         return 70
 
     monkeypatch.setattr("node.daemon.run.run", run)
@@ -56,8 +59,38 @@ def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
 
 def test_dev(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("dev")
-    assert (70, "  one node\n  Ctrl-C stops everything.\n") == (result.code, result.out)
+    assert (70, "  Dashboard  http://127.0.0.1:7380/") == (result.code, result.out.splitlines()[0])
     assert [DevSettings(None)] == arguments
+
+
+@pytest.mark.usefixtures("arguments")
+@pytest.mark.parametrize("options", [(), ("--with-demo",)])
+def test_dev_instructions_leave_room_in_a_small_terminal(qdns: Qdns, options: tuple[str, ...]) -> None:
+    lines = qdns("dev", *options).out.splitlines()
+    assert len(lines) <= 12
+    assert max(map(len, lines)) <= 80
+
+
+@pytest.mark.parametrize(
+    ("port_options", "advice"),
+    [
+        ("--dns-port {} --api-port 0", "choose other ports with --dns-port and --api-port"),
+        ("--dns-port 0 --api-port {}", "choose other ports with --dns-port and --api-port"),
+        ("--dns-port 0 --api-port 0", "leave out --with-demo, or stop the program on port {}"),
+    ],
+)
+def test_dev_explains_a_port_in_use(
+    qdns: Qdns, arguments: list[Any], monkeypatch: pytest.MonkeyPatch, port_options: str, advice: str
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other_program:
+        port = other_program.getsockname()[1]
+        monkeypatch.setattr(demo, "unavailable_addresses", unavailable_addresses)
+        monkeypatch.setattr(demo, "ADDRESSES", ("127.0.0.1",))
+        monkeypatch.setattr(demo, "PORT", port)
+        result = qdns("dev", "--with-demo", *port_options.format(port).split())
+    assert (ExitCode.CONFLICT, []) == (result.code, arguments)
+    assert f"127.0.0.1:{port}  in use by another program" in result.err
+    assert advice.format(port) in result.err
 
 
 @pytest.mark.usefixtures("arguments")

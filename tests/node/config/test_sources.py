@@ -111,11 +111,12 @@ def test_config_check_on_other_machine(tmp_path):
     path.write_text(
         NODES.replace("127.0.0", "203.0.113") + '[cluster]\nsecret = "env:S"\n[api]\nlisten = "127.0.0.1:1"\n'
     )
-    config = load(path, {"S": CLUSTER_SECRET}, needs_node=False)
+    environ = {"S": CLUSTER_SECRET, "STATE_DIRECTORY": str(tmp_path)}
+    config = load(path, environ, needs_node=False)
     assert ("ns1", "unknown") == (config.node.name, config.node_source)
     assert ["no-own-address"] == [each.code for each in config.warnings]
     with pytest.raises(ConfigError, match="does not match a node in this file"):
-        load(path, {"S": CLUSTER_SECRET}, "ns9", needs_node=False)
+        load(path, environ, "ns9", needs_node=False)
 
 
 def test_unknown_node_suggestion():

@@ -17,6 +17,7 @@ import pytest
 from node.cli.machine import local_cluster
 from node.cli.machine import local_cluster as processes
 from node.cli.machine.local_cluster import LocalCluster
+from node.config.reader import load
 from node.dns.worker.process import start_ticks
 from tests.node.cli.conftest import Qdns
 from tests.support.ports import free_ports
@@ -75,10 +76,13 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert (before[0], True) == (pids(cluster)[0], pids(cluster)[1] not in (None, before[1]))
 
     assert 0 == qdns("cluster", "kill", "ns2").code
-    assert ["ns1 running", "ns2 stopped"] == [
-        f"{line.split()[0]} {line.split()[2]}"
-        for line in qdns("cluster", "status", "--no-headers").out.splitlines()
+    status = qdns("cluster", "status", "--no-headers")  # the stubs have no status
+    assert status.code == 4
+    assert [line.split()[:4] for line in status.out.splitlines()] == [
+        ["ns1", "●", "running", str(before[0])],
+        ["ns2", "✕", "stopped", "-"],
     ]
+    assert str(cluster.members[1].program.log_path) in status.out
     assert (6, True) == (qdns("cluster", "kill", "ns2").code, True)
 
     back = qdns("cluster", "restart", "ns2")
@@ -87,6 +91,44 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert (0, "stopped ns1, ns2\n") == (down.code, down.out)
     assert [None, None] == pids(cluster)
     assert "no node was running\n" == qdns("cluster", "down").out
+
+
+def test_up_creates_one_secret_that_each_node_finds(qdns: Qdns, folder: Path) -> None:
+    path = folder / "cluster.toml"
+    written = path.read_text()
+    secrets = set()
+    for _ in range(2):
+        assert qdns("cluster", "up", "--detach").code == 0
+        secrets |= {load(path, {}, node).encryption.secret[0].read() for node in ("ns1", "ns2")}
+    assert secrets == {(folder / "data/encryption-secret").read_bytes().strip()}
+    assert path.read_text() == written
+
+
+@pytest.mark.parametrize("table", ['[encryption]\nsecret = "env:SECRET"\n', '[cluster]\nnode = "ns1"\n'])
+def test_up_creates_no_secret_if_one_is_named_or_nodes_may_be_elsewhere(
+    qdns: Qdns, folder: Path, table: str
+) -> None:
+    path = folder / "cluster.toml"
+    path.write_text(path.read_text() + table)
+    assert qdns("cluster", "up", "--detach").code == 0
+    assert not (folder / "data/encryption-secret").exists()
+
+
+def test_secret_of_another_user_is_not_taken(qdns: Qdns, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert qdns("cluster", "up", "--detach").code == 0
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    assert not load(folder / "cluster.toml", {}, "ns1").encryption.secret
+
+
+def test_demo_is_not_added_to_a_cluster_on_several_machines(
+    qdns: Qdns, cluster: LocalCluster, folder: Path
+) -> None:
+    path = folder / "cluster.toml"
+    path.write_text(path.read_text() + '[cluster]\nnode = "ns1"\n')
+    result = qdns("cluster", "up", "--detach", "--with-demo")
+    assert result.code == 2
+    assert "all nodes on this machine" in result.err
+    assert pids(cluster) == [None, None]
 
 
 def test_leader_is_left_out_without_token(qdns: Qdns, folder: Path) -> None:
@@ -141,12 +183,8 @@ time.sleep(60)"""
     socket.create_server(("127.0.0.1", port)).close()
 
 
-@pytest.mark.parametrize("proc", ["/proc", "/nonexistent"])
-def test_process_is_found_behind_an_interpreter(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, proc: str
-) -> None:
+def test_process_is_found_behind_an_interpreter(tmp_path: Path) -> None:
     """The kernel changes the command of a script as it does that of an emulated program."""
-    monkeypatch.setattr(local_cluster, "PROC", Path(proc))
     script = tmp_path / "script"
     script.write_text("#!/bin/sh\nkill -STOP $$\n")
     script.chmod(0o755)

@@ -115,11 +115,18 @@ def test_no_workers_start_without_the_compiled_reader(
     monkeypatch.setattr(udp_workers, "rejection_reason", lambda: "there is no compiled reader")
     settings = settings_of(line)
     with structlog.testing.capture_logs() as lines:
-        assert 0 == component.count_udp_workers(settings.table)
+        assert 0 == component.count_udp_workers(settings.table, ["127.0.0.1:53", "192.0.2.1:53"])
     assert ["answers_slow"] * is_problem == [fault.code for fault in faults.present()]
     assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))
     assert ["warning"] * is_problem == [result.verdict for result in results]
+
+
+def test_slow_answers_on_loopback_are_only_a_note(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A demo on a machine without a compiler is not degraded."""
+    monkeypatch.setattr(udp_workers, "rejection_reason", lambda: "there is no compiled reader")
+    assert 0 == component.count_udp_workers(settings_of("").table, ["127.0.0.1:9000", "[::1]:9000"])
+    assert [("answers_slow", "note")] == [(fault.code, fault.severity) for fault in faults.present()]
 
 
 @pytest.mark.parametrize(
@@ -137,6 +144,6 @@ def test_unsupported_machine_is_named_with_advice(
     monkeypatch.setattr("platform.machine", lambda: machine)
     monkeypatch.setattr("sys.maxsize", 2 ** (bits - 1) - 1)
     with structlog.testing.capture_logs() as lines:
-        assert 0 == component.count_udp_workers(table)
+        assert 0 == component.count_udp_workers(table, ["192.0.2.1:53"])
     assert advice in lines[0]["reason"]
     assert advice in faults.present()[0].text

@@ -89,7 +89,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "push target {{ $labels.target }} is failing or incomplete"
-          description: "Its records are outdated. Run: qdns push show {{ $labels.target }}"
+          description: "A failover may not reach it. Run: qdns push show {{ $labels.target }}"
 
       - alert: QuorumdnsPushBehind
         expr: min by (target) (qdns_push_behind_entries) > 0 and max by (target) (qdns_push_state{state="behind"}) == 1

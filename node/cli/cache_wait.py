@@ -106,6 +106,8 @@ def _published_hint(use: ServerUse) -> str:
     A drain removes an address from services, but not from the name under which the server registers itself.
     """
     record = use.published[0]
+    if use.twins:
+        return f"{use.twins[0]} is the same server, because their endpoints have the same name; see qdns find {use.twins[0]}"
     if not all(record.name in use.registrations for record in use.published):
         own_name = f"; if {record.name} is the server's own name: qdns wait {record.name}"
         is_plain_address = record.type in ("A", "AAAA") and record.name not in use.needed_by
@@ -152,6 +154,8 @@ def describe_withdrawn(session: Session, use: ServerUse) -> str:
         return f"{use.server} is out of DNS, but {fqdn} still needs it: {reason}."
     if use.cached.left_s:
         return f"{use.server} is cached until {clock(use.cached.until_at)}: {describe_record(use.cached.records[0])}."
+    if use.unchecked:
+        return f"{use.server} is out of the cluster's records and out of caches. {use.unchecked}"
     return f"{use.server} is out of DNS and caches: safe to switch off."
 
 
@@ -188,11 +192,13 @@ def finish_write(session: Session) -> None:
         return
     if longest.left_s:
         sleep(session, longest, "former answers")
+    unchecked = ""
     if writes.is_drain_of_servers:
-        wait_until_unused(session, sorted(writes.drained), ExitCode.UNCONFIRMED)
+        unchecked = wait_until_unused(session, sorted(writes.drained), ExitCode.UNCONFIRMED).unchecked
     else:  # the drain may have ended during the sleep, or the other endpoints may have failed
         for server, fqdns in writes.drained.items():
-            needed_by = read_use(session, server).needed_by
-            reasons = {fqdn: needed_by[fqdn] for fqdn in needed_by if fqdn in fqdns}
+            use = read_use(session, server)
+            reasons = {fqdn: reason for fqdn, reason in use.needed_by.items() if fqdn in fqdns}
             _require_unneeded(server, reasons, ExitCode.UNCONFIRMED)
-    session.remark("Caches have forgotten the former answers.")
+            unchecked = use.unchecked
+    session.remark(f"Caches have forgotten the former answers. {unchecked}".rstrip())

@@ -84,12 +84,14 @@ def _dig(name: str, dns: str) -> str:
     return f"dig +short {name} @{host.strip('[]')} -p {port}"
 
 
-def create_service(client: "Client", web_servers: NodeProcess) -> ServiceRow:
+def create_service(
+    client: "Client", web_servers: NodeProcess, is_interrupted: Callable[[], bool]
+) -> ServiceRow:
     """Create the demo's zone and service unless they exist, and return the service when all nodes have voted.
 
-    Raises ``Failure``.
+    Raises ``Failure``, and ``KeyboardInterrupt`` if ``is_interrupted``.
     """
-    _wait_until(lambda: _is_listening() or web_servers.pid() is None)
+    _wait_until(lambda: _is_listening() or web_servers.pid() is None, is_interrupted)
     if not _is_listening():
         facts = [str(web_servers.log_path), *web_servers.log_tail(5)]
         raise Failure("the demo's web servers did not start", ExitCode.UNREACHABLE, facts=facts)
@@ -105,7 +107,7 @@ def create_service(client: "Client", web_servers: NodeProcess) -> ServiceRow:
         endpoints = [row for row in client.read(ServiceRow, _PATH).endpoints if row.voted_on]
         return all(len(row.votes) == (len(row.probe_from) or voter_count) for row in endpoints)
 
-    if not _wait_until(has_votes):
+    if not _wait_until(has_votes, is_interrupted):
         message = f"not all nodes have voted on {SERVICE} after {format_seconds(WAIT_S)}"
         raise Failure(message, ExitCode.UNREACHABLE, hint="qdns cluster logs")
     return client.read(ServiceRow, _PATH)
@@ -117,10 +119,12 @@ def _is_listening() -> bool:
         return connection.connect_ex((ADDRESSES[-1], PORT)) == 0  # it is the last one to start
 
 
-def _wait_until(is_done: Callable[[], bool]) -> bool:
+def _wait_until(is_done: Callable[[], bool], is_interrupted: Callable[[], bool]) -> bool:
     """Return whether the condition has come true within ``WAIT_S``."""
     deadline_s = time.monotonic() + WAIT_S
     while not is_done():
+        if is_interrupted():
+            raise KeyboardInterrupt
         if time.monotonic() >= deadline_s:
             return False
         time.sleep(POLL_S)

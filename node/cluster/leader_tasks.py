@@ -136,8 +136,12 @@ class LeaderTasks:
         clock = self._cluster.status().clock
         if not clock.is_agreed or self._monotonic_s() < self._next_expiry_s:
             return
-        now_ms, table = clock.now_ms(), self._cluster.state.former_records
-        zones = sorted(zone for zone, former in table.items() if needs_expiry(former, now_ms))
+        now_ms, state = clock.now_ms(), self._cluster.state
+        zones = sorted(zone for zone, former in state.former_records.items() if needs_expiry(former, now_ms))
+        # A push target that fails still has these records, however long ago they were removed.
+        for name, delivery in state.deliveries.items():
+            if delivery.has_latest_failed or delivery.failed:
+                zones = [zone for zone in zones if not state.targets[name].spec.covers(zone)]
         if len(zones) <= EXPIRED_ZONES_MAX:
             self._next_expiry_s = self._monotonic_s() + _FORMER_RECORDS_PERIOD_S
         if zones:

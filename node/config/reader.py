@@ -4,7 +4,7 @@ import dataclasses
 import functools
 import hashlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, TypeVar, cast, get_args
 
@@ -22,6 +22,7 @@ from node.config.toml import Index
 from node.health.service import Service
 from node.state.all_kinds import KINDS
 from node.util import stable_msgpack
+from node.util.addresses import host_of, is_loopback
 from node.util.logs import LogFormat, LogLevel
 
 _LOG_VARIABLES = {"QDNS_LOG_LEVEL": ("level", LogLevel), "QDNS_LOG_FORMAT": ("format", LogFormat)}
@@ -67,7 +68,7 @@ def load_source(
     root = draft.root = _with_environment(draft, localized(written, source.base, own.name), environ)
     data_dir = _data_dir(root.raft.data_dir, source, environ, own)
     if not root.encryption.secret and root.cluster.node is None:
-        root.encryption = msgspec.structs.replace(root.encryption, secret=_find_local_secret(data_dir))
+        root.encryption = msgspec.structs.replace(root.encryption, secret=_find_local_secret(data_dir, members))
     inline_secret = None if file.credentials is None else Secret(rrdnsd.CREDENTIALS, file.credentials)
     if inline_secret is not None:
         root.tsig = [msgspec.structs.replace(key, secret=inline_secret) for key in root.tsig]
@@ -188,14 +189,25 @@ def _data_dir(configured: Path | None, source: Source, environ: Mapping[str, str
     return configured or source.base / default_data_dir(environ) / node.name
 
 
-def _find_local_secret(data_dir: Path) -> list[Secret]:
-    """Return the secret that ``qdns cluster up`` has created, if any. In a folder such as /tmp, it may be a stranger's."""
+def are_all_here(nodes: Iterable[Node]) -> bool:
+    """Return whether all nodes have addresses of this machine."""
+    from node.util.egress import is_own_address  # noqa: PLC0415 - most commands do not need it
+
+    hosts = (host_of(node.raft) for node in nodes)
+    return all(is_loopback(host) or is_own_address(host) for host in hosts)
+
+
+def _find_local_secret(data_dir: Path, nodes: Iterable[Node]) -> list[Secret]:
+    """Return the secret that ``qdns cluster up`` has created, if any.
+
+    In a folder such as /tmp, it may be a stranger's. If the cluster has other machines, it is left over from a trial.
+    """
     path = data_dir.absolute().parent / LOCAL_SECRET_FILE
     try:
         is_ours = path.lstat().st_uid == os.geteuid()
     except OSError:
         return []
-    return [Secret(f"file:{path}")] if is_ours else []
+    return [Secret(f"file:{path}")] if is_ours and are_all_here(nodes) else []
 
 
 def _with_environment(draft: ConfigDraft, root: Root, environ: Mapping[str, str]) -> Root:

@@ -176,7 +176,9 @@ class ProblemMonitor:
             ]
             self._pushes_index = state.index
         assert context.loop_values is not None
-        values = replace(context.loop_values, pushes=self._pushes)
+        pushers = context.pusher.find_pushers()
+        pushes = [PushProgress(push.target, push.wanted, pushers=pushers) for push in self._pushes]
+        values = replace(context.loop_values, pushes=pushes)
         return find_own_problems(replace(context, loop_values=values), answers)
 
     def _failure_row(self) -> StatusProblem:

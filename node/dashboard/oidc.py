@@ -4,7 +4,6 @@ The browser keeps the state, nonce and code verifier in a cookie for a few minut
 read for each log-in, so new keys are known at once.
 """
 
-import os
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 from functools import partial
@@ -22,7 +21,6 @@ from node.api.http.http_types import Compute, Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.tokens import has_no_other_way
-from node.certificates.client import trusting_context
 from node.cluster.oidc_client import OidcClient, read_client
 from node.dashboard.layout import render_problem_page
 from node.dashboard.login import OWN_PAGE, asked_page, count_attempt, is_https, login_cookie, start_session
@@ -228,12 +226,10 @@ def _client(settings: OidcClient) -> Any:
 
 
 def _send(request: requests.PreparedRequest) -> requests.Response:
-    """Send a request that Authlib has prepared. Raises ``HttpError``, or ``OSError`` for a bad CA file."""
-    ca_file = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
-    tls = trusting_context(ca_file) if ca_file else None
+    """Send a request that Authlib has prepared. Raises ``HttpError``."""
     headers: Any = request.headers
     body: Any = request.body
-    return fetch(request.method or "GET", request.url or "", LIMITS, headers=headers, body=body, tls=tls)
+    return fetch(request.method or "GET", request.url or "", LIMITS, headers=headers, body=body)
 
 
 def _read_claims(settings: OidcClient, login: dict[str, str], code: str) -> dict[str, Any]:

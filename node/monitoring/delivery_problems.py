@@ -8,11 +8,18 @@ from node.responses.field_types import Row
 from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
+from node.state.apply.health_evaluation import format_some
+from node.state.exposure import server_bytes
+from node.state.former_records import has_server
 from node.state.state import State, entry_time_ms
+from node.state.terms import UNWRITABLE
 from node.state.texts.problems import describe_transfer_problem
+from node.util.cancellation import until_cancelled
+from node.util.faults import FaultSeverity
 from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.name import plain
+from node.zone.rrset import ANY
 
 PUSH_DELAY_MS_MAX = 5_000
 
@@ -46,15 +53,41 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
     """Yield the problem of a push target, if it has one."""
     name, since_ms = row["name"], entry_time_ms(state, row["desired_index"])
     show, since_at = ("qdns push show", name), format_time(since_ms)
-    if row["state"] == "partial":
-        text = f"push target {name}: {row['detail']}"
-        yield problem_row("push_partial", "warning", text, *show, since_at=row["done_at"])
-    elif row["state"] == "failing":
-        text = f"push target {name} is failing: {row['detail']}"
-        yield problem_row("push_failing", "warning", text, *show, since_at=since_at)
+    if row["state"] in ("partial", "failing"):
+        is_failing, delivery = row["state"] == "failing", state.deliveries[name]
+        text = f"push target {name}{' is failing' if is_failing else ''}: {row['detail']}"
+        if delivery.applied_index >= row["desired_index"]:  # nothing was due
+            since_at = format_time(max(attempt.at_ms for _, attempt in delivery.attempts))
+        severity: FaultSeverity = "warning"
+        if dead := format_some(sorted(_iter_dead_addresses(state, name))):
+            severity, text = "critical", f"{text}. It still publishes {dead}, which failed"
+        yield problem_row(f"push_{row['state']}", severity, text, *show, since_at=since_at)
     elif row["state"] == "behind" and (now_ms - since_ms > PUSH_DELAY_MS_MAX or is_in_future(since_ms, now_ms)):
         text = f"push target {name} is behind: it has not received the latest changes"
         yield problem_row("push_behind", "warning", text, *show, since_at=since_at)
+
+
+def _iter_dead_addresses(state: State, target: str) -> Iterator[str]:
+    """Yield the endpoints that are down, and that left DNS by a change which the push target lacks."""
+    delivery, spec = state.deliveries[target], state.targets[target].spec
+    refused = {(failure.zone, failure.name) for failure in delivery.failures if failure.code != UNWRITABLE}
+    for fqdn, stored in until_cancelled(state.services.items()):
+        zone = stored.zone
+        is_refused = (
+            (zone, fqdn) in refused or (zone, zone) in refused or delivery.failed > len(delivery.failures)
+        )
+        index = delivery.complete_index if is_refused else delivery.applied_index
+        if not spec.covers(zone) or stored.published_index <= index or zone not in state.former_records:
+            continue
+        rows = [row for row in state.former_records[zone].rows if row.index > index]
+        for key, endpoint in stored.endpoints:
+            if endpoint.verdict == "down" and key not in stored.published:
+                server = server_bytes(key)
+                if any(
+                    has_server(row, server) if row.type == ANY else (row.name, row.server) == (fqdn, server)
+                    for row in rows
+                ):
+                    yield f"{plain(fqdn)} {key}"
 
 
 def find_receiver_problems(context: NodeContext) -> Iterator[StatusProblem]:

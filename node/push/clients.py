@@ -6,7 +6,7 @@ from importlib import import_module
 
 from node.cluster.cluster_tables import token_key
 from node.config.tsig import TsigSecret
-from node.push.delivery import PushClient, PushReplacement, ServerRRsets
+from node.push.delivery import PushClient, PushReplacement, RecordKey, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
@@ -47,6 +47,12 @@ class ThreadedClient:
 
     async def serial(self, zone: Name) -> int | None:
         return await self._client.serial(zone)
+
+    async def negative_ttl(self, zone: Name) -> int | None:
+        return await self._client.negative_ttl(zone)
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:
+        return await run_in_own_loop(self._subject, partial(self._client.prove_writes, keys))
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         return await run_in_own_loop(self._subject, partial(self._client.read, zone, keys))

@@ -47,6 +47,8 @@ REFUSED_MAX = 200
 FORMER_MAX = 2_000
 """Maximum number of replaced records that a report names, so that it fits into an entry. Others count as their zones."""
 
+RecordKey = tuple[Name, Name, int]
+"""Zone, name and type; type 0 means the whole zone."""
 ServerRRsets = dict[Key, RRset | PushError]
 """RRsets of a server by name and type, or the error if they cannot be read or compared."""
 Suspects = dict[Key, PushError]
@@ -116,6 +118,12 @@ class PushClient(Protocol):
 
     async def serial(self, zone: Name) -> int | None:
         """Return the zone's SOA serial, or None if the server does not show it."""
+
+    async def negative_ttl(self, zone: Name) -> int | None:
+        """Return the seconds for which resolvers cache the server's empty answers, or None if it does not show them."""
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:
+        """Return the errors that changes of these RRsets would meet, as far as can be told without a change."""
 
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         """Return the present RRsets in canonical form, and a CNAME at the same name; nothing from a wildcard."""
@@ -500,10 +508,6 @@ def _lowered(type_: int, rdatas: Iterable[bytes]) -> tuple[bytes, ...]:
 
 _LARGE = 200
 """Number of RRsets and services above which the plan is computed in a thread."""
-
-
-RecordKey = tuple[Name, Name, int]
-"""Zone, name and type; type 0 means the whole zone."""
 
 
 @contextmanager

@@ -7,9 +7,10 @@ confirms by a linearizable read that it belongs to the majority, so an isolated 
 import asyncio
 import contextlib
 import random
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from itertools import islice
 
+import msgspec
 import structlog
 
 from node.push.clients import create_threaded_client, credential
@@ -26,22 +27,23 @@ from node.push.delivery import (
     plan_zones,
     too_large_error,
 )
-from node.push.desired_rrsets import latest_change_index, too_large, zones_of
+from node.push.desired_rrsets import ZonePlan, latest_change_index, too_large, zones_of
 from node.push.errors import PushError
 from node.push.schedule import (
     TargetSchedule,
     back_off_s,
     failures_of,
-    has_failed,
+    negative_ttls_of,
     next_step,
     should_report_success,
     verify_every_s,
 )
 from node.push.settings import PusherSettings
-from node.state.apply.push_targets import FAILURES_MAX, TARGET, PushProgress
+from node.push.write_proofs import iter_failover_keys
+from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX, TARGET, PushProgress
 from node.state.model.command import Command
 from node.state.model.command_types import PushedOver, RecordFailure, ReportPush, Target
-from node.state.state import Accepted, Delivery, Refused, State
+from node.state.state import Accepted, Delivery, Refused, State, find_publisher
 from node.state.texts.problems import failure_text
 from node.util.tasks import start_task
 from node.util.text import pluralize
@@ -159,13 +161,20 @@ class Pusher:
         """
         state = self._state()
         now = 0.0 if self._loop is None else self._loop.time()
+        pushers = self.find_pushers()
         rows = []
         for name, stored in sorted(state.targets.items()):
             schedule = self._schedules.get(name)
             since = None if schedule is None else schedule.behind_since
             goal = desired_index(state, stored.spec)
-            rows.append(PushProgress(name, goal, 0.0 if since is None else max(0.0, now - since)))
+            rows.append(PushProgress(name, goal, 0.0 if since is None else max(0.0, now - since), pushers))
         return tuple(rows)
+
+    def find_pushers(self) -> tuple[str, ...]:
+        """Return the members that can push, as far as this node knows. Any thread may call it."""
+        members = tuple(member.name for member in self._state().members)
+        reachable = members if self._reachable is None else {self._node, *self._reachable()}
+        return tuple(name for name in members if name in reachable)
 
     # --- tasks ------------------------------------------------------------------------------------
 
@@ -238,7 +247,7 @@ class Pusher:
         if failure is None:
             await self._succeeded(schedule, replaced, took_s, verifying=verifying)
         else:
-            await self._failed(schedule, failure)
+            await self._failed(schedule, failure, verifying=verifying)
 
     async def _synchronize(self, schedule: TargetSchedule, client: PushClient, *, verifying: bool) -> int:
         """Make the target hold the records of the newest State; return the number of replaced RRsets.
@@ -259,11 +268,13 @@ class Pusher:
                 serials[zone] = await client.serial(zone)
         retried = set(schedule.failed) if now >= schedule.failed_retry_at else set()
         # Usually only the changes since the verified plan are read. All RRsets are read at first, on request, at the
-        # regular time, after somebody else changed a zone, and when a whole zone (type 0) is tried again.
+        # regular time, after somebody else changed a zone, and when a whole zone (type 0) is tried again. After a failure
+        # of any node, the serials alone must not make the target synced.
+        is_doubted = delivery.has_latest_failed or schedule.problem is not None
         reads_all = (
             not schedule.verified
             or schedule.verified < delivery.refresh_index
-            or (verifying and now >= schedule.next_verify_at)
+            or (verifying and (is_doubted or now >= schedule.next_verify_at))
             or serials != schedule.serials
             or any(not type_ for _, _, type_ in retried)
         )
@@ -279,7 +290,8 @@ class Pusher:
                 raise PushError("cut-off", "overtaken", "another node has pushed newer records in the meantime")
             schedule.sent_plan = plan
 
-        for zone_plan in await plan_zones(state, target, 0 if reads_all else schedule.verified, retried_names):
+        zone_plans = await plan_zones(state, target, 0 if reads_all else schedule.verified, retried_names)
+        for zone_plan in zone_plans:
             zone = zone_plan.zone
             if (zone, zone, 0) in failed:
                 continue
@@ -291,8 +303,14 @@ class Pusher:
                 )
                 replaced += len(delivered.replaced)
                 failed |= {(zone, *key): error for key, error in delivered.failed.items()}
+                schedule.created_names |= _find_created_names(state, delivery, zone_plan, delivered.replaced)
                 if delivered.replaced:
                     serials[zone] = await client.serial(zone)
+        # This comes last, so that it delays no failover. The error of a real change says more than that of a proof.
+        readable_plans = [
+            zone_plan for zone_plan in zone_plans if (zone_plan.zone, zone_plan.zone, 0) not in failed
+        ]
+        failed = await _look_ahead(schedule, client, state, readable_plans, reads_all=reads_all) | failed
         if zones and all((zone, zone, 0) in failed for zone in zones):
             raise failed[zones[0], zones[0], 0]
         if reads_all:
@@ -343,13 +361,16 @@ class Pusher:
             logger.warning("push.record_failed", target=schedule.target.name, detail=detail)
         schedule.set_failed(failed, self._settings, _now())
 
-    async def _failed(self, schedule: TargetSchedule, error: PushError) -> None:
+    async def _failed(self, schedule: TargetSchedule, error: PushError, *, verifying: bool) -> None:
         self._note_failure(schedule, error)
-        if error.kind == "cut-off":
+        # While nothing is due, a lost packet or a quick restart is no news. The next attempt follows in half a second.
+        is_glitch = verifying and error.kind == "retryable" and schedule.failures == 1
+        if error.kind == "cut-off" or is_glitch:
             return
         state = self._state()
         delivery = state.deliveries.get(schedule.target.name, Delivery())
-        if schedule.reported_code != error.code or not has_failed(delivery, self._node):
+        is_in_log = delivery.has_latest_failed and delivery.has_failed(self._node)
+        if schedule.reported_code != error.code or not is_in_log:
             logger.warning("push.failed", target=schedule.target.name, kind=error.kind, detail=str(error))
             plan = latest_change_index(state, schedule.target)
             if await self._report(schedule, plan, False, str(error)):
@@ -371,17 +392,25 @@ class Pusher:
             return
         if await self._report(schedule, plan, True, detail):
             schedule.former = dict(islice(schedule.former.items(), 2 * FORMER_MAX, None))
-            schedule.unreported, schedule.reported_code = None, ""
+            schedule.unreported, schedule.reported_code, schedule.created_names = None, "", {}
             schedule.failures, schedule.retry_at = 0, 0.0
         else:
             self._note_failure(schedule, None)
 
     async def _report(self, schedule: TargetSchedule, plan: int, ok: bool, detail: str) -> bool:
         """Record the result of an attempt in the log; return whether that is settled."""
-        failures, failed = (failures_of(schedule), len(schedule.failed)) if ok else ((), 0)
-        ttls = islice(schedule.former.items(), 2 * FORMER_MAX if ok else 0)
-        former = tuple(PushedOver(*key, ttl) for key, ttl in ttls)
-        report = ReportPush(schedule.target.name, self._node, plan, ok, detail, failures, failed, former)
+        report = ReportPush(schedule.target.name, self._node, plan, ok, detail)
+        if ok:
+            report = msgspec.structs.replace(
+                report,
+                failures=failures_of(schedule),
+                failed=len(schedule.failed),
+                former=tuple(
+                    PushedOver(*key, ttl) for key, ttl in islice(schedule.former.items(), 2 * FORMER_MAX)
+                ),
+                negative_ttls=negative_ttls_of(schedule),
+                created_names=tuple(islice(schedule.created_names.items(), NAMES_MAX)),
+            )
         outcome = await self._propose(report)
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted | Refused)
 
@@ -391,6 +420,43 @@ class Pusher:
 
     def _timeout_text(self) -> str:
         return f"the attempt took longer than {self._settings.attempt_s:g} s"
+
+
+async def _look_ahead(
+    schedule: TargetSchedule,
+    client: PushClient,
+    state: State,
+    zone_plans: Sequence[ZonePlan],
+    *,
+    reads_all: bool,
+) -> dict[RecordKey, PushError]:
+    """Learn how the target would take a failover; return what it would refuse."""
+    keys = dict.fromkeys(key for plan in zone_plans for key in iter_failover_keys(state, schedule.target, plan))
+    zones = dict.fromkeys(zone for zone, _, _ in keys)
+    if reads_all:
+        schedule.proofs.begin_round(keys)
+        schedule.negative_ttls = {zone: ttl for zone, ttl in schedule.negative_ttls.items() if zone in zones}
+    if schedule.problem is not None:
+        schedule.proofs.retry_refused()
+    schedule.proofs.add(keys)
+
+    for zone in zones if reads_all else ():
+        with contextlib.suppress(PushError):  # it is only for advice
+            if (ttl := await client.negative_ttl(zone)) is not None:
+                schedule.negative_ttls[zone] = ttl
+    return await schedule.proofs.run(client)
+
+
+def _find_created_names(
+    state: State, delivery: Delivery, zone_plan: ZonePlan, replaced: Sequence[PushReplacement]
+) -> dict[Name, int]:
+    """Return the new services and ALIAS records that the target had no records for; see ``Delivery.created_names``."""
+    added = {change.key for change in replaced if change.before is None}
+    names = {name for name, _ in added}
+    names -= {change.name for change in replaced if change.before is not None}
+    names -= {desired.name for desired in zone_plan.rrsets if desired.rdatas and desired.key not in added}
+    publishers = filter(None, (find_publisher(state, name) for name in sorted(names)))
+    return {row.definition.fqdn: row.index for row in publishers if row.index > delivery.applied_index}
 
 
 def _now() -> float:

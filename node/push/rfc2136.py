@@ -38,17 +38,37 @@ import msgspec
 
 from node.config.tsig import TsigSecret
 from node.dns_client import ServerAddress, exchange_tcp, exchange_udp
-from node.push.delivery import PushReplacement, ServerRRsets
+from node.push.delivery import PushReplacement, RecordKey, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
-from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_rcode, explain_refusal
+from node.push.rfc2136_errors import REFUSALS, explain_failure, explain_proof, explain_rcode, explain_refusal
 from node.util.threads import look_up_host, run_in_own_thread
 from node.zone.name import Name, from_wire, is_within, iter_ancestors, parent, to_text, wildcard_of
-from node.zone.rrset import CNAME, DNAME, NS, SOA, RRset, dnspython_name, lowercase_names, make_rrset
+from node.zone.rrset import (
+    AAAA,
+    CNAME,
+    DNAME,
+    NS,
+    SOA,
+    TXT,
+    A,
+    RRset,
+    dnspython_name,
+    lowercase_names,
+    make_rrset,
+)
+from node.zone.zone import negative_ttl, serial_of
 
 UDP_BYTES_MAX = 1232
 QUERIES_MAX = 16
 _TEMPORARY_NS = b"\x09quorumdns\x07invalid\x00"
+_ABSENT_RDATAS = {
+    A: ipaddress.IPv4Address("255.255.255.254").packed,  # reserved (RFC 1112 section 4)
+    AAAA: ipaddress.IPv6Address("100::ffff:ffff").packed,  # discarded (RFC 6666)
+    CNAME: _TEMPORARY_NS,
+    TXT: b"\x09quorumdns",
+}
+"""For each type that a failover writes, a record that no zone has."""
 TRANSFER_KEYS_MIN = 1_000
 """More RRsets than this are read by zone transfer where the server allows it."""
 CONFLICTS = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns.rcode.YXDOMAIN})
@@ -107,6 +127,7 @@ class Rfc2136:
         """Zones that the key may update."""
         self._untransferred: set[Name] = set()
         """Zones that the key may not transfer."""
+        self._negative_ttls: dict[Name, int] = {}
 
     def close(self) -> None:
         """Do nothing: each exchange has its own socket."""
@@ -120,7 +141,31 @@ class Rfc2136:
         if soa is None:
             text = f"{self._server} does not serve {to_text(zone)}"
             raise PushError("permanent", "no-zone", text, scope="zone")
-        return int.from_bytes(soa.rdatas[0][-20:-16], "big")
+        self._negative_ttls[zone] = negative_ttl(soa)
+        return serial_of(soa)
+
+    async def negative_ttl(self, zone: Name) -> int | None:
+        """Return the negative TTL of the SOA that ``serial`` has read."""
+        return self._negative_ttls.get(zone)
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:
+        """Delete a record that is not there from each RRset (RFC 2136 section 2.5.4), and return the errors.
+
+        The serial stays. An empty update proves less: BIND and Knot DNS accept it even if their policy lacks the name.
+        """
+        errors: dict[RecordKey, PushError] = {}
+
+        async def prove(zone: Name, name: Name, type_: int) -> None:
+            message = dns.update.UpdateMessage(dnspython_name(zone))
+            absent = make_rrset(name, type_, 0, [_ABSENT_RDATAS[type_]])
+            message.delete(dnspython_name(name), library_rdataset(absent))
+            try:
+                await self._send_change(zone, message)
+            except PushError as error:
+                errors[zone, name, type_] = explain_proof(error, self._server, zone)
+
+        await _run_parallel(prove(*key) for key in keys)
+        return errors
 
     async def test_key(self, zone: Name, tls: ssl.SSLContext | None, tls_name: str) -> None:
         """Ask for the SOA and expect a signed response (RFC 8945 section 5.3). Errors are for ``explain_failure``."""
@@ -269,8 +314,14 @@ class Rfc2136:
                 message.delete(dnspython_name(change.name), dns.rdatatype.RdataType.make(change.type))
             if change.after is not None:
                 message.add(dnspython_name(change.name), library_rdataset(change.after))
+        if (rcode := await self._send_change(zone, message)) in CONFLICTS:
+            text = f"{self._server} has changed the records in the meantime ({dns.rcode.to_text(rcode)})"
+            raise PushError("conflict", "conflict", text)
+
+    async def _send_change(self, zone: Name, message: dns.update.UpdateMessage) -> dns.rcode.Rcode:
+        """Like ``_send_update``, but the error says whether only these records are refused."""
         try:
-            rcode = await self._send_update(zone, message)
+            return await self._send_update(zone, message)
         except dns.exception.TooBig:
             text = "the records do not fit into one DNS message"
             raise PushError("permanent", "too-large", text, scope="records") from None
@@ -278,9 +329,6 @@ class Rfc2136:
             if error.code in REFUSALS and await self._is_updatable(zone):
                 raise explain_refusal(error, self._server) from None
             raise
-        if rcode in CONFLICTS:
-            text = f"{self._server} has changed the records in the meantime ({dns.rcode.to_text(rcode)})"
-            raise PushError("conflict", "conflict", text)
 
     async def _is_updatable(self, zone: Name) -> bool:
         """Return whether the server accepts an update without changes: then it refused only the records."""

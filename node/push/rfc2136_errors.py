@@ -6,13 +6,14 @@ import dns.rcode
 import dns.tsig
 
 from node.push.errors import Kind, PushError
+from node.state.terms import UNWRITABLE
 from node.zone.name import Name, to_text
 
 _RCODES: dict[int, tuple[Kind, str, str]] = {
     dns.rcode.REFUSED: (
         "permanent",
         "refused",
-        "refused {what} for {zone}; is the key allowed to change the zone?",
+        "refused {what} for {zone}; {doubt}",
     ),
     dns.rcode.NOTAUTH: (
         "permanent",
@@ -52,7 +53,12 @@ def explain_rcode(rcode: int, server: str, zone: Name, what: str) -> PushError:
         f"answered {{what}} with {dns.rcode.to_text(dns.rcode.Rcode.make(rcode))}",
     )
     kind, code, sentence = _RCODES.get(rcode, unknown)
-    return PushError(kind, code, f"{server} {sentence.format(what=what, zone=to_text(zone))}", scope="zone")
+    # BIND gives the same response for a frozen zone and for a key without rights.
+    doubt = "is the zone frozen, or may this key or node not change it?"
+    if what == "the query":
+        doubt = "does it serve the zone, and may this node query it?"
+    text = sentence.format(what=what, zone=to_text(zone), doubt=doubt)
+    return PushError(kind, code, f"{server} {text}", scope="zone")
 
 
 def explain_refusal(error: PushError, server: str) -> PushError:
@@ -61,6 +67,19 @@ def explain_refusal(error: PushError, server: str) -> PushError:
     advice = "is the key allowed to change this name and type?" if is_policy else "see its log"
     text = f"{server} does not accept this change ({error.code}); {advice}"
     return PushError(error.kind, error.code, text, scope="records")
+
+
+def explain_proof(error: PushError, server: str, zone: Name) -> PushError:
+    """Return the error for a failed proof that the server accepts writes. It has just answered queries."""
+    if error.scope == "records":
+        return PushError(error.kind, UNWRITABLE, str(error), scope="records")
+    if error.code == "bad-key":  # Knot DNS says so if no ACL lets the key update
+        text = f"{server} does not let the TSIG key update {to_text(zone)} (BADKEY)"
+        return PushError(error.kind, error.code, text, scope="zone")
+    if error.code == "silent":  # Knot DNS holds back the updates of a frozen zone
+        text = f"{server} does not answer updates for {to_text(zone)}; is the zone frozen?"
+        return PushError(error.kind, "silent-update", text, scope="zone")
+    return error
 
 
 def explain_failure(error: Exception, server: str, zone: Name) -> PushError:

@@ -12,7 +12,8 @@ from node.push.delivery import POSTPONED, FormerTtls, RecordKey, Suspects
 from node.push.desired_rrsets import latest_change_index, zones_of
 from node.push.errors import PushError
 from node.push.settings import PusherSettings
-from node.state.apply.push_targets import FAILURES_MAX
+from node.push.write_proofs import WriteProofs
+from node.state.apply.push_targets import FAILURES_MAX, NAMES_MAX
 from node.state.model.command_types import RecordFailure, Target
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, State
@@ -33,12 +34,6 @@ def assignment_order(members: Collection[str], target: str, delivery: Delivery) 
     return (first, *(name for name in ranked if name != first))
 
 
-def has_failed(delivery: Delivery, node: str) -> bool:
-    """Return whether a node's last attempt failed, and no newer plan has been delivered since."""
-    last = dict(delivery.attempts).get(node)
-    return last is not None and not last.ok and last.index >= delivery.applied_index
-
-
 def preferred_nodes(
     node: str, ordered: tuple[str, ...], delivery: Delivery, reachable: Collection[str] | None
 ) -> tuple[str, ...]:
@@ -46,7 +41,7 @@ def preferred_nodes(
     return tuple(
         name
         for name in ordered[: ordered.index(node)]
-        if not has_failed(delivery, name) and (reachable is None or name in reachable)
+        if not delivery.has_failed(name) and (reachable is None or name in reachable)
     )
 
 
@@ -85,6 +80,10 @@ class TargetSchedule:
     suspects: dict[Name, Suspects] = field(default_factory=dict)
     """Records that were refused, by zone; they are sent last and one by one."""
     refresh: bool = False
+    proofs: WriteProofs = field(default_factory=WriteProofs)
+    negative_ttls: dict[Name, int] = field(default_factory=dict)
+    created_names: dict[Name, int] = field(default_factory=dict)
+    """What the next report has to add to ``Delivery.created_names``."""
 
     def reset(self) -> None:
         """Forget what is known about the target, so that the next attempt reads all of it at once."""
@@ -96,6 +95,7 @@ class TargetSchedule:
         self.failed = {}
         self.suspects = {}
         self.refresh = False
+        self.proofs = WriteProofs()
 
     def set_failed(self, failed: Mapping[RecordKey, PushError], settings: PusherSettings, now: float) -> None:
         """Store the refused records and the time of their next attempt, with exponential backoff."""
@@ -136,6 +136,8 @@ def next_step(
             return "verify", schedule.retry_at  # this node's message may have arrived after the newer one
         if earlier_nodes:  # only the first working node verifies a target that is up to date
             return "none", now
+        if schedule.problem is not None:
+            return "verify", schedule.retry_at
         verify_at = min(schedule.next_verify_at, schedule.next_serial_at)
         if schedule.failed:
             verify_at = min(verify_at, schedule.failed_retry_at)
@@ -148,7 +150,13 @@ def next_step(
 
 
 def should_report_success(schedule: TargetSchedule, delivery: Delivery, node: str, plan: int) -> bool:
-    """Return whether the log lacks this node's delivery of the plan, or its refused records."""
+    """Return whether the log lacks this node's delivery of the plan, or something that it has learned."""
+    if (
+        delivery.has_latest_failed
+        or schedule.created_names
+        or negative_ttls_of(schedule) != delivery.negative_ttls
+    ):
+        return True
     last = dict(delivery.attempts).get(node)
     reported = [(failure.zone, failure.name, failure.type, failure.code) for failure in delivery.failures]
     current = [(failure.zone, failure.name, failure.type, failure.code) for failure in failures_of(schedule)]
@@ -160,6 +168,11 @@ def failures_of(schedule: TargetSchedule) -> tuple[RecordFailure, ...]:
     """Return the refused records for the log."""
     first = sorted(schedule.failed)[:FAILURES_MAX]
     return tuple(RecordFailure(*key, schedule.failed[key].code, str(schedule.failed[key])) for key in first)
+
+
+def negative_ttls_of(schedule: TargetSchedule) -> tuple[tuple[Name, int], ...]:
+    """Return the target's negative TTLs for the log."""
+    return tuple(sorted(schedule.negative_ttls.items())[:NAMES_MAX])
 
 
 def back_off_s(failures: int, settings: PusherSettings, random: float, error: PushError | None = None) -> float:

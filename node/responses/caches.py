@@ -50,3 +50,12 @@ class ServerUse(Struct):
         dict[str, str],
         doc("the services that still depend on the server, each with the reason; it is not safe to switch off"),
     ]
+    twins: Annotated[
+        list[str],
+        doc(
+            "the server's addresses of the other family, which count too: endpoints of one service with the same name"
+        ),
+    ]
+    unchecked: Annotated[
+        str, doc("where the server may be published without the cluster's knowledge; may be empty")
+    ]

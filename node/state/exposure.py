@@ -6,7 +6,7 @@ from functools import cache
 from typing import NamedTuple
 
 from node.health.selection import record_of
-from node.health.service import HostName, parse_endpoint
+from node.health.service import HostName, find_endpoint, parse_endpoint
 from node.state.endpoints import keys_of_server
 from node.state.former_records import HOST_TYPES, has_server, servers_in, servers_outside_zone
 from node.state.state import FormerRecord, ServiceState, State, addresses_of, iter_publishers
@@ -35,6 +35,8 @@ class Exposure(NamedTuple):
     services: dict[Name, set[str]]
     """The services that have or had the server, each with its ``keys_of_server``."""
     own_addresses: list[str]
+    twins: list[str]
+    """See ``_find_twins``."""
 
 
 def find_exposure(state: State, server: str) -> Exposure:
@@ -46,27 +48,47 @@ def find_exposure(state: State, server: str) -> Exposure:
     parsed, wanted = parse_endpoint(server), server_bytes(server)
     host = Name(wanted) if isinstance(parsed, HostName) else None
     own = _find_addresses(state, host) if host else {}
+    twins = {} if host else _find_twins(state, str(parsed))
+    others = own | twins
 
     def counts(name: Name, data: bytes) -> bool:
-        return data == wanted or (data in own and name != host)
+        return data == wanted or (data in others and name != host)
 
-    publications = find_publications(state, {wanted, *own})
+    publications = find_publications(state, {wanted, *others})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
     named = [(apex, row) for apex, row in iter_former_records(state) if counts(row.name, row.server)]
     former, former_names = [row for _, row in named], {row.name for _, row in named}
     services = {}
     for fqdn, stored in until_cancelled(state.services.items()):
-        if (keys := keys_of_server(stored, {str(parsed), *own.values()})) or fqdn in former_names:
+        if (keys := keys_of_server(stored, {str(parsed), *others.values()})) or fqdn in former_names:
             services[fqdn] = keys
     endpoints = ((state.services[fqdn], str(parsed)) for fqdn in services)
     former += (find_bypasses(state, endpoints) | find_earlier_redirections(state, former)).difference(former)
     folded = [row for _, row in iter_former_records(state) if row.type == ANY]
     zones = {apex for apex, _ in named} | {state.services[fqdn].zone for fqdn in services}
     zones.update(apex for rows in publications.values() for row in rows if (apex := _zone_of(state, row.name)))
-    zones.update(row.name for row in folded if any(has_server(row, data) for data in (wanted, *own)))
+    zones.update(row.name for row in folded if any(has_server(row, data) for data in (wanted, *others)))
     former += (row for row in folded if row.name in zones or not row.server)
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
-    return Exposure(sorted(published), former, zones, services, list(own.values()))
+    return Exposure(sorted(published), former, zones, services, list(own.values()), sorted(twins.values()))
+
+
+def _find_twins(state: State, address: str) -> dict[bytes, str]:
+    """Return a server's addresses of the other family, packed and as text.
+
+    Example: www has 192.0.2.1 and 2001:db8::1, both named web1. A name counts only within its service, because many
+    services may call different machines "primary".
+    """
+    twins = {}
+    for stored in until_cancelled(state.services.values()):
+        named = find_endpoint(stored.service, address)
+        if named is None or not named.name:
+            continue
+        for endpoint in stored.service.endpoints:
+            type_, data = record_of(endpoint.address)
+            if endpoint.name == named.name and {type_, record_of(address)[0]} == {A, AAAA}:
+                twins[data] = endpoint.key
+    return twins
 
 
 def find_bypasses(state: State, endpoints: Iterable[tuple[ServiceState, str]]) -> set[FormerRecord]:

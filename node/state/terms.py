@@ -21,3 +21,6 @@ DeliveryWord = Literal["idle", "synced", "partial", "behind", "failing", "paused
 
 
 QuotaKind = Literal["zone", "client"]
+
+UNWRITABLE = "unwritable"
+"""The code for records that are right on a push target, which would refuse to change them."""

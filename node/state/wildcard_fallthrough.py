@@ -5,6 +5,7 @@ does not exist. That gives NXDOMAIN, which sends nobody anywhere, unless a wildc
 servers give such an answer the negative TTL of the whole zone.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 
 from node.health.selection import managed_types, record_of, select
@@ -76,16 +77,29 @@ def describe_long_denial(state: State, publisher: Publisher, has_secondaries: Ha
     """Return a warning if other servers let resolvers cache an empty answer for longer than the publisher's TTL."""
     zone = state.zones.get(publisher.zone)
     soa = None if zone is None else zone.get(zone.name, SOA)
+    longest_ttl, target = max(_iter_negative_ttls(state.whole, publisher.zone), default=(0, ""))
     if soa is not None and negative_ttl(soa) > publisher.ttl and has_secondaries(publisher.zone):
-        where, remedy = "secondaries", f"qdns zone set {plain(publisher.zone)} --negative-ttl {publisher.ttl}"
-    elif any(row.spec.covers(publisher.zone) for row in state.whole.targets.values()):
-        where, remedy = "push targets", "the zone's SOA there"  # we neither read nor write it
+        longest_ttl, where = negative_ttl(soa), "secondaries let"
+        remedy = f"with qdns zone set {plain(publisher.zone)} --negative-ttl {publisher.ttl}"
+    elif longest_ttl > publisher.ttl:
+        # A client that is limited to zones does not learn the names of push targets.
+        where = f"the push target {target} lets" if state is state.whole else "a push target lets"
+        remedy = "in the zone's SOA record there"
     else:
         return ""
     return (
-        f"{plain(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, {where} let resolvers cache that "
-        f"for the negative TTL of the zone, not for {publisher.ttl} s; you can lower it with {remedy}"
+        f"{plain(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, {where} resolvers cache that "
+        f"for {longest_ttl} s, not for {publisher.ttl} s; you can lower the negative TTL {remedy}"
     )
+
+
+def _iter_negative_ttls(state: State, zone: Name) -> Iterator[tuple[int, str]]:
+    """Yield the negative TTL that each push target is known to give in a zone, with the target's name."""
+    for name, delivery in state.deliveries.items():
+        position = bisect_left(delivery.negative_ttls, (zone, 0))
+        for listed_zone, ttl in delivery.negative_ttls[position : position + 1]:
+            if listed_zone == zone:
+                yield ttl, name
 
 
 def can_lose_family(publisher: Publisher) -> bool:

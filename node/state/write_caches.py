@@ -16,6 +16,7 @@ from node.state.model.command import BatchCommand, ChangeZone, Command, CommitIm
 from node.state.model.command_types import DeleteRRset, EndpointKey, SetOverrides
 from node.state.state import (
     FormerRecord,
+    ServiceState,
     State,
     addresses_of,
     entry_time_ms,
@@ -24,6 +25,7 @@ from node.state.state import (
     record_values,
     zone_above,
 )
+from node.state.wildcard_fallthrough import HasSecondaries
 from node.zone.name import Name, from_text, iter_ancestors, parent
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, GENERATED_TYPES, NS, SOA, A, RRset, served_rrset
 from node.zone.zone import Delta, Zone, negative_ttl
@@ -38,6 +40,7 @@ class WriteScope:
 
     index: int
     """Its log index; 0 if it changed nothing."""
+    has_secondaries: HasSecondaries
     zones: set[Name] = field(default_factory=set)
     imported_zones: set[Name] = field(default_factory=set)
     types: dict[Name, set[int]] = field(default_factory=dict)
@@ -57,9 +60,11 @@ class WriteScope:
         return types is not None and (type_ in types or ANY in types or type_ == CNAME)
 
 
-def find_scope(state: State, index: int, commands: Iterable[Command]) -> WriteScope:
+def find_scope(
+    state: State, index: int, commands: Iterable[Command], has_secondaries: HasSecondaries = lambda _zone: True
+) -> WriteScope:
     """Return the scope of the accepted commands of a request; ``index`` is 0 if they changed nothing."""
-    scope, has_other_steps = WriteScope(index), False
+    scope, has_other_steps = WriteScope(index, has_secondaries), False
     for command in commands:
         for step in command.steps if isinstance(command, BatchCommand) else (command,):
             scope.zones.update(step.own_zones())
@@ -166,8 +171,25 @@ def _iter_replaced_answers(state: State, scope: WriteScope, now_ms: int) -> Iter
             if is_import and (is_own or zone.name in scope.imported_zones):
                 yield _make_row(zone.name, ANY, zone.longest_ttl, delta.index, at_ms)
             for added, (name, type_, ttl) in _iter_additions(zone, delta):
-                if is_own or scope.has(added.name, added.type):
+                if not (is_own or scope.has(added.name, added.type)):
+                    continue
+                is_absent = type_ == SOA or name != added.name
+                if is_absent and (service := _find_emptied_service(state, scope, added, delta.index)):
+                    yield _make_row(added.name, added.type, service.service.ttl, delta.index, at_ms)
+                else:
                     yield _make_row(name, type_, ttl, delta.index, at_ms)
+
+
+def _find_emptied_service(state: State, scope: WriteScope, added: RRset, index: int) -> ServiceState | None:
+    """Return the service that got this RRset back at ``index``, if its empty answers had only its own TTL.
+
+    The nodes lower the negative TTL for a service without addresses, but secondaries and push targets do not.
+    """
+    stored = state.services.get(added.name)
+    if stored is None or stored.index >= index or stored.hosts or added.type not in (A, AAAA):
+        return None
+    is_pushed = any(row.spec.covers(stored.zone) for row in state.whole.targets.values())
+    return None if is_pushed or scope.has_secondaries(stored.zone) else stored
 
 
 def _iter_new_zone_answers(state: State, zone: Zone, index: int, now_ms: int) -> Iterator[FormerRecord]:

@@ -8,6 +8,7 @@ reads the body of a redirect without a limit.
 import contextlib
 import http.client
 import io
+import os
 import re
 import socket
 import ssl
@@ -15,11 +16,14 @@ import time
 from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import lru_cache
+from pathlib import Path
 from typing import Any, Literal
 
 import requests
 from requests.adapters import HTTPAdapter
 from requests.auth import AuthBase
+from requests.utils import DEFAULT_CA_BUNDLE_PATH
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import InvalidHeader
 
@@ -72,7 +76,7 @@ def fetch(
 ) -> requests.Response:
     """Send one request, and return the response of any status with its ``content`` read. Raises ``HttpError``.
 
-    ``tls`` replaces the CA certificates that come with requests. Without ``pool``, the connection is closed afterwards.
+    ``tls`` replaces the CA certificates of ``public_context``. Without ``pool``, the connection is closed afterwards.
     With ``status_only``, the body of a success is not read, and that of an error is cut at the limit.
     """
     all_headers = requests.utils.default_headers()
@@ -80,7 +84,7 @@ def fetch(
     all_headers.update(headers or {})
     request = requests.Request(method, url, all_headers, data=body, json=json, params=query, auth=auth)
     timeouts = min(limits.connect_s, limits.deadline_s), min(limits.silence_s, limits.deadline_s)
-    verify: Any = tls or True
+    verify: Any = tls or (public_context() if url[:6].lower() == "https:" else True)
     _deadline_s.set(time.monotonic() + limits.deadline_s)
     try:
         with contextlib.ExitStack() as stack:
@@ -92,6 +96,40 @@ def fetch(
         raise _explain(error) from None
     response._content = content  # noqa: SLF001 - requests has no public way to read a body with a limit
     return response
+
+
+def public_context() -> ssl.SSLContext:
+    """Return a shared client context with the CAs that come with requests, those of the system, and those in variables.
+
+    A minimal system has no CAs, and a company's own CA is only on its systems. Changed files are loaded again.
+    """
+    system = ssl.get_default_verify_paths()
+    variables = ("SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE")
+    paths = (
+        DEFAULT_CA_BUNDLE_PATH,
+        system.openssl_cafile,
+        system.openssl_capath,
+        *map(os.environ.get, variables),
+    )
+    versions = {}
+    for path in filter(None, paths):
+        with contextlib.suppress(OSError):
+            versions[path] = Path(path).stat().st_mtime_ns
+    return _load_context(tuple(versions.items()))
+
+
+@lru_cache(maxsize=1)
+def _load_context(versions: tuple[tuple[str, int], ...]) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.hostname_checks_common_name = False
+    context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN  # as for health checks
+    for path, _changed_ns in versions:
+        with contextlib.suppress(OSError):  # one damaged file must not stop the requests that do not need it
+            if Path(path).is_dir():
+                context.load_verify_locations(capath=path)
+            else:
+                context.load_verify_locations(cafile=path)
+    return context
 
 
 def _read_body(response: requests.Response, bytes_max: int, *, status_only: bool) -> bytes:

@@ -3,20 +3,25 @@
 import contextlib
 import gzip
 import socketserver
+import ssl
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+import trustme
 
-from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch, public_context
 
 OK = b"HTTP/1.1 200 OK\r\n"
 LIMITS = Limits(deadline_s=60, body_bytes=4096, connect_s=60)
 
 
 @contextlib.contextmanager
-def serving(response: bytes, endless: bytes = b"") -> Iterator[tuple[str, list[int]]]:
+def serving(
+    response: bytes, endless: bytes = b"", tls: ssl.SSLContext | None = None
+) -> Iterator[tuple[str, list[int]]]:
     """Yield a URL, and the client port of each request. ``endless`` is repeated after the response."""
     ports: list[int] = []
 
@@ -32,9 +37,11 @@ def serving(response: bytes, endless: bytes = b"") -> Iterator[tuple[str, list[i
                             time.sleep(0.01)  # the server's slowness, not the test's waiting
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        if tls is not None:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         try:
-            yield f"http://127.0.0.1:{server.server_address[1]}/hidden", ports
+            yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_address[1]}/hidden", ports
         finally:
             server.shutdown()
 
@@ -139,3 +146,25 @@ def test_errors_hold_no_secrets(url: str, token: str, reason: str) -> None:
     with pytest.raises(HttpError) as caught:
         fetch("GET", url, LIMITS, headers={"Authorization": token})
     assert reason == str(caught.value)
+
+
+@pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "the system"])
+def test_company_ca_is_added_to_the_public_ones(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, variable: str
+) -> None:
+    authority, path = trustme.CA(), tmp_path / "ca.pem"
+    server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(server_tls)
+    system = ssl.get_default_verify_paths()._replace(openssl_cafile=str(tmp_path / "none"), openssl_capath="")
+    if variable == "the system":
+        system = system._replace(openssl_cafile=str(path))
+    else:
+        monkeypatch.setenv(variable, str(path))
+    monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: system)
+
+    with serving(OK + b"Content-Length: 0\r\n\r\n", tls=server_tls) as (url, _):
+        with pytest.raises(HttpError, match="invalid certificate"):
+            fetch("GET", url, LIMITS)
+        authority.cert_pem.write_to_path(path)
+        assert fetch("GET", url, LIMITS).status_code == 200
+    assert public_context().cert_store_stats()["x509_ca"] > 100

@@ -14,6 +14,8 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 
+from msgspec.structs import replace
+
 from node.api.context import ApiContext
 from node.api.http.holding import hold_when_free
 from node.api.waiting.nodes import ask_nodes
@@ -27,6 +29,7 @@ from node.state.apply.catalogs import catalog_of
 from node.state.endpoints import describe_replacement
 from node.state.shares import client_of
 from node.state.state import Delivery, State, ZoneView, iter_publishers
+from node.state.terms import UNWRITABLE
 from node.state.texts.problems import describe_delivery, failure_text
 from node.util.capacity import Holder
 from node.zone.name import Name, plain, to_text
@@ -220,9 +223,13 @@ async def _read_push_targets(
     state, progress = context.state().whole, ServerProgress()
     for name in filter(state.targets.__contains__, goals):
         delivery = state.deliveries.get(name, Delivery())
-        word, detail = describe_delivery(delivery, goals[name])
+        # A target that has the changes confirms them, even if it would not take the next one.
+        has_changes = delivery.applied_index >= goals[name]
+        word, detail = describe_delivery(
+            replace(delivery, attempts=()) if has_changes else delivery, goals[name]
+        )
         if word == "partial" and not delivery.forgotten and len(delivery.failures) == delivery.failed:
-            own_failures = [failure for failure in delivery.failures if failure.zone in zones]
+            own_failures = [row for row in delivery.failures if row.zone in zones and row.code != UNWRITABLE]
             word, detail = ("partial", failure_text(own_failures[0])) if own_failures else ("synced", "")
         if word == "synced":
             progress.confirmed.add(name)

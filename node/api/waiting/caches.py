@@ -34,6 +34,7 @@ RECORDS_MAX = 20
 """Records in a response."""
 MARGIN_MS = 1_000
 """Resolvers count whole seconds, and servers get a change a moment after the time of its entry."""
+_UNCHECKED = "The other records of the push targets, and their secondaries, were not checked."
 LATE_S = 3.0
 """A confirmation that takes longer has waited for a server that was behind."""
 
@@ -90,7 +91,7 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     """
     state = context.state()
     all_rows = [] if server else [row for _, row in iter_former_records(state)]
-    exposure = find_exposure(state, server) if server else Exposure([], all_rows, set(), {}, [])
+    exposure = find_exposure(state, server) if server else Exposure([], all_rows, set(), {}, [], [])
     published, services = exposure.published[:RECORDS_MAX], sorted(exposure.services.items())
     rows = [row for row in exposure.former if row.index > after_index]
     folded_zones = {row.name for row in exposure.former if row.type == ANY}
@@ -108,6 +109,8 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         sorted(map(plain, exposure.zones | folded_zones)) if exposure.zones else [],
         {host: plain(fqdn) for fqdn, keys in services for host in keys & hosts},
         {plain(fqdn): reason for fqdn, keys in services if (reason := why_needed(state.services[fqdn], keys))},
+        exposure.twins,
+        _UNCHECKED if state.whole.targets else "",
     )
 
 
@@ -156,7 +159,8 @@ def measure_endpoint(context: ApiContext, stored: ServiceState, key: str) -> Cac
 def seconds_until_noticed(context: ApiContext, index: int, command: Command) -> int:
     """Return the seconds until resolvers have forgotten the answers from before a command; see ``find_scope``."""
     state = context.state()
-    rows = find_write_records(state, find_scope(state, index, [command]), context.cluster.now_ms())
+    scope = find_scope(state, index, [command], context.dns.monitor.has_secondaries)
+    rows = find_write_records(state, scope, context.cluster.now_ms())
     return _measure(context, rows, own_index=index, margin_ms=0).left_s
 
 
@@ -192,7 +196,7 @@ async def measure_write(
 
     def measure() -> tuple[CacheWait, dict[str, str], list[str]]:
         state = context.state()
-        scope = find_scope(state, index, commands)
+        scope = find_scope(state, index, commands, context.dns.monitor.has_secondaries)
         rows = find_write_records(state, scope, context.cluster.now_ms())
         cached = _measure(context, rows, own_index=index)
         return cached, *_find_remaining(state, scope)

@@ -16,6 +16,7 @@ from node.cli.machine import local_cluster
 from node.cli.machine.local_cluster import LocalCluster, LocalNode, Ready
 from node.cli.main import Group
 from node.cli.options import complete_nodes, daemon_options
+from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
 from node.responses.services import ServiceRow
@@ -58,10 +59,11 @@ def up(session: Session, with_demo: bool, detach: bool) -> int:
     with _interrupts() as interrupts:
         with nodes.locked():
             ready, service = _start(nodes, lambda: bool(interrupts), with_demo=with_demo)
-        _show_started(session, nodes, ready, service, detach=detach)
         if detach:
+            _show_started(session, nodes, ready, service, detach=True)
             return ExitCode.DONE
         try:
+            _show_started(session, nodes, ready, service, detach=False)
             nodes.watch(lambda text: _print(session, text), lambda: bool(interrupts))
         finally:
             _print(session, "stopping")
@@ -105,12 +107,13 @@ def _start(
             demo.require_web_ports()
             undo.callback(local_cluster.stop_all, [nodes.web_servers], local_cluster.STOP_TIMEOUT_S)
             nodes.start_web_servers()
+        if remark := nodes.create_secret():
+            write_stderr(remark)
         if stopped:
-            nodes.create_secret()
             nodes.start(stopped)
             undo.callback(nodes.stop, stopped)
         ready = nodes.wait_ready(nodes.members, is_interrupted=is_interrupted)
-        service = demo.create_service(nodes.client(), nodes.web_servers) if with_demo else None
+        service = demo.create_service(nodes.client(), nodes.web_servers, is_interrupted) if with_demo else None
         undo.pop_all()
     return ready, service
 

@@ -57,11 +57,11 @@ def cluster_status(session: Session, quiet: bool, nagios: bool, watch_s: float |
     This is qdns status -v with the process IDs of the nodes that qdns started on this machine, and it has the same exit
     codes. If no node answers, it lists those processes and their logs, and the exit code is 4.
     """
-    members = _find_local_nodes(session)
+    members = [] if quiet or nagios else _find_local_nodes(session)
     try:
         return _report(session, quiet, nagios, watch_s, has_details=True, members=members)
     except Failure as failure:
-        if failure.code is ExitCode.UNREACHABLE and members and not quiet:
+        if failure.code is ExitCode.UNREACHABLE and members:
             session.out.rows(
                 [_process_row(member) for member in members], _PROCESS_COLUMNS, lambda row: str(row["name"])
             )
@@ -118,7 +118,10 @@ def _find_local_nodes(session: Session) -> list["LocalNode"]:
         nodes = local_cluster.load(session.settings.config, session.environ, local_cluster.NODE_COMMAND)
     except Failure:
         return []
-    return [member for member in nodes.members if os.path.lexists(member.program.log_path)]
+    started = [member for member in nodes.members if os.path.lexists(member.program.log_path)]
+    named_urls = session.settings.api or session.environ.get("QDNS_API")
+    is_asked = not named_urls or any(member.api in session.client.urls for member in started)
+    return started if is_asked else []
 
 
 def _find_pids(value: ClusterStatus, members: Sequence["LocalNode"]) -> dict[str, int]:

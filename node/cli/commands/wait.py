@@ -25,8 +25,8 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     A host name counts as published while a record or service points to it, or another name has one of its
     addresses. Its own records do not count.
 
-    The command cannot see open connections, caches in applications, resolvers that serve expired answers, or
-    glue at the parent zone.
+    The command cannot see open connections, caches in applications, resolvers that serve expired answers, glue
+    at the parent zone, or the other records and the secondaries of a push target.
     """
     # Imported here, because --help does not need msgspec.
     from node.cli import cache_wait
@@ -45,5 +45,8 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     if use.cached.left_s:
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT
-    out.result(use, "Caches have forgotten it: it is safe to switch off.")
+    if use.unchecked:
+        out.result(use, f"Caches have forgotten it under the names that the cluster manages. {use.unchecked}")
+    else:
+        out.result(use, "Caches have forgotten it: it is safe to switch off.")
     return ExitCode.DONE

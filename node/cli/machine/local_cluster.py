@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
-from node.util.addresses import host_of, is_loopback
 from node.util.regular_files import NotRegularFile, open_regular
 from node.util.text import format_seconds
 
@@ -235,12 +234,12 @@ class LocalCluster:
         *,
         may_send_token: bool = False,
         is_whole: bool = False,
-        has_secret: bool = False,
+        names_secret: bool = False,
     ) -> None:
         """``ca`` verifies the API certificates; by default the system's CA certificates do."""
         self.is_whole = is_whole
         """Whether all nodes of the cluster are on this machine."""
-        self._has_secret = has_secret
+        self._names_secret = names_secret
         self._may_send_token = may_send_token
         self._ca = ca
         self.members = tuple(members)
@@ -263,15 +262,32 @@ class LocalCluster:
     def _token(self) -> str | None:
         return token(None, self._environ) if self._may_send_token else None
 
-    def create_secret(self) -> None:
-        """Give the nodes an encryption secret if all are here and have none. Raises ``Failure``."""
+    def create_secret(self) -> str:
+        """Give the nodes an encryption secret if all are here and their file names none. Raises ``Failure``.
+
+        Returns a remark for the user, or an empty text.
+        """
         from node.config.model import LOCAL_SECRET_FILE
 
-        if self.is_whole and not self._has_secret:
-            secret = NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)
-            write_new(
-                {member.data_dir.absolute().parent / LOCAL_SECRET_FILE: secret for member in self.members}
-            )
+        if not self.is_whole or self._names_secret:
+            return ""
+        paths = sorted({member.data_dir.absolute().parent / LOCAL_SECRET_FILE for member in self.members})
+        present = [path for path in paths if os.path.lexists(path)]
+        for path in present:
+            if path.lstat().st_uid != os.geteuid():
+                hint = "run qdns as that user, or name an [encryption] secret in the configuration"
+                raise Failure(f"{path} belongs to another user", ExitCode.CONFLICT, hint=hint)
+        if present:  # a node that has lost its disk needs the secret of the others
+            secret = NewFile(present[0].read_bytes(), PRIVATE)
+            write_new({path: secret for path in paths if path not in present})
+            return ""
+        if self.running():  # they would lack the secret of the nodes that start now
+            return "note: signed zones and TSIG keys need a secret; qdns cluster down and up create one"
+
+        write_new(dict.fromkeys(paths, NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)))
+        if any(member.data_dir.exists() for member in self.members):
+            return f"warning: created {paths[0]}. If the existing data was encrypted with another secret, put that one there"
+        return ""
 
     def start_web_servers(self) -> None:
         self.web_servers.start(_code_directory(), self._environ)
@@ -416,6 +432,8 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
 
     ``command`` is the part before ``run``: ``NODE_COMMAND``, or a fake in tests.
     """
+    from node.config.reader import are_all_here
+
     config_file = config_path(path, environ)
     if config_file is None:
         raise ConfigFailure(f"error: {NO_FILE}\nhint: qdns cluster up -c FILE   or a single node: qdns dev")
@@ -427,7 +445,7 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
     tls = config.api.tls
     # A file that was only found may name a stranger's API. Without the token, only the leader's name is not shown.
     is_named = path is not None or bool(environ.get("CONF"))
-    is_whole = config.cluster.node is None and all(_is_here(host_of(node.raft)) for node in config.nodes)
+    is_whole = config.cluster.node is None and are_all_here(config.nodes)
     return LocalCluster(
         members,
         directory,
@@ -435,14 +453,8 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
         tls.ca if tls is not None else None,
         may_send_token=is_named,
         is_whole=is_whole,
-        has_secret=bool(config.encryption.secret),
+        names_secret=bool(config.tables_of(config.node.name).encryption.secret),
     )
-
-
-def _is_here(host: str) -> bool:
-    from node.util.egress import is_own_address
-
-    return is_loopback(host) or is_own_address(host)
 
 
 def _member(

@@ -158,6 +158,9 @@ def make_context(*, verify: bool, ca_file: Path | None, protocols: tuple[str, ..
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
+    context.options |= (
+        ssl.OP_NO_RENEGOTIATION
+    )  # else a server could ask for hundreds of handshakes in one probe
     # With DHE the server chooses the modulus, and a large one costs a second. Browsers have dropped it, too.
     context.set_ciphers(
         ":".join(cipher["name"] for cipher in context.get_ciphers() if cipher["kea"] != "kx-dhe")

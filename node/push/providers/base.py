@@ -6,13 +6,14 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import quote
 
-from node.push.delivery import TTL_OPEN, PushReplacement, ServerRRsets
+from node.push.delivery import TTL_OPEN, PushReplacement, RecordKey, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.providers.http_client import HttpApi
 from node.zone.name import BadName, Name, from_text, relative_text, to_text
 from node.zone.rrset import (
     AAAA,
+    SOA,
     A,
     BadRdata,
     RRset,
@@ -23,6 +24,7 @@ from node.zone.rrset import (
     type_from_text,
     type_to_text,
 )
+from node.zone.zone import negative_ttl
 
 FEW_KEYS = 4
 """Maximum number of RRsets that are read one by one; for more, the whole zone is listed."""
@@ -48,6 +50,8 @@ class Provider(HttpApi):
     batch_max = 50
     ttl_min = 0
     open_ttl = 3600
+    shows_soa = False
+    """Whether ``rows`` has the SOA record, which the user can then change."""
 
     async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         """Return the rows of one name and type, or of the whole zone."""
@@ -60,6 +64,16 @@ class Provider(HttpApi):
     async def serial(self, zone: Name) -> int | None:  # noqa: ARG002
         """Return None: most APIs do not show the serial."""
         return None
+
+    async def negative_ttl(self, zone: Name) -> int | None:
+        if not self.shows_soa:
+            return None
+        soa = (await self.read(zone, {(zone, SOA)})).get((zone, SOA))
+        return negative_ttl(soa) if isinstance(soa, RRset) else None
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:  # noqa: ARG002
+        """Send nothing, because providers ration writes."""
+        return {}
 
     async def minimum_ttl(self, zone: Name) -> int:  # noqa: ARG002
         """Return the lowest TTL that the service accepts, in seconds."""

@@ -1,19 +1,24 @@
 """Client for the PowerDNS API."""
 
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from node.push.delivery import PushReplacement
 from node.push.desired_rrsets import Key
+from node.push.errors import PushError
 from node.push.providers.base import Provider, ProviderRow, rdata_texts
 from node.zone.name import Name, to_text
-from node.zone.rrset import type_to_text
+from node.zone.rrset import SOA, RRset, type_to_text
+from node.zone.serial import add
+from node.zone.zone import serial_of, soa_with_serial
 
 
 class PowerDns(Provider):
     """A server at a URL such as ``http://192.0.2.1:8081``."""
 
     service = "PowerDNS"
+    shows_soa = True
 
     def headers(self, token: str) -> dict[str, str]:
         return {"X-API-Key": token}
@@ -37,8 +42,27 @@ class PowerDns(Provider):
         ]
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+        """Make the replacements, and let the secondaries of a primary zone know at once."""
+        with self.parsing():
+            settings = (await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})).data
+            is_primary = settings["kind"] in ("Master", "Primary")
+            raises_serial = bool(settings.get("soa_edit_api"))
+        # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. With the old serial, its secondaries would transfer nothing.
+        if is_primary and not raises_serial:
+            replacements = (*replacements, await self._raise_serial(zone))
         rows = [_change(replacement) for replacement in replacements]
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})
+        if is_primary:
+            with suppress(
+                PushError
+            ):  # the change is made, and PowerDNS itself notices the serial within a minute
+                await self.call("PUT", f"{_path(zone)}/notify", zone=zone)
+
+    async def _raise_serial(self, zone: Name) -> PushReplacement:
+        soa = (await self.read(zone, {(zone, SOA)})).get((zone, SOA))
+        if not isinstance(soa, RRset):
+            raise soa or self.no_zone(zone)
+        return PushReplacement(zone, SOA, soa, soa_with_serial(soa, add(serial_of(soa), 1)))
 
 
 def _path(zone: Name) -> str:

@@ -92,6 +92,7 @@ class Route53(Provider):
 
     service = "Route 53"
     url = "https://route53.amazonaws.com"
+    shows_soa = True
 
     def __init__(self, url: str, token: str) -> None:
         super().__init__(url, token)

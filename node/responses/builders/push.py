@@ -30,10 +30,9 @@ def iter_target_statuses(
     progress_by_name = {progress.target: progress for progress in pushes}
     for name in names:
         delivery = state.deliveries.get(name, Delivery())
-        desired_index, behind_s = delivery.applied_index, 0.0
-        if progress := progress_by_name.get(name):  # the pusher may not know a new target yet
-            desired_index, behind_s = progress.wanted, round(progress.behind_s, 1)
-        word, detail = describe_delivery(delivery, desired_index)
+        # The pusher may not know a new target yet.
+        progress = progress_by_name.get(name, PushProgress(name, delivery.applied_index))
+        word, detail = describe_delivery(delivery, progress.wanted, progress.pushers)
         attempts = [
             Attempt(node, attempt.index, attempt.ok, format_time(attempt.at_ms), attempt.detail)
             for node, attempt in delivery.attempts
@@ -42,8 +41,8 @@ def iter_target_statuses(
             name=name,
             state=word,
             applied_index=delivery.applied_index,
-            desired_index=desired_index,
-            behind_s=behind_s,
+            desired_index=progress.wanted,
+            behind_s=round(progress.behind_s, 1),
             done_at=format_time(delivery.at_ms),
             detail=detail,
             failed=delivery.failed,

@@ -22,6 +22,8 @@ DETAIL_CHARACTERS_MAX = 200
 TARGETS_MAX = 1_000
 FAILURES_MAX = 100
 """Limit of refused records that are listed; the others are only counted."""
+NAMES_MAX = 1_000
+"""Limit of a target's negative TTLs, and of its created names."""
 _PROMPT_MS = 500
 """The margin of a wait covers a push that is reported within this time."""
 
@@ -34,6 +36,8 @@ class PushProgress(msgspec.Struct, frozen=True):
     """Log index of the State that the target should have; 0 if there is nothing to push."""
     behind_s: float = 0.0
     """Seconds without progress."""
+    pushers: tuple[str, ...] = ()
+    """The nodes that can push now, as far as this node knows."""
 
 
 def _apply(draft: Draft, edit: Edit[Target]) -> None:
@@ -120,6 +124,8 @@ def _delivered(draft: Draft, command: ReportPush, before: Delivery) -> Delivery:
         last_complete_index=complete if command.failed else 0,
         failures=failures[:FAILURES_MAX],
         failed=command.failed,
+        negative_ttls=tuple(sorted(command.negative_ttls[:NAMES_MAX])),
+        created_names=(before.created_names + command.created_names)[-NAMES_MAX:],
         removed_records=tuple(
             record for record in before.removed_records if record.index > complete or not record.index
         ),

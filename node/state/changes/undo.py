@@ -8,7 +8,7 @@ Example: an entry changed a service's ``ttl`` from 5 to 10, and a later one its 
 gives ``ttl`` 5 and ``rise`` 3. Had the later one set ``ttl`` to 20, the service would stay as it is.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
@@ -56,7 +56,7 @@ from node.state.model.command_types import (
     Put,
     SetOverrides,
 )
-from node.state.state import AuditEntry, State, has_publisher
+from node.state.state import AuditEntry, Delivery, State, find_publisher, has_publisher
 from node.util.text import pluralize
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import (
@@ -218,7 +218,7 @@ def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Pla
     changes, builder = read_changes(entry), _ChangeBuilder(state, pause)
     objects = object_changes(changes)
     # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
-    services = _undo_services(builder, objects, changes)
+    services = _undo_services(builder, objects, changes, entry.index)
     builder.managed = {fqdn for fqdn in services if fqdn in state.services}
     _undo_zones(builder, changes, entry.index, {service.zone for service in services.values()})
     _undo_plain_objects(builder, [change for change in objects if change.kind.name in KINDS])
@@ -383,14 +383,24 @@ def _undone_endpoints(old: Endpoints, new: Endpoints, present: Endpoints) -> End
 
 
 def _undo_services(
-    builder: _ChangeBuilder, objects: list[Change[Any]], audited: AuditedChanges
+    builder: _ChangeBuilder, objects: list[Change[Any]], audited: AuditedChanges, index: int
 ) -> dict[Name, Service]:
     """Undo the changes of services, their overrides and their maintenance; return all services as they will be."""
     services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
     marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in audited.limited}
+    restored = {was.name for _, was, _ in audited.records if was is not None and was.type in SERVICE_TYPES}
     # An entry lists services before overrides and maintenance, so those find their service as it will be.
     for change in objects:
         if change.kind is SERVICE:
+            is_new = change.before is None and change.key in services
+            if is_new and (reason := _why_name_stays(builder.state, change.key, index, restored)):
+                command = f"qdns service delete {change.name}"
+                builder.keep(
+                    SERVICE.label,
+                    change.name,
+                    f"{reason}; run {command}, with --keep-records to keep its addresses",
+                )
+                continue
             reverse = _undo_object(builder, change)
             if reverse is None or reverse.before == reverse.after:
                 continue
@@ -410,12 +420,34 @@ def _undo_services(
     return services
 
 
+def _why_name_stays(state: State, fqdn: Name, index: int, restored: Container[Name] = ()) -> str:
+    """Return why the service or ALIAS that the entry ``index`` created must not be deleted; empty if it may be.
+
+    Example: BIND has long had www, and a new service checks its addresses. Deleting the service would delete them there.
+    The undo gives plain records back to the ``restored`` names, but only a target of whole zones gets those.
+    """
+    publisher = find_publisher(state, fqdn)
+    for name, row in state.whole.targets.items():
+        is_covered = publisher is not None and row.spec.covers(publisher.zone)
+        is_created = (fqdn, index) in state.whole.deliveries.get(name, Delivery()).created_names
+        if is_covered and not is_created and not (row.spec.records == "all" and fqdn in restored):
+            return "a push target may have had this name before, and would lose it"
+    return ""
+
+
 def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, with_services: set[Name]) -> None:
     state, records = builder.state, _by_zone(changes)
     for apex, old, new in changes.zones:
         present, pairs = zone_definition(state, apex), records.pop(apex, [])
         # Undoing the creation deletes the zone, which must not take later work with it.
         if old is None and present is not None:
+            aliases = (rrset.name for _, rrset in pairs if rrset is not None and rrset.type == ALIAS)
+            if alias := next((name for name in aliases if _why_name_stays(state, name, index)), None):
+                reason = f"a push target may have had {plain(alias)} before, and would lose it"
+                builder.keep(
+                    "zone", plain(apex), f"{reason}; to delete it anyway: qdns zone delete {plain(apex)}"
+                )
+                continue
             has_service = apex in with_services
             if has_service or _has_later_records(builder, state.zones[apex], index, pairs):
                 reason = f"its records have changed since; to delete it anyway: qdns zone delete {plain(apex)}"
@@ -432,7 +464,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
             records[apex] = pairs  # the zone was only changed, so its records are merged below
     for apex in sorted(records, key=sort_key):
         if apex in state.zones:
-            _undo_records(builder, state.zones[apex], records[apex])
+            _undo_records(builder, state.zones[apex], records[apex], index)
         else:
             builder.keep("zone", plain(apex), "it has been deleted since")
 
@@ -465,7 +497,8 @@ def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:
     return soa_with_serial(rrset, serial) if rrset is not None and rrset.type == SOA else rrset
 
 
-def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> None:
+def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair], index: int) -> None:
+    restored = {was.name for was, _ in changes if was is not None and was.type in SERVICE_TYPES}
     pairs: list[Pair] = []
     for change in changes:
         builder.pause()
@@ -477,7 +510,12 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair]) -> N
         present = None if is_managed else zone.get(name, type_)
         present = present and written_rrset(present)
         undone = _undone_rrset(before, after, present)
-        if undone != present:
+        is_new_alias = type_ == ALIAS and undone is None
+        if is_new_alias and (reason := _why_name_stays(builder.state, name, index, restored)):
+            builder.keep(
+                "record", record_name(name, type_), f"{reason}; to delete it anyway, use qdns record delete"
+            )
+        elif undone != present:
             pairs.append((present, undone))
         elif present != before:
             builder.keep("record", record_name(name, type_), "it has been changed since")

@@ -579,6 +579,9 @@ class ReportPush(BaseCommand, frozen=True):
     """Number of failed RRsets."""
     former: tuple[PushedOver, ...] = ()
     """What resolvers may still have from the target."""
+    negative_ttls: tuple[tuple[Name, int], ...] = ()
+    created_names: tuple[tuple[Name, int], ...] = ()
+    """See ``Delivery`` for these two."""
 
 
 class ControlPush(BaseCommand, frozen=True):

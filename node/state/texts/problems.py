@@ -1,12 +1,14 @@
 """The words for the problems of host names, secondary zones and push targets."""
 
+from collections.abc import Collection
+
 from node.health.hosts import LEVELS_MAX, NO_ADDRESS
 from node.state.apply.hosts import TOO_DEEP
 from node.state.apply.secondary_zones import OVERDUE
 from node.state.host_targets import CNAME_LOOP, CNAMES_MAX, NOT_SERVED
 from node.state.model.command_types import RecordFailure
 from node.state.state import Delivery
-from node.state.terms import DeliveryWord
+from node.state.terms import UNWRITABLE, DeliveryWord
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
 
@@ -37,26 +39,35 @@ def describe_transfer_problem(problem: str) -> str:
     return "no transfer finished in time" if problem == OVERDUE else problem
 
 
-def describe_delivery(delivery: Delivery, desired_index: int) -> tuple[DeliveryWord, str]:
-    """Return a target's state in one word, with details."""
-    latest = max((attempt for _, attempt in delivery.attempts), key=lambda attempt: attempt.at_ms, default=None)
-    detail = latest.detail if latest is not None else ""
+def describe_delivery(
+    delivery: Delivery, desired_index: int, pushers: Collection[str] = ()
+) -> tuple[DeliveryWord, str]:
+    """Return a target's state in one word, with details.
+
+    It is failing if the last attempt has failed, and none of the ``pushers`` is left to try.
+    """
     if delivery.paused:
         return "paused", ""
     if not desired_index:
         return "idle", ""
+    latest = delivery.latest_attempt
+    detail = "" if latest is None else latest.detail
+    if delivery.has_latest_failed and all(map(delivery.has_failed, pushers)):
+        return "failing", detail
     if delivery.applied_index < desired_index:
-        failing = latest is not None and not latest.ok and latest.index > delivery.applied_index
-        return "failing" if failing else "behind", detail
+        return "behind", detail
     if delivery.failed:
         return "partial", failures_text(delivery.failures[0], delivery.failed)
-    return ("partial", _RECORDS_FORGOTTEN) if delivery.forgotten else ("synced", detail)
+    if delivery.forgotten:
+        return "partial", _RECORDS_FORGOTTEN
+    return "synced", "" if delivery.has_latest_failed else detail
 
 
 def failures_text(first: RecordFailure, failed: int) -> str:
     """Return a sentence about the records that a target refused."""
+    what = "a failover would be refused" if first.code == UNWRITABLE else "not delivered"
     more = f"; {failed - 1} more" if failed > 1 else ""
-    return f"not delivered: {failure_text(first)}{more}"
+    return f"{what}: {failure_text(first)}{more}"
 
 
 def failure_text(failure: RecordFailure) -> str:

@@ -1,14 +1,21 @@
 """The pusher with real name servers."""
 
 import asyncio
+import contextlib
+import socket
 import statistics
+from pathlib import Path
 from typing import Any
 
 import dns.exception
+import dns.message
+import dns.opcode
 import msgspec
 import pytest
 
 from node.config.tsig import TsigSecret
+from node.push.delivery import PushReplacement
+from node.push.providers.powerdns import PowerDns as PowerDnsApi
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
@@ -26,7 +33,7 @@ from tests.node.push.memory_target import (
     until,
     with_target,
 )
-from tests.node.push.servers import KEY_NAME, SECRET, WRONG_SECRET, NameServer
+from tests.node.push.servers import KEY_NAME, SECRET, WRONG_SECRET, NameServer, PowerDns
 
 pytestmark = pytest.mark.live
 
@@ -39,7 +46,9 @@ def pusher_of(log: Log, secret: str = SECRET, **settings: Any) -> Pusher:
         return True
 
     keys = {KEY_NAME: TsigSecret("hmac-sha256", secret)}
-    return Pusher("ns1", lambda: log.state, propose, is_current, PusherSettings(tsig=keys, **settings))
+    return Pusher(
+        "ns1", lambda: log.state, propose, is_current, PusherSettings(tsig=keys, **settings), reachable=tuple
+    )
 
 
 def answer(server: NameServer) -> list[str] | None:
@@ -176,3 +185,27 @@ def test_push_of_apex_ns(server: NameServer) -> None:
         await pusher.stop()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("soa_edit_api", ["", "INCREASE"])
+def test_powerdns_api_raises_the_serial_and_notifies(tmp_path: Path, soa_edit_api: str) -> None:
+    server = PowerDns(tmp_path)
+    with socket.socket(type=socket.SOCK_DGRAM) as secondary:
+        secondary.bind(("127.0.0.2", 0))
+        secondary.settimeout(20)
+        server.tool("set-kind", "example.org", "primary")
+        server.tool("set-meta", "example.org", "ALSO-NOTIFY", f"127.0.0.2:{secondary.getsockname()[1]}")
+        server.tool("set-meta", "example.org", "SOA-EDIT-API", *soa_edit_api.split())
+        with (tmp_path / "pdns.conf").open("a") as file:
+            file.write("primary=yes\nonly-notify=\nxfr-cycle-interval=3600\n")
+        server.start()
+        try:
+            client = PowerDnsApi(f"http://127.0.0.1:{server.api_port}", server.api_key)
+            added = rrset("www", "A", "192.0.2.1")
+            with contextlib.closing(client):
+                asyncio.run(client.replace(ZONE, [PushReplacement(added.name, added.type, None, added)]))
+                assert asyncio.run(client.serial(ZONE)) == 2
+                assert asyncio.run(client.negative_ttl(ZONE)) == 5
+            assert dns.message.from_wire(secondary.recv(512)).opcode() == dns.opcode.NOTIFY
+        finally:
+            server.stop()

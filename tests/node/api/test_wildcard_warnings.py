@@ -96,7 +96,7 @@ def test_secondaries_cache_empty_answers_for_too_long(api: Api) -> None:
     remedy = "qdns zone set example.org --negative-ttl 5"
     assert remedy not in warning("open", when_down="auto")
     assert remedy in warning("dual", when_down="auto", endpoints=["192.0.2.1", "2001:db8::1"])
-    assert "push targets let resolvers cache" in warning("slow", ttl=3600)  # their negative TTL is unknown
+    assert "resolvers cache" not in warning("slow", ttl=3600)
     assert [] == notes()
     api.cluster.vote("192.0.2.1", False, fqdn=from_text("dual.example.org"))
     assert ["example.org"] == notes()

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from node.cli import cache_wait
@@ -14,6 +15,7 @@ from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.health.fail_open import FailOpen
 from node.health.hosts import pack_address
+from node.health.service import Endpoint, parse_endpoint
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.state.model.class_types import ClientClass
@@ -721,3 +723,45 @@ def test_find_says_cached_and_then_safe(
     answers["ns3"] = [PeerAnswer(error="timed out")]
     (doubtful,) = run_commands(f"find {SERVER}")
     assert (0, True) == (doubtful.code, "not confirmed by ns3" in doubtful.out)
+
+
+def test_wait_does_not_vouch_for_the_rest_of_a_push_target(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    move_mail(cluster, 600)
+    cluster.do(TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (from_text("example.net"),))))
+    for result in run_commands(
+        f"wait {SERVER}", f"find {SERVER}", f"endpoint drain */{ENDPOINT} --wait expired"
+    ):
+        assert result.code == 0
+        assert "secondaries, were not checked" in result.out
+        assert "safe" not in result.out
+
+
+def test_endpoints_with_one_name_are_one_server(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    names = {ENDPOINT: "web1", "2001:db8::10": "web1", "192.0.2.11": "web2", "2001:db8::11": "web2"}
+    endpoints = tuple(Endpoint(parse_endpoint(address), name) for address, name in names.items())
+    cluster.do(PutService(msgspec.structs.replace(service(), endpoints=endpoints)))
+    for address in names:
+        cluster.vote(address, True)
+
+    _, half, _, whole = run_commands(
+        DRAIN, f"wait {ENDPOINT}", "endpoint drain */2001:db8::10", f"wait {ENDPOINT}"
+    )
+    assert half.code == 7
+    assert "2001:db8::10 is the same server" in half.err
+    assert whole.code == 0
+
+
+def test_empty_answer_of_a_service_is_cached_only_for_its_ttl(
+    run_commands: RunCommands, cluster: FakeCluster
+) -> None:
+    cluster.do(PutService(service(ENDPOINT, "192.0.2.11", ttl=5, when_down="nodata")))
+    cluster.vote(ENDPOINT, True)
+    run_commands("endpoint drain www.example.org/192.0.2.11")
+    cluster.now_ms += 600_000
+    cluster.vote(ENDPOINT, False)
+    assert not cluster.state.services[WWW].published
+    cluster.vote(ENDPOINT, True)
+    (result,) = run_commands("endpoint undrain www.example.org/192.0.2.11")
+    assert "within about 5 seconds" in result.out

@@ -193,7 +193,7 @@ class FakePowerDns(Fake):
             for (name, type_), (ttl, texts) in self.rrsets.items()
             if query.get("rrset_name", f"{name}.") == f"{name}." and query.get("rrset_type", type_) == type_
         ]
-        return 200, {}, {"name": f"{ZONE}.", "serial": self.writes, "rrsets": rows}
+        return 200, {}, {"name": f"{ZONE}.", "kind": "Native", "serial": self.writes, "rrsets": rows}
 
 
 class FakeDeSec(Fake):

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.push.delivery import DeliveryResult, PushReplacement, ServerRRsets
+from node.push.delivery import DeliveryResult, PushReplacement, RecordKey, ServerRRsets
 from node.push.desired_rrsets import Key
 from node.push.errors import PushError
 from node.push.pusher import Pusher
@@ -26,6 +26,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import Target
 from node.state.state import Applied, Delivery, State
+from node.state.terms import UNWRITABLE
 from node.state.texts.problems import describe_delivery
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
@@ -68,8 +69,9 @@ def state_of(pusher: Pusher, target: str = "far") -> str:
 
 
 def state_and_reason(pusher: Pusher, target: str = "far") -> tuple[str, str]:
-    goal = next(each.wanted for each in pusher.progress() if each.target == target)
-    return describe_delivery(pusher._state().deliveries.get(target, Delivery()), goal)
+    progress = next(each for each in pusher.progress() if each.target == target)
+    delivery = pusher._state().deliveries.get(target, Delivery())
+    return describe_delivery(delivery, progress.wanted, progress.pushers)
 
 
 class Log:
@@ -130,6 +132,9 @@ class MemoryServer:
         self.refused: set[Name] = set()
         """Names that nobody may change, and zones that it does not hold."""
         self.refusals = 0
+        self.is_frozen = False
+        self.negative_ttl: int | None = None
+        self.proofs: list[Name] = []
         self.updates: list[tuple[str, int]] = []
         self.reads = 0
         self.history: list[dict[Key, RRset]] = []
@@ -176,6 +181,17 @@ class MemoryClient:
             raise PushError("permanent", "no-zone", "the server does not hold the zone", scope="zone")
         return self.server.number
 
+    async def negative_ttl(self, zone: Name) -> int | None:
+        return self.server.negative_ttl
+
+    async def prove_writes(self, keys: Collection[RecordKey]) -> dict[RecordKey, PushError]:
+        await asyncio.sleep(0.001)
+        self.server.proofs += [name for _, name, _ in keys]
+        if self.server.is_frozen:
+            return dict.fromkeys(keys, PushError("permanent", "refused", "is the zone frozen?", scope="zone"))
+        error = PushError("permanent", UNWRITABLE, "may the key change it?", scope="records")
+        return {key: error for key in keys if key[1] in self.server.refused}
+
     async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
         await self._delay()
         self.server.reads += len(keys)
@@ -183,6 +199,8 @@ class MemoryClient:
 
     async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
         await self._delay()
+        if self.server.is_frozen:
+            raise PushError("permanent", "refused", "is the zone frozen?", scope="zone")
         if any(each.name in self.server.refused for each in replacements):
             self.server.refusals += 1
             raise PushError("permanent", "refused", "may the key change it?", scope="records")

@@ -16,7 +16,7 @@ from node.push.desired_rrsets import (
     too_large,
     zone_change_index,
 )
-from node.push.schedule import assignment_order, has_failed, preferred_nodes
+from node.push.schedule import assignment_order, preferred_nodes
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import (
     CastVotes,
@@ -340,7 +340,7 @@ def test_assignment_order() -> None:
     )
     ordered = assignment_order(NODES, "far", delivery)
     assert (last, ranked[0], ranked[1]) == ordered
-    assert has_failed(delivery, ranked[0])
+    assert delivery.has_failed(ranked[0])
     assert (last,) == preferred_nodes(ranked[1], ordered, delivery, None)
     assert () == preferred_nodes(ranked[1], ordered, delivery, {ranked[0], ranked[1]})
 

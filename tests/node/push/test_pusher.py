@@ -368,6 +368,7 @@ def test_reloaded_key_is_used_at_once() -> None:
             return nodes.server.client_for(FIRST)
 
         pusher._create_client = with_key
+        nodes.reachable = {FIRST}
         async with nodes.running(FIRST):
             await until(lambda: state_of(pusher) == "failing", "failing")
             pusher.reload(PusherSettings(tsig={"push": TsigSecret("hmac-sha256", "c2VjcmV0")}))

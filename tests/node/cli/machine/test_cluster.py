@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -17,7 +18,7 @@ import pytest
 from node.cli.machine import local_cluster
 from node.cli.machine import local_cluster as processes
 from node.cli.machine.local_cluster import LocalCluster
-from node.config.reader import load
+from node.config.reader import _find_local_secret, load
 from node.dns.worker.process import start_ticks
 from tests.node.cli.conftest import Qdns
 from tests.support.ports import free_ports
@@ -118,6 +119,35 @@ def test_secret_of_another_user_is_not_taken(qdns: Qdns, folder: Path, monkeypat
     assert qdns("cluster", "up", "--detach").code == 0
     monkeypatch.setattr(os, "geteuid", lambda: 54321)
     assert not load(folder / "cluster.toml", {}, "ns1").encryption.secret
+
+
+def test_secret_of_a_trial_is_not_taken_by_a_cluster_on_several_machines(qdns: Qdns, folder: Path) -> None:
+    assert qdns("cluster", "up", "--detach").code == 0
+    path = folder / "cluster.toml"
+    nodes = load(path, {}, "ns1").nodes
+    assert _find_local_secret(folder / "data/ns1", nodes)
+    assert not _find_local_secret(folder / "data/ns1", [*nodes, replace(nodes[0], raft="192.0.2.77:7300")])
+
+
+def test_new_secret_is_for_all_nodes_and_is_announced_beside_existing_data(qdns: Qdns, folder: Path) -> None:
+    secret = folder / "data/encryption-secret"
+    assert qdns("cluster", "up", "--detach").err == ""
+    secret.unlink()
+    (folder / "data/ns1").mkdir(exist_ok=True)
+    qdns("cluster", "kill", "ns2")
+    assert "qdns cluster down and up create one" in qdns("cluster", "up", "--detach").err
+    assert not secret.exists()
+
+    qdns("cluster", "down")
+    assert "encrypted with another secret" in qdns("cluster", "up", "--detach").err
+    assert secret.exists()
+
+
+def test_status_of_another_cluster_lists_no_local_processes(qdns: Qdns, cluster: LocalCluster) -> None:
+    assert qdns("cluster", "up", "--detach").code == 0
+    result = qdns("cluster", "status", "--api", "http://127.0.0.1:1")
+    assert result.code == 4
+    assert cluster.members[0].name not in result.out
 
 
 def test_demo_is_not_added_to_a_cluster_on_several_machines(

@@ -227,6 +227,7 @@ def test_server_cannot_choose_expensive_cryptography(authority, tmp_path, verify
     context = checks.make_context(verify=verify, ca_file=authority.path)
     checks.load_client_certificate(context, path, path)
     assert not context.post_handshake_auth
+    assert "OP_NO_RENEGOTIATION" in context.options.name
     assert {cipher["kea"] for cipher in context.get_ciphers()} >= {"kx-ecdhe"}
     assert "kx-dhe" not in {cipher["kea"] for cipher in context.get_ciphers()}
 

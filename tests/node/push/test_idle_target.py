@@ -1,0 +1,196 @@
+"""A target that breaks while nothing is due is reported before the next failover; in virtual time."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from node.monitoring.delivery_problems import find_push_problems
+from node.responses.builders.push import target_rows
+from node.state.changes.audit_log import find_entry
+from node.state.changes.undo import plan_undo
+from node.state.model.command import DeleteService, PutService
+from node.state.wildcard_fallthrough import describe_long_denial
+from node.zone.name import from_text
+from tests.node.push.memory_target import (
+    NODES,
+    WWW,
+    ZONE,
+    MemoryServer,
+    rrset,
+    run_virtually,
+    service,
+    state_and_reason,
+    state_of,
+    until,
+    with_target,
+)
+from tests.node.push.test_pusher import FIRST, SECOND, THIRD, run_pushers
+from tests.support.push.nodes import PusherNodes
+
+SHOP = from_text("shop", ZONE)
+
+
+def find_problems(nodes: PusherNodes) -> list[tuple[str, str]]:
+    (row,) = target_rows(nodes.log.state, nodes.pushers[SECOND].progress())
+    return [(problem.code, problem.severity) for problem in find_push_problems(nodes.log.state, row, 0)]
+
+
+async def stay_synced(nodes: PusherNodes, seconds: int) -> None:
+    for _ in range(10 * seconds):
+        assert nodes.is_synced(), state_and_reason(nodes.pushers[SECOND])
+        await asyncio.sleep(0.1)
+
+
+def test_dead_target_is_failing_and_critical_once_it_has_a_dead_address() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.log.vote("192.0.2.3", up=False)
+        await until(lambda: len(nodes.server.rdatas()) == 2 and nodes.is_synced(), "withdrawn")
+
+        nodes.server.unreachable_for = set(NODES)
+        await until(lambda: find_problems(nodes), "reported")
+        assert find_problems(nodes) == [("push_failing", "warning")]
+        nodes.log.vote("192.0.2.1", up=False)
+        assert find_problems(nodes) == [("push_failing", "critical")]
+
+        nodes.server.unreachable_for = set()
+        await until(nodes.is_synced, "repaired")
+        await stay_synced(nodes, 120)
+
+    run_pushers(scenario)
+
+
+def test_target_is_not_failing_while_one_node_gets_through() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.unreachable_for = {FIRST, SECOND}
+        await stay_synced(nodes, 300)
+
+    reports = run_pushers(scenario).reports()
+    assert {(row.node, row.ok) for row in reports[1:]} == {(FIRST, False), (SECOND, False), (THIRD, True)}
+    assert len(reports) < 10
+
+
+def test_one_failed_reading_is_not_reported() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        schedule = nodes.pushers[FIRST]._schedules["far"]
+        nodes.server.unreachable_for = {FIRST}
+        await until(lambda: schedule.failures, "a reading fails")
+        nodes.server.unreachable_for = set()
+        await stay_synced(nodes, 60)
+
+    assert all(row.ok for row in run_pushers(scenario).reports())
+
+
+@pytest.mark.parametrize("has_failed_before", [False, True])
+def test_success_of_a_dead_node_proves_nothing(has_failed_before: bool) -> None:
+    async def main() -> None:
+        nodes = PusherNodes(with_target("192.0.2.1"), MemoryServer())
+        watcher = nodes.pushers[SECOND]
+        async with nodes.running(SECOND, THIRD):
+            async with nodes.running(FIRST):
+                await until(nodes.is_synced, "synced")
+                if has_failed_before:
+                    nodes.server.unreachable_for = set(NODES)
+                    await until(lambda: state_of(watcher) == "failing", "failing")
+                    nodes.server.unreachable_for = {SECOND, THIRD}
+                    await until(nodes.is_synced, "synced again")
+                    await asyncio.sleep(60)
+            nodes.reachable = {SECOND, THIRD}
+            nodes.server.unreachable_for = set(NODES)
+            await until(lambda: state_of(watcher) == "failing", "failing", 40)
+
+    run_virtually(main())
+
+
+def test_frozen_zone_is_failing_until_it_is_thawed() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        watcher = nodes.pushers[SECOND]
+        await until(nodes.is_synced, "synced")
+        for _ in range(2):
+            nodes.server.is_frozen = True
+            await until(lambda: state_of(watcher) == "failing", "failing", 70)
+            for _ in range(200):
+                assert state_and_reason(watcher) == ("failing", "is the zone frozen?")
+                await asyncio.sleep(1)
+            nodes.server.is_frozen = False
+            await until(nodes.is_synced, "thawed", 35)
+
+    assert len(run_pushers(scenario).server.updates) == 1
+
+
+def test_failover_reaches_a_thawed_zone() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.is_frozen = True
+        await until(lambda: not nodes.is_synced(), "failing", 70)
+        nodes.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(100)
+        nodes.server.is_frozen = False
+        await until(nodes.is_synced, "thawed", 35)
+
+    assert len(run_pushers(scenario).server.rdatas()) == 2
+
+
+def test_each_name_is_proved_once_and_then_one_with_each_full_reading() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.log.do(*(PutService(service("192.0.2.1", fqdn=from_text(f"s{n}", ZONE))) for n in range(39)))
+        await until(nodes.is_synced, "synced")
+        assert set(Counter(nodes.server.proofs).values()) == {1}
+        assert len(nodes.server.proofs) == 40
+
+        nodes.server.proofs.clear()
+        await asyncio.sleep(605)
+        assert len(nodes.server.proofs) == len(set(nodes.server.proofs)) == 10
+
+    run_pushers(scenario)
+
+
+def test_name_that_the_key_may_not_change_is_reported_although_it_is_right() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.put(rrset("shop", "A", "192.0.2.9", ttl=5))
+        nodes.server.refused = {SHOP}
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP, ttl=5)))
+        await until(lambda: state_of(nodes.pushers[SECOND]) == "partial", "reported", 1)
+        assert state_and_reason(nodes.pushers[SECOND])[1].startswith("a failover would be refused: shop.")
+        assert find_problems(nodes) == [("push_partial", "warning")]
+
+        nodes.server.refused = set()
+        await until(nodes.is_synced, "allowed", 65)
+
+    run_pushers(scenario)
+
+
+@pytest.mark.parametrize("had_name", [False, True])
+def test_undo_removes_only_a_name_that_the_push_created(had_name: bool) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        if had_name:
+            nodes.server.put(rrset("shop", "AAAA", "2001:db8::9", ttl=5))
+        index = nodes.log.do(PutService(service("192.0.2.9", "2001:db8::9", fqdn=SHOP, ttl=5))).result.index
+        await until(nodes.is_synced, "pushed")
+
+        entry = find_entry(nodes.log.state.audit, index)
+        assert entry is not None
+        plan = plan_undo(nodes.log.state, entry, lambda: None)
+        assert plan.steps == (() if had_name else (DeleteService(SHOP, index),))
+        assert ("--keep-records" in str(plan.differences)) == had_name
+
+    run_pushers(scenario)
+
+
+def test_warning_about_the_negative_ttl_follows_the_soa_of_the_target() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        def warning() -> str:
+            return describe_long_denial(nodes.log.state, nodes.log.state.services[WWW], lambda _zone: False)
+
+        nodes.server.negative_ttl = 3600
+        await until(warning, "warned")
+        assert "the push target far lets resolvers cache that for 3600 s" in warning()
+        nodes.server.negative_ttl = 5
+        await until(lambda: not warning(), "cleared", 70)
+
+    run_pushers(scenario)

@@ -140,7 +140,7 @@ class LeaderTasks:
         zones = sorted(zone for zone, former in state.former_records.items() if needs_expiry(former, now_ms))
         # A push target that fails still has these records, however long ago they were removed.
         for name, delivery in state.deliveries.items():
-            if delivery.has_latest_failed or delivery.failed:
+            if delivery.has_latest_failed or delivery.complete_index < delivery.applied_index:
                 zones = [zone for zone in zones if not state.targets[name].spec.covers(zone)]
         if len(zones) <= EXPIRED_ZONES_MAX:
             self._next_expiry_s = self._monotonic_s() + _FORMER_RECORDS_PERIOD_S

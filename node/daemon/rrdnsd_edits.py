@@ -31,7 +31,7 @@ PERIOD_S = 1.0
 _CODE = "file_not_applied"
 
 Digests = dict[str, str]
-"""The digests of services and push targets, by a name for the operator."""
+"""The digests of services and push targets, by a text such as ``service www.example.org`` or ``push knot``."""
 
 
 async def watch_edits(config: Callable[[], Config | None], state: Callable[[], State], data_dir: Path) -> None:
@@ -77,18 +77,17 @@ def compare(config: Config, state: State, before: Digests | None, path: Path) ->
     if not waiting:
         return after, ""
 
-    words = ["qdns", "apply", "-f", str(config.path)]
-    if any(name not in in_file for name in waiting):
-        words.append("--prune")
-    return (
-        after,
-        f"the changes of {format_some(waiting)} in its file are not in effect; run: {shlex.join(words)}",
-    )
+    # --prune would also delete what was created through the API.
+    commands = [f"qdns {name.replace(' ', ' delete ', 1)}" for name in waiting if name not in in_file]
+    if len(commands) < len(waiting):
+        commands.insert(0, shlex.join(["qdns", "apply", "-f", str(config.path)]))
+    text = f"the changes of {format_some(waiting)} in its file are not in effect; run: {format_some(commands)}"
+    return after, text
 
 
 def _make_digests(services: Iterable[Service], targets: Iterable[Target]) -> Digests:
-    definitions: dict[str, object] = {plain(service.fqdn): service for service in services}
-    definitions |= {f"push target {target.name}": target for target in targets}
+    definitions: dict[str, object] = {f"service {plain(service.fqdn)}": service for service in services}
+    definitions |= {f"push {target.name}": target for target in targets}
     return {
         name: hashlib.sha256(msgspec.msgpack.encode(spec)).hexdigest() for name, spec in definitions.items()
     }

@@ -310,7 +310,9 @@ class Pusher:
         readable_plans = [
             zone_plan for zone_plan in zone_plans if (zone_plan.zone, zone_plan.zone, 0) not in failed
         ]
-        failed = await _look_ahead(schedule, client, state, readable_plans, reads_all=reads_all) | failed
+        await _look_ahead(schedule, client, state, readable_plans, reads_all=reads_all)
+        refusals = await schedule.proofs.run(client, lambda: latest_change_index(self._state(), target) > plan)
+        failed = refusals | failed
         if zones and all((zone, zone, 0) in failed for zone in zones):
             raise failed[zones[0], zones[0], 0]
         if reads_all:
@@ -369,12 +371,15 @@ class Pusher:
             return
         state = self._state()
         delivery = state.deliveries.get(schedule.target.name, Delivery())
-        is_in_log = delivery.has_latest_failed and delivery.has_failed(self._node)
-        if schedule.reported_code != error.code or not is_in_log:
+        # The node whose success follows our failure in the log may be dead by now. Or it only has a better route,
+        # and answers each of our reports with its own.
+        is_old = _now() >= schedule.reported_at + verify_every_s(schedule, self._settings)
+        is_hidden = is_old and not delivery.has_latest_failed
+        if schedule.reported_code != error.code or not delivery.has_failed(self._node) or is_hidden:
             logger.warning("push.failed", target=schedule.target.name, kind=error.kind, detail=str(error))
             plan = latest_change_index(state, schedule.target)
             if await self._report(schedule, plan, False, str(error)):
-                schedule.reported_code = error.code
+                schedule.reported_code, schedule.reported_at = error.code, _now()
 
     def _note_failure(self, schedule: TargetSchedule, error: PushError | None) -> float:
         """Store the error of a target, or None for a lost report; return the delay before the next attempt."""
@@ -429,8 +434,8 @@ async def _look_ahead(
     zone_plans: Sequence[ZonePlan],
     *,
     reads_all: bool,
-) -> dict[RecordKey, PushError]:
-    """Learn how the target would take a failover; return what it would refuse."""
+) -> None:
+    """Queue the proofs that a failover would be accepted, and read the negative TTLs."""
     keys = dict.fromkeys(key for plan in zone_plans for key in iter_failover_keys(state, schedule.target, plan))
     zones = dict.fromkeys(zone for zone, _, _ in keys)
     if reads_all:
@@ -444,19 +449,22 @@ async def _look_ahead(
         with contextlib.suppress(PushError):  # it is only for advice
             if (ttl := await client.negative_ttl(zone)) is not None:
                 schedule.negative_ttls[zone] = ttl
-    return await schedule.proofs.run(client)
 
 
 def _find_created_names(
     state: State, delivery: Delivery, zone_plan: ZonePlan, replaced: Sequence[PushReplacement]
 ) -> dict[Name, int]:
-    """Return the new services and ALIAS records that the target had no records for; see ``Delivery.created_names``."""
+    """Return the new names that the target had no records for; see ``Delivery.created_names``."""
     added = {change.key for change in replaced if change.before is None}
     names = {name for name, _ in added}
     names -= {change.name for change in replaced if change.before is not None}
     names -= {desired.name for desired in zone_plan.rrsets if desired.rdatas and desired.key not in added}
-    publishers = filter(None, (find_publisher(state, name) for name in sorted(names)))
-    return {row.definition.fqdn: row.index for row in publishers if row.index > delivery.applied_index}
+    zone, created = state.zones.get(zone_plan.zone), {}
+    for name in sorted(names):
+        source = find_publisher(state, name) or (None if zone is None else zone.node(name))
+        if source is not None and source.index > delivery.applied_index:
+            created[name] = source.index
+    return created
 
 
 def _now() -> float:

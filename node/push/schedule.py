@@ -71,6 +71,8 @@ class TargetSchedule:
     former: FormerTtls = field(default_factory=dict)
     """What the next report has to say about replaced records."""
     reported_code: str = ""
+    reported_at: float = 0.0
+    """These two are about the last failure that this node has reported."""
     problem: PushError | None = None
     failed: dict[RecordKey, PushError] = field(default_factory=dict)
     """Records that the target refuses, while it accepts others."""

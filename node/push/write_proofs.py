@@ -5,7 +5,7 @@ service is proved once, and after that one RRset of each zone, in turn, with eac
 """
 
 import asyncio
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 
 from node.push.delivery import PushClient, RecordKey, sentinel_name
@@ -18,7 +18,8 @@ from node.zone.rrset import AAAA, CNAME, TXT, A
 
 AT_ONCE = 16
 SENDING_S_MAX = 2.0
-"""An attempt begins no proof after this time, because a failover may be waiting. The next attempt continues."""
+"""An attempt begins no proof after this time, so that it keeps its deadline. The next attempt continues."""
+_POLL_S = 0.1
 
 
 def iter_failover_keys(state: State, target: Target, zone_plan: ZonePlan) -> Iterator[RecordKey]:
@@ -58,13 +59,18 @@ class WriteProofs:
                 busy_zones.add(key[0])
                 del self._proved[key]
 
-    async def run(self, client: PushClient) -> dict[RecordKey, PushError]:
-        """Send queued proofs, and return all refusals. That of a whole zone has the zone's name and the type 0."""
+    async def run(self, client: PushClient, is_change_due: Callable[[], bool]) -> dict[RecordKey, PushError]:
+        """Send queued proofs until a change is due, and return all refusals.
+
+        That of a whole zone has the zone's name and the type 0.
+        """
         loop = asyncio.get_running_loop()
         ends_at = loop.time() + SENDING_S_MAX
         while self._due and loop.time() < ends_at:
             keys = list(islice(self._due, AT_ONCE))
-            errors = await client.prove_writes(keys)
+            errors = await _prove_unless_due(client, keys, is_change_due)
+            if errors is None:
+                break
             for key in keys:
                 del self._due[key]
                 if key in errors:
@@ -72,9 +78,30 @@ class WriteProofs:
                 else:
                     self._refused.pop(key, None)
                     self._proved[key] = None
+            # The other names of a frozen zone would only be refused, too.
+            closed_zones = {key[0] for key, error in errors.items() if error.scope != "records"}
+            for key in [key for key in self._due if key[0] in closed_zones]:
+                del self._due[key]
+                self._refused.pop(key, None)
 
         refusals = {}
         for key, error in self._refused.items():
             zone = key[0]
             refusals[key if error.scope == "records" else (zone, zone, 0)] = error
         return refusals
+
+
+async def _prove_unless_due(
+    client: PushClient, keys: Collection[RecordKey], is_change_due: Callable[[], bool]
+) -> dict[RecordKey, PushError] | None:
+    """Return the errors of the proofs, or None if a change cannot wait for them: a frozen zone may not answer."""
+    proving = asyncio.ensure_future(client.prove_writes(keys))
+    try:
+        while True:
+            await asyncio.wait([proving], timeout=_POLL_S)
+            if proving.done():
+                return proving.result()
+            if is_change_due():
+                return None
+    finally:
+        proving.cancel()

@@ -1,5 +1,6 @@
 """Client for the PowerDNS API."""
 
+import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -46,9 +47,11 @@ class PowerDns(Provider):
         with self.parsing():
             settings = (await self.call("GET", _path(zone), zone=zone, query={"rrsets": "false"})).data
             is_primary = settings["kind"] in ("Master", "Primary")
-            raises_serial = bool(settings.get("soa_edit_api"))
+            serial_rule = str(settings.get("soa_edit_api", "")).upper()
         # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. With the old serial, its secondaries would transfer nothing.
-        if is_primary and not raises_serial:
+        if is_primary and serial_rule == "EPOCH":
+            await asyncio.sleep(1)  # two changes in one second would get the same serial
+        elif is_primary and serial_rule not in ("DEFAULT", "INCREASE"):
             replacements = (*replacements, await self._raise_serial(zone))
         rows = [_change(replacement) for replacement in replacements]
         await self.call("PATCH", _path(zone), zone=zone, body={"rrsets": rows})

@@ -13,6 +13,7 @@ from node.state.kinds import Edit, Kind, store
 from node.state.model.command_base import applies
 from node.state.model.command_types import ControlPush, ReportPush, Target
 from node.state.state import Delivery, FormerRecords, PushAttempt, Result
+from node.state.terms import UNWRITABLE
 from node.util.times import is_in_future
 from node.zone.budget import try_charge
 from node.zone.name import to_text
@@ -112,7 +113,8 @@ def _remember_former(draft: Draft, command: ReportPush) -> None:
 def _delivered(draft: Draft, command: ReportPush, before: Delivery) -> Delivery:
     # Removed records are remembered until a push without failures has covered them. Those of a deleted zone have the
     # index 0, and stay.
-    complete = before.complete_index if command.failed else command.index
+    lacking_count = command.failed - sum(failure.code == UNWRITABLE for failure in command.failures)
+    complete = before.complete_index if lacking_count else command.index
     failures = tuple(
         msgspec.structs.replace(failure, detail=failure.detail[:DETAIL_CHARACTERS_MAX])
         for failure in command.failures

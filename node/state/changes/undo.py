@@ -56,7 +56,7 @@ from node.state.model.command_types import (
     Put,
     SetOverrides,
 )
-from node.state.state import AuditEntry, Delivery, State, find_publisher, has_publisher
+from node.state.state import AuditEntry, Delivery, State, has_publisher
 from node.util.text import pluralize
 from node.zone.name import Name, plain, sort_key
 from node.zone.rrset import (
@@ -393,7 +393,9 @@ def _undo_services(
     for change in objects:
         if change.kind is SERVICE:
             is_new = change.before is None and change.key in services
-            if is_new and (reason := _why_name_stays(builder.state, change.key, index, restored)):
+            if is_new and (
+                reason := _why_name_stays(builder.state, change.spec.zone, change.key, index, restored)
+            ):
                 command = f"qdns service delete {change.name}"
                 builder.keep(
                     SERVICE.label,
@@ -420,17 +422,17 @@ def _undo_services(
     return services
 
 
-def _why_name_stays(state: State, fqdn: Name, index: int, restored: Container[Name] = ()) -> str:
-    """Return why the service or ALIAS that the entry ``index`` created must not be deleted; empty if it may be.
+def _why_name_stays(state: State, zone: Name, name: Name, index: int, restored: Container[Name] = ()) -> str:
+    """Return why what the entry ``index`` created at a name must not be deleted; empty if it may be.
 
     Example: BIND has long had www, and a new service checks its addresses. Deleting the service would delete them there.
-    The undo gives plain records back to the ``restored`` names, but only a target of whole zones gets those.
+    Only a target of whole zones gets plain records, such as those that the undo gives back to the ``restored`` names.
     """
-    publisher = find_publisher(state, fqdn)
-    for name, row in state.whole.targets.items():
-        is_covered = publisher is not None and row.spec.covers(publisher.zone)
-        is_created = (fqdn, index) in state.whole.deliveries.get(name, Delivery()).created_names
-        if is_covered and not is_created and not (row.spec.records == "all" and fqdn in restored):
+    for target, row in state.whole.targets.items():
+        gets_plain_records = row.spec.records == "all"
+        loses_records = name not in restored if gets_plain_records else has_publisher(state, name)
+        is_created = (name, index) in state.whole.deliveries.get(target, Delivery()).created_names
+        if row.spec.covers(zone) and loses_records and not is_created:
             return "a push target may have had this name before, and would lose it"
     return ""
 
@@ -442,7 +444,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         # Undoing the creation deletes the zone, which must not take later work with it.
         if old is None and present is not None:
             aliases = (rrset.name for _, rrset in pairs if rrset is not None and rrset.type == ALIAS)
-            if alias := next((name for name in aliases if _why_name_stays(state, name, index)), None):
+            if alias := next((name for name in aliases if _why_name_stays(state, apex, name, index)), None):
                 reason = f"a push target may have had {plain(alias)} before, and would lose it"
                 builder.keep(
                     "zone", plain(apex), f"{reason}; to delete it anyway: qdns zone delete {plain(apex)}"
@@ -510,8 +512,10 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair], inde
         present = None if is_managed else zone.get(name, type_)
         present = present and written_rrset(present)
         undone = _undone_rrset(before, after, present)
-        is_new_alias = type_ == ALIAS and undone is None
-        if is_new_alias and (reason := _why_name_stays(builder.state, name, index, restored)):
+        is_deleted = present is not None and undone is None
+        # A name with a service or ALIAS stays when it loses other records.
+        is_guarded = is_deleted and (type_ == ALIAS or not has_publisher(builder.state, name))
+        if is_guarded and (reason := _why_name_stays(builder.state, zone.name, name, index, restored)):
             builder.keep(
                 "record", record_name(name, type_), f"{reason}; to delete it anyway, use qdns record delete"
             )

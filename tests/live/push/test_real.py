@@ -187,7 +187,7 @@ def test_push_of_apex_ns(server: NameServer) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("soa_edit_api", ["", "INCREASE"])
+@pytest.mark.parametrize("soa_edit_api", ["", "OFF", "INCREASE"])
 def test_powerdns_api_raises_the_serial_and_notifies(tmp_path: Path, soa_edit_api: str) -> None:
     server = PowerDns(tmp_path)
     with socket.socket(type=socket.SOCK_DGRAM) as secondary:

@@ -31,7 +31,7 @@ def test_edits_are_reported_until_they_are_applied(tmp_path: Path) -> None:
     edited = write_file(tmp_path, www="192.0.2.3", shop="192.0.2.2")
     for _ in range(2):
         assert restart(edited) == (
-            f"the changes of www.example.org in its file are not in effect; run: qdns apply -f {edited.path}"
+            f"the changes of service www.example.org in its file are not in effect; run: qdns apply -f {edited.path}"
         )
     log.do(PutService(edited.services[0]))
     assert restart(edited) == ""
@@ -40,6 +40,6 @@ def test_edits_are_reported_until_they_are_applied(tmp_path: Path) -> None:
     assert restart(edited) == ""
 
     shorter = write_file(tmp_path, www="192.0.2.3")
-    assert restart(shorter).endswith("--prune")
+    assert restart(shorter).endswith("run: qdns service delete shop.example.org")
     log.do(DeleteService(first.services[1].fqdn))
     assert restart(shorter) == ""

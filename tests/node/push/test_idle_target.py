@@ -7,26 +7,30 @@ import pytest
 
 from node.monitoring.delivery_problems import find_push_problems
 from node.responses.builders.push import target_rows
+from node.state.apply.push_targets import TARGET
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import plan_undo
-from node.state.model.command import DeleteService, PutService
+from node.state.model.command import ChangeZone, DeleteService, PutService
+from node.state.model.command_types import PutRRset
 from node.state.wildcard_fallthrough import describe_long_denial
 from node.zone.name import from_text
 from tests.node.push.memory_target import (
     NODES,
     WWW,
     ZONE,
+    Log,
+    MemoryClient,
     MemoryServer,
     rrset,
     run_virtually,
     service,
     state_and_reason,
     state_of,
+    target,
     until,
     with_target,
 )
-from tests.node.push.test_pusher import FIRST, SECOND, THIRD, run_pushers
-from tests.support.push.nodes import PusherNodes
+from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers
 
 SHOP = from_text("shop", ZONE)
 
@@ -194,3 +198,62 @@ def test_warning_about_the_negative_ttl_follows_the_soa_of_the_target() -> None:
         await until(lambda: not warning(), "cleared", 70)
 
     run_pushers(scenario)
+
+
+@pytest.mark.parametrize("had_name", [False, True])
+def test_undo_of_a_plain_record_on_a_target_of_whole_zones(had_name: bool) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        record = rrset("shop", "A", "192.0.2.9")
+        if had_name:
+            nodes.server.put(record)
+        index = nodes.log.do(ChangeZone(ZONE, (PutRRset(record),))).result.index
+        await until(nodes.is_synced, "pushed")
+
+        entry = find_entry(nodes.log.state.audit, index)
+        assert entry is not None
+        assert bool(plan_undo(nodes.log.state, entry, lambda: None).steps) != had_name
+
+    run_pushers(scenario, Log(TARGET.put(target(records="all")), zones=True))
+
+
+def test_failover_does_not_wait_for_a_proof(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        proving = asyncio.Event()
+
+        async def prove_slowly(*_: object) -> dict[object, object]:
+            proving.set()
+            return await asyncio.sleep(6, {})
+
+        monkeypatch.setattr(MemoryClient, "prove_writes", prove_slowly)
+        await proving.wait()
+        nodes.log.vote("192.0.2.1", up=False)
+        assert await until(lambda: len(nodes.server.rdatas()) == 2, "withdrawn") < 0.3
+
+    run_pushers(scenario)
+
+
+def test_refused_proof_does_not_make_the_pusher_delete_a_name_again() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=SHOP)))
+        await until(nodes.is_synced, "synced")
+        nodes.server.refused = {WWW}
+        await until(lambda: state_of(nodes.pushers[SECOND]) == "partial", "reported", 200)
+        nodes.log.do(DeleteService(SHOP))
+        await asyncio.sleep(10)
+        nodes.server.put(rrset("shop", "A", "192.0.2.9"))
+        await asyncio.sleep(200)
+
+    assert run_pushers(scenario).server.rdatas(SHOP)
+
+
+def test_nodes_that_do_not_see_each_other_report_rarely() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.pushers[SECOND]._reachable = lambda: {THIRD}
+        nodes.server.unreachable_for = {SECOND, THIRD}
+        nodes.pushers[THIRD]._reachable = lambda: {SECOND}
+        await asyncio.sleep(600)
+
+    assert len(run_pushers(scenario).reports()) <= 45

@@ -1,7 +1,6 @@
 """Assignment of nodes to push targets, retries and reports, in virtual time."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -20,7 +19,6 @@ from node.state.draft import REMOVED_RECORDS_MAX
 from node.state.exposure import find_exposure
 from node.state.model.command import Command, DeleteService, PutEndpoint, PutService, PutZone
 from node.state.model.command_types import PushedOver, ReportPush
-from node.state.rendezvous import rendezvous_order
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Outcome
 from tests.node.push.memory_target import (
@@ -42,23 +40,7 @@ from tests.node.push.memory_target import (
     until,
     with_target,
 )
-from tests.support.push.nodes import PusherNodes
-
-FIRST, SECOND, THIRD = rendezvous_order(NODES, "far")
-
-
-def run_pushers(
-    scenario: Callable[[PusherNodes], Awaitable[None]], log: Log | None = None, **settings: Any
-) -> PusherNodes:
-    """Run a scenario with three nodes."""
-    nodes = PusherNodes(log or with_target("192.0.2.1", "192.0.2.2", "192.0.2.3"), MemoryServer(), **settings)
-
-    async def main() -> None:
-        async with nodes.running():
-            await scenario(nodes)
-
-    run_virtually(main())
-    return nodes
+from tests.support.push.nodes import FIRST, SECOND, THIRD, PusherNodes, run_pushers
 
 
 def test_only_assigned_node_pushes() -> None:

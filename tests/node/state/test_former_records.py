@@ -305,7 +305,7 @@ def test_view_has_only_its_zones(log: HostCluster) -> None:
     log.do(put("www", OTHER))
     own, foreign = (update_view(ZoneView(readable=frozenset({zone})), log.state) for zone in (ORG, COM))
     assert find_exposure(own, SERVER).former
-    assert ([], [], set(), {}, []) == find_exposure(foreign, SERVER) == find_exposure(foreign, OTHER)
+    assert ([], [], set(), {}, [], []) == find_exposure(foreign, SERVER) == find_exposure(foreign, OTHER)
 
 
 def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostCluster) -> None:

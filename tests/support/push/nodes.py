@@ -1,6 +1,7 @@
 """Several nodes that push to the same targets."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -8,8 +9,11 @@ from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
 from node.state.model.command import Command
 from node.state.model.command_types import ReportPush
+from node.state.rendezvous import rendezvous_order
 from raft.proposal import Committed, NotCommitted, Outcome
-from tests.node.push.memory_target import NODES, Log, MemoryServer, state_of
+from tests.node.push.memory_target import NODES, Log, MemoryServer, run_virtually, state_of, with_target
+
+FIRST, SECOND, THIRD = rendezvous_order(NODES, "far")
 
 
 class PusherNodes:
@@ -62,3 +66,17 @@ class PusherNodes:
 
     def is_synced(self) -> bool:
         return all("synced" == state_of(self.pushers[NODES[0]], target) for target in self.log.state.targets)
+
+
+def run_pushers(
+    scenario: Callable[[PusherNodes], Awaitable[None]], log: Log | None = None, **settings: Any
+) -> PusherNodes:
+    """Run a scenario with three nodes."""
+    nodes = PusherNodes(log or with_target("192.0.2.1", "192.0.2.2", "192.0.2.3"), MemoryServer(), **settings)
+
+    async def main() -> None:
+        async with nodes.running():
+            await scenario(nodes)
+
+    run_virtually(main())
+    return nodes

@@ -101,7 +101,9 @@ def _stub_components() -> dict[str, Any]:
             lookups=HostLookups("", State, StubResolver(), EgressPolicy(), time.monotonic, list),
             record_heartbeat=lambda _fqdn, _address: False,
         ),
-        "pusher": SimpleNamespace(progress=tuple, diff=returning(()), refresh=lambda _name: False),
+        "pusher": SimpleNamespace(
+            progress=tuple, find_pushers=tuple, diff=returning(()), refresh=lambda _name: False
+        ),
         "notifier": SimpleNamespace(status=tuple, test=returning(None), settings=None),
         "tables": ClusterTables(),
         "liveness": SimpleNamespace(

@@ -161,7 +161,9 @@ def test_reason_for_fail_open_and_kept_verdict() -> None:
         cluster.cast(address, False)
     assert "fail-open applies: 0 of 3 counted endpoints are up" in cluster.text("www.example.org")
     short_lines = [line.text for line in explain(cluster.state, WWW, A).lines]
-    assert "fail-open: too many endpoints of www.example.org are down, so they stay published" in short_lines
+    assert (
+        "fail-open: too few endpoints of www.example.org are up, so failed ones stay published" in short_lines
+    )
     assert "192.0.2.1 is published: it is down, but stays published" in cluster.text("www.example.org")
     cluster.do(ClearVotes("n1"))
     cluster.do(ClearVotes("n2"))

@@ -109,10 +109,7 @@ def test_endpoints_down(cluster: FakeCluster) -> None:
     assert "www.example.org 2001:db8::12 is withdrawn: 2 of 3 nodes voted down" == status["problems"][0]["text"]
     assert ["qdns", "service", "show", "www.example.org"] == status["problems"][0]["next"]
     cluster.vote("192.0.2.11", False)
-    # The service has lost IPv6, and the cluster has a push target.
-    assert ["endpoint_down", "endpoint_down", "empty_answer_cached"] == codes(
-        read_status(cluster.context(), peers(cluster))
-    )
+    assert codes(read_status(cluster.context(), peers(cluster))) == ["endpoint_down", "endpoint_down"]
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster))
     assert ("critical", ["service_down"]) == (status["health"], codes(status))

@@ -274,6 +274,9 @@ class Draft:
             self.changed_zones[zone.name] = None
         else:
             names.update(touched)
+        # The history does not list the records of an import, nor those that a new zone has besides its SOA and NS.
+        if touched is None and (before is not None or zone.rrset_count > 2):
+            zone = msgspec.structs.replace(zone, forgotten_index=self.index)
         self.update(zones=self.state.zones.set(zone.name, zone))
         if not is_generated:
             self.note_aliases(before or Zone(zone.name, 0), zone, touched)

@@ -24,8 +24,6 @@ BASE_BYTES = 150_000_000
 """An idle node, with a reserve for its log, its audit log and requests."""
 ZONE_BYTES = 5_000
 SERVICE_BYTES = 20_000
-HISTORY_BYTES = 300
-"""For each RRset in the history of a zone. A change of one RRset puts four there, with the SOA."""
 SIGNED_FACTOR = 3
 """Signing adds two RRsets to a name: the signatures, and the NSEC or NSEC3 record."""
 MEMORY_HINT = "delete zones or records, or give the nodes more memory and restart them"
@@ -94,8 +92,7 @@ def zone_bytes(zone: Zone | None, *, is_signed: bool = False) -> int:
         return 0
     names = len(zone.nodes) - len(zone.nsec3_owners)
     rrsets = max(zone.rrset_count, names * (SIGNED_FACTOR if is_signed else 1))
-    history_bytes = HISTORY_BYTES * zone.history_rrsets
-    return ZONE_BYTES + history_bytes + data_bytes(rrsets, zone.record_count, zone.byte_count)
+    return ZONE_BYTES + zone.history_bytes + data_bytes(rrsets, zone.record_count, zone.byte_count)
 
 
 def rrsets_bytes(rrsets: Iterable[RRset | None]) -> int:

@@ -14,7 +14,7 @@ from node.zone.name import Name
 from node.zone.name_sequence import NameSequence
 from node.zone.name_tree import NO_NSEC3, NameNode, Nodes, TreeEditor, join_trees, split_trees
 from node.zone.rrset import RRset
-from node.zone.zone import Delta, Followers, SharedHistory, Zone, delta_size, with_edits
+from node.zone.zone import Delta, Followers, Zone, with_edits, with_history
 
 Row = tuple[int, RRset]
 """The log index of the latest change at the name, and one of its RRsets."""
@@ -79,9 +79,7 @@ class ZoneBuilder:
         history: Iterable[Delta],
         former: Nodes = Map(),  # noqa: B008  # it is immutable
     ) -> None:
-        deltas = SharedHistory(history)
-        size = sum(map(delta_size, deltas))
-        self._zone = Zone(name, serial, history=deltas, history_rrsets=size)
+        self._zone = with_history(Zone(name, serial), history)
         self._digest = digest
         self._former = split_trees(former)[0]
         self._nodes = self._former.mutate()

@@ -122,7 +122,13 @@ def free_gradually(things: "dict[Any, Any] | list[Any]", pause: Callable[[], Non
 
 HISTORY_DELTAS_MAX = 1_000
 HISTORY_RRSETS_MAX = 10_000
+RENEWAL_HISTORY_RRSETS = 100
+"""After signatures were renewed, the history has at most this many RRsets more than the zone."""
+_RENEWED_TYPES = GENERATED_TYPES | {SOA}
 _HISTORY_BYTES_PER_RRSET = 2_000
+_RRSET_OBJECT_BYTES = 250
+_RECORD_OBJECT_BYTES = 50
+"""The memory that Python needs for an RRset and for a record, besides their names and data."""
 REFERENCE_BYTES = 256
 """Bytes that are counted for an RRset whose answers repeat the records of other names, as that of a CNAME does."""
 _REFERRING_TYPES = frozenset({CNAME, NS, MX, SRV})
@@ -163,7 +169,10 @@ class Zone(msgspec.Struct, frozen=True, omit_defaults=True):
     """Sum of the RRsets' hashes modulo 2^128: equal for equal contents, in any order."""
     history: SharedHistory[Delta] = NO_HISTORY
     history_rrsets: int = 0
-    """Size of the history; see ``delta_size``."""
+    history_bytes: int = 0
+    """The size of the history, and its memory; see ``measure_delta``."""
+    forgotten_index: int = 0
+    """Log index of the newest change whose records the history lacks; 0 if it has all."""
     nsec_owners: NameSequence = NO_NAMES
     """The names with NSEC records."""
     nsec3_owners: Nsec3Tree = NO_NSEC3
@@ -298,19 +307,25 @@ def new_zone(name: Name, rrsets: Iterable[RRset], index: int, serial: int = 1) -
     """Return the first version of a zone; the RRsets include its SOA."""
     empty = Zone(name, (serial - 1) % serials.MODULUS)
     zone = with_changes(empty, (Replacement(rrset.name, rrset.type, rrset) for rrset in rrsets), index)
-    return msgspec.structs.replace(zone, history=NO_HISTORY, history_rrsets=0)
+    return with_history(zone, ())
 
 
 def with_serial(zone: Zone, serial: int, history: tuple[Delta, ...]) -> Zone:
     """Return the zone with another serial and history."""
     editor = TreeEditor(zone.name, zone.nodes)
     set_serial(zone, editor, serial)
-    return msgspec.structs.replace(
-        with_edits(zone, editor),
-        serial=serial,
-        history=SharedHistory(history),
-        history_rrsets=sum(map(delta_size, history)),
-    )
+    return with_history(msgspec.structs.replace(with_edits(zone, editor), serial=serial), history)
+
+
+def with_history(zone: Zone, deltas: Iterable[Delta]) -> Zone:
+    """Return the zone with another history."""
+    history = SharedHistory(deltas)
+    size = memory = 0
+    for delta in history:
+        delta_size, delta_memory = measure_delta(delta)
+        size += delta_size
+        memory += delta_memory
+    return msgspec.structs.replace(zone, history=history, history_rrsets=size, history_bytes=memory)
 
 
 def with_new_rrsets(zone: Zone, rrsets: Collection[RRset], index: int) -> Zone:
@@ -461,32 +476,56 @@ def next_version(
     The oldest changes beyond the limits are removed.
     """
     delta = Delta(zone.serial, serial, index, tuple(editor.removed), tuple(editor.added), expired)
+    after = with_edits(zone, editor)
+    size, memory = measure_delta(delta)
+    if size > HISTORY_RRSETS_MAX:  # secondaries get the whole zone
+        return msgspec.structs.replace(with_history(after, ()), serial=serial, forgotten_index=index)
+
+    # New signatures alone would fill the history: within a year, 4 MB for a zone of ten records. IXFR never sends more
+    # than the zone has, so that much is enough. Writes keep the longer history, which watches of busy zones need.
+    size_max = HISTORY_RRSETS_MAX
+    if _RENEWED_TYPES.issuperset(map(_type_of, delta.added + delta.removed)):
+        size_max = min(size_max, RENEWAL_HISTORY_RRSETS + after.rrset_count)
+
     history, count = zone.history, len(zone.history)
-    size = zone.history_rrsets + delta_size(delta)
+    size += zone.history_rrsets
+    memory += zone.history_bytes
+    forgotten_index = zone.forgotten_index
     gone = 0
-    while gone < count and (size > HISTORY_RRSETS_MAX or count - gone >= HISTORY_DELTAS_MAX):
-        size -= delta_size(history[gone])
+    while gone < count and (size > size_max or count - gone >= HISTORY_DELTAS_MAX):
+        oldest = history[gone]
+        oldest_size, oldest_memory = measure_delta(oldest)
+        size -= oldest_size
+        memory -= oldest_memory
+        forgotten_index = oldest.index
         gone += 1
-    # A change that is too large alone leaves no history, and secondaries get the whole zone.
-    is_kept = size <= HISTORY_RRSETS_MAX
+
     return msgspec.structs.replace(
-        with_edits(zone, editor),
+        after,
         serial=serial,
-        history=history.with_appended(delta, gone) if is_kept else NO_HISTORY,
-        history_rrsets=size if is_kept else 0,
+        history=history.with_appended(delta, gone),
+        history_rrsets=size,
+        history_bytes=memory,
+        forgotten_index=forgotten_index,
     )
 
 
-def delta_size(delta: Delta) -> int:
-    """Return the size of a change for ``HISTORY_RRSETS_MAX``, in RRsets. Long RRsets count as several."""
+def measure_delta(delta: Delta) -> tuple[int, int]:
+    """Return the size of a change for ``HISTORY_RRSETS_MAX``, and its memory in bytes.
+
+    The size is in RRsets, of which long ones count as several. The memory is that after a restart. Until then it is
+    about a third, because the zone and its changes share their records.
+    """
     rrsets = delta.removed + delta.added
-    size = 0
+    length = objects = 0
     for rrset in rrsets:
         for rdata in rrset.rdatas:
-            size += len(rdata)
+            length += len(rdata)
+        objects += _RRSET_OBJECT_BYTES + len(rrset.name) + _RECORD_OBJECT_BYTES * len(rrset.rdatas)
         if rrset.comments or rrset.disabled_rdatas or rrset.written:
-            size += unserved_bytes(rrset)
-    return max(len(rrsets), size // _HISTORY_BYTES_PER_RRSET)
+            length += unserved_bytes(rrset)
+            objects += _RECORD_OBJECT_BYTES * len(rrset.disabled_rdatas)
+    return max(len(rrsets), length // _HISTORY_BYTES_PER_RRSET), length + objects
 
 
 def _sum_hashes(rrsets: Iterable[RRset]) -> int:

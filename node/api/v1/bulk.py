@@ -34,7 +34,7 @@ from node.health.service import host_names, service_problem
 from node.responses.builders.zones import settings_row
 from node.responses.field_types import Row
 from node.responses.plans import AnswerChange, AppliedPlan, PlanChange, PlanCounts, PlanRow, TriedPlan
-from node.state import backup, snapshot
+from node.state import backup
 from node.state.all_kinds import KINDS
 from node.state.apply.worse_answers import find_worse_answers, make_refusal
 from node.state.changes import plan as wire
@@ -77,7 +77,7 @@ def get_backup(context: ApiContext, request: Request) -> Download:
 
     def pieces() -> Iterator[bytes]:
         header = backup.make_header(state, context.cluster_name, context.node, context.version, at_ms)
-        yield from backup.encode(header, snapshot.dump(state))
+        yield from backup.encode(header, backup.iter_pieces(state))
         context.counters.backup_at_ms = at_ms
 
     when = datetime.fromtimestamp(at_ms / 1000, UTC)

@@ -74,7 +74,7 @@ def write_backup(
     from node.cluster.cluster import Machine
     from node.config.secret import SecretError
     from node.daemon.settings import read_keyring
-    from node.state import backup, snapshot
+    from node.state import backup
     from node.util.version import version
     from raft.storage.salvage import open_salvaged_log
 
@@ -101,7 +101,7 @@ def write_backup(
     header = backup.make_header(
         state, salvaged.cluster, salvaged.node or "an unknown node", version(), written_ms
     )
-    for piece in backup.encode(header, snapshot.dump(state)):
+    for piece in backup.encode(header, backup.iter_pieces(state)):
         write(piece)
     if salvaged.log.last_index > salvaged.commit_index:
         write_stderr(

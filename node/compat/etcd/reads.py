@@ -25,11 +25,21 @@ from node.api.v1.rrsets import lease_left_s
 from node.compat.etcd import keys
 from node.compat.etcd.keys import EtcdProblem, Form
 from node.state.apply.signing import find_own_rrset, own_rrsets
-from node.state.state import State
+from node.state.state import State, iter_events_after
 from node.util.cancellation import until_cancelled
 from node.zone.files.helix import EtcdKey, key_text, write_records
 from node.zone.lease import SUBTREE, LeaseKey
-from node.zone.name import ROOT, Name, from_labels, is_within, iter_ancestors, iter_labels, parent, sort_key
+from node.zone.name import (
+    ROOT,
+    Name,
+    from_labels,
+    from_text,
+    is_within,
+    iter_ancestors,
+    iter_labels,
+    parent,
+    sort_key,
+)
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset
 from node.zone.zone import Delta, Zone, sort_names, zone_at
 
@@ -253,16 +263,15 @@ def rrset_at(state: State, key: EtcdKey, index: int) -> tuple[RRset | None, int]
     return rrset, min(node.index or index, index)
 
 
-def find_change(
-    state: State, key: EtcdKey, since: int, searched_index: int, *, recursive: bool
-) -> Change | None:
-    """Return the first change of the key at this log index or later, or None.
+def find_change(state: State, key: EtcdKey, searched_index: int, *, recursive: bool) -> Change | None:
+    """Return the first change of the key after a log index, or None. Raises ``EtcdProblem`` if one may be missing."""
+    for event in iter_events_after(state, searched_index):
+        if event.kind == "zone.deleted" and _can_have(from_text(event.subject), key, recursive):
+            raise EtcdProblem(keys.CLEARED, f"the zone {event.subject} was deleted; read the key again")
 
-    Up to ``searched_index`` there is none. Raises ``EtcdProblem`` if older changes may be missing.
-    """
     earliest: tuple[int, Change] | None = None
     for name in sorted(name for name in state.zones if _can_have(name, key, recursive)):
-        change = _in_zone(state.zones[name], key, since, searched_index, recursive)
+        change = _in_zone(state.zones[name], key, searched_index, recursive)
         if change is not None and (earliest is None or change[0] < earliest[0]):
             earliest = change
     return earliest[1] if earliest is not None else None
@@ -272,16 +281,10 @@ def _can_have(zone: Name, key: EtcdKey, recursive: bool) -> bool:
     return is_within(key.name, zone) or (recursive and is_within(zone, key.name))
 
 
-def _in_zone(
-    zone: Zone, key: EtcdKey, since: int, searched_index: int, recursive: bool
-) -> tuple[int, Change] | None:
-    if not zone.history or zone.history[-1].index < since:
-        return None
-    # A history that begins at serial 1 is taken as complete: the zone had no earlier changes.
-    if zone.history[0].index > since and zone.history[0].serial_from != 1:
-        raise EtcdProblem(
-            keys.CLEARED, f"the history of this zone does not reach back to {since}; read it again"
-        )
+def _in_zone(zone: Zone, key: EtcdKey, searched_index: int, recursive: bool) -> tuple[int, Change] | None:
+    if searched_index < zone.forgotten_index:
+        text = f"the history of this zone does not reach back to {searched_index + 1}; read it again"
+        raise EtcdProblem(keys.CLEARED, text)
     start = bisect_left(zone.history, searched_index + 1, key=lambda delta: delta.index)
     for delta in zone.history[start:]:
         change = _in_delta(delta, key, recursive)
@@ -360,7 +363,7 @@ def get_key(context: ApiContext, request: Request) -> Reply:
 
 async def _watch(context: ApiContext, request: Request, key: EtcdKey, form: Form) -> Response:
     """Answer with the first change, or without a body after ``WATCH_S``. Raises ``Problem``."""
-    since = form.wait_index if form.wait_index is not None else context.state().index + 1
+    since = form.wait_index or context.state().index + 1  # as in etcd, 0 stands for the next change
     ends_s = time.monotonic() + WATCH_S
     zones, below = _watched_zones(request.identity.readable_zones, key, recursive=form.recursive)
     searched_index = since - 1
@@ -369,7 +372,7 @@ async def _watch(context: ApiContext, request: Request, key: EtcdKey, form: Form
         while True:
             with watch.charging():
                 state = context.state()
-                change = find_change(state, key, since, searched_index, recursive=form.recursive)
+                change = find_change(state, key, searched_index, recursive=form.recursive)
             if change is not None:
                 return etcd_response(context, change, state.index)
             if not has_time:

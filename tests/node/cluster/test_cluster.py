@@ -555,7 +555,7 @@ def test_history_needs_memory() -> None:
         await seed_and_fill(cluster)
         before = cluster.memory_use().needed_bytes
         await cluster.propose(ChangeZone(ZONE, (PutRRset(host("old", "192.0.2.2")),)))
-        assert before + 1_200 == cluster.memory_use().needed_bytes
+        assert cluster.memory_use().needed_bytes == before + 1_378
 
     with_cluster(scenario)
 

@@ -15,7 +15,16 @@ from hypothesis import strategies as st
 
 from node.api.server import ApiServer
 from node.compat.etcd.keys import EtcdProblem, read_key, with_members
-from node.state.model.command import ChangeZone, Member
+from node.state import snapshot
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    CommitImport,
+    DeleteService,
+    DeleteZone,
+    Member,
+    StageImport,
+)
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.zone.files.helix import key_text
 from node.zone.name import from_labels, from_text, to_text
@@ -312,17 +321,33 @@ def test_watch(cluster: FakeCluster) -> None:
     serve(cluster, work)
 
 
-def test_watch_old_index(api: Api) -> None:
+def test_watch_old_index(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """A watch from before what the zone remembers is told so with code 401."""
-    import msgspec
-
+    monkeypatch.setattr("node.zone.zone.HISTORY_DELTAS_MAX", 1)
     for number in range(3):
         set_(api, "/org/example/foo/A", f"192.0.2.{number}")
-    zone = api.cluster.state.zones[ZONE]
-    cut = msgspec.structs.replace(zone, history=zone.history[-1:])
-    api.cluster.state = msgspec.structs.replace(api.cluster.state, zones=api.cluster.state.zones.set(ZONE, cut))
     assert (400, 401) == error(api.get(f"{FOO}?wait=true&waitIndex=2"))
     assert "192.0.2.2" == api.get(f"{FOO}?wait=true&waitIndex=4").json()["node"]["value"]
+
+
+@pytest.mark.parametrize("cause", ["large change", "batch", "import", "deleted zone"])
+def test_watch_misses_nothing_in_silence(api: Api, monkeypatch: pytest.MonkeyPatch, cause: str) -> None:
+    monkeypatch.setattr("node.zone.zone.HISTORY_RRSETS_MAX", 3)
+    monkeypatch.setattr("node.compat.etcd.reads.WATCH_S", 0)
+    foo, bar = (PutRRset(make_rrset(from_text(name, ZONE), A, 5, [bytes(4)])) for name in ("foo", "bar"))
+    steps = {
+        "large change": [ChangeZone(ZONE, (foo, bar))],
+        "batch": [ChangeZone(ZONE, (foo,)), ChangeZone(ZONE, (bar,))],
+        "import": [StageImport("id", ZONE, 0, (foo,)), CommitImport(ZONE, "id", 1)],
+        "deleted zone": [*map(DeleteService, api.cluster.state.services), DeleteZone(ZONE)],
+    }
+    api.cluster.do(BatchCommand(tuple(steps[cause])))
+    api.cluster.state = snapshot.load(snapshot.dump(api.cluster.state))
+
+    index = api.cluster.state.index
+    assert error(api.get(f"{FOO}?wait=true&waitIndex={index}")) == (400, 401)
+    assert api.get(f"{FOO}?wait=true&waitIndex={index + 1}").status_code == 200
+    assert api.get(f"{FOO}?wait=true&waitIndex=0").status_code == 200
 
 
 def test_watch_ignores_the_serial(api: Api) -> None:

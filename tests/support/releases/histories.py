@@ -13,13 +13,12 @@ from node.health.service import ServiceDefaults
 from node.health.verdict import Rule
 from node.imports.zone_backup import extract_zone
 from node.imports.zone_restore import ZoneRestore
-from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.apply.members import MemberNote, encode_note
 from node.state.apply.quotas import QUOTA
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import signing_work
-from node.state.backup import BackupReader, make_header, pieces_for_log
+from node.state.backup import BackupReader, iter_pieces, make_header, pieces_for_log
 from node.state.backup import encode as encode_backup
 from node.state.model.command import (
     AddressReport,
@@ -217,7 +216,7 @@ def record_restore(backup: bytes) -> Recorder:
 
 def make_backup(state: State) -> bytes:
     """Return a backup file that was taken at ``START_MS``."""
-    return b"".join(encode_backup(make_header(state, CLUSTER, NODE, version(), START_MS), snapshot.dump(state)))
+    return b"".join(encode_backup(make_header(state, CLUSTER, NODE, version(), START_MS), iter_pieces(state)))
 
 
 def record_zone_restore() -> Recorder:

@@ -17,7 +17,7 @@ import msgspec
 
 from node.api.server import ApiServer
 from node.cli.main import main
-from node.state import backup, snapshot
+from node.state import backup
 from node.state.all_kinds import KINDS
 from node.state.model.command import (
     BatchCommand,
@@ -61,7 +61,7 @@ def run(commands: list[Command], mark: int | None = None) -> tuple[State, Outcom
 
 def backup_commands(state: State) -> list[Command]:
     header = backup.make_header(state, "test", "ns1", "99.0.0", 0)
-    return restore_commands(b"".join(backup.encode(header, snapshot.dump(state))), 1)
+    return restore_commands(b"".join(backup.encode(header, backup.iter_pieces(state))), 1)
 
 
 def run_new_commands() -> list[Outcomes]:

@@ -1,6 +1,6 @@
 """Applies and undoes commands, and restores the State."""
 
-from node.state import backup, snapshot
+from node.state import backup
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import plan_undo
 from node.state.model.command import BatchCommand, Command, RestorePieces, StartRestore
@@ -24,7 +24,7 @@ def refusal(cluster: Cluster, command: Command) -> str:
 
 
 def restored(state: State) -> State:
-    other, pieces = Cluster(), tuple(backup.pieces_for_log(snapshot.dump(state)))
+    other, pieces = Cluster(), tuple(backup.pieces_for_log(backup.iter_pieces(state)))
     accept(other, StartRestore("sum", state.members, 1, 100), RestorePieces("sum", 0, pieces))
     return other.state
 

@@ -2,8 +2,7 @@
 
 from collections.abc import Sequence
 
-from node.state import snapshot
-from node.state.backup import pieces_for_log
+from node.state.backup import iter_pieces, pieces_for_log
 from node.state.model.command import Member, RestorePieces, StartRestore
 from node.state.state import Accepted, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
@@ -15,7 +14,7 @@ START = StartRestore("f11e", MEMBERS, 1, STEP, "prod at index 7")
 
 
 def pieces(state: State) -> list[bytes]:
-    return list(pieces_for_log(snapshot.dump(state)))
+    return list(pieces_for_log(iter_pieces(state)))
 
 
 def parts(all_pieces: Sequence[bytes], size: int = 1) -> list[RestorePieces]:

@@ -17,7 +17,6 @@ from node.api.http.names import named_zone, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import IndexedRecord, record_text
 from node.api.v1.classes import rrset_rows
-from node.api.v1.models import COMMENT_CHARACTERS_MAX
 from node.api.v1.responses import write_response
 from node.api.v1.rrsets import alias_addresses
 from node.dashboard import record_fields
@@ -47,7 +46,7 @@ from node.zone.check import SpotCheck
 from node.zone.dnssec.signatures import Finding
 from node.zone.lease import LeaseKey
 from node.zone.name import plain, relative_text
-from node.zone.rrset import AAAA, ALIAS, A, RRset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, COMMENT_CHARACTERS_MAX, A, RRset, type_to_text
 from node.zone.zone import Zone
 
 CHECKED_RECORDS_MAX = 1_000

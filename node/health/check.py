@@ -306,6 +306,7 @@ class Check(Spec, frozen=True):
             label="Accepted response codes",
             hint="0 is NOERROR, 3 is NXDOMAIN",
             min_length=1,
+            max_length=64,
             public=True,
         ),
     ] = (0,)
@@ -318,6 +319,7 @@ class Check(Spec, frozen=True):
             label="gRPC service",
             hint="Leave empty for the whole server",
             name="service",
+            max_length=1_000,
             option=None,
             public=True,
         ),
@@ -738,7 +740,7 @@ def require_pattern(text: str) -> None:
 
 def _check_problem(check: Check) -> str | None:
     if check.kind == "composite":
-        return _parts_problem(check)
+        return _parts_problem(check) or _request_problem(check) or _kind_problem(check)
     if check.parts or check.min_passing:
         return "only a composite check has parts"
     if check.kind in PORTLESS_KINDS:
@@ -746,6 +748,10 @@ def _check_problem(check: Check) -> str | None:
             return f"a check of kind {check.kind} has no port"
     elif not 1 <= check.port <= 65_535:
         return "the check's port must be between 1 and 65535"
+    return _request_problem(check) or _kind_problem(check)
+
+
+def _request_problem(check: Check) -> str | None:
     if any(low > high or not 100 <= low <= 599 or high > 599 for low, high in check.expect_status):
         return "expect_status must have codes from 100 to 599, each range from low to high"
     texts = (check.path, check.method, check.host, *itertools.chain.from_iterable(check.headers))
@@ -760,11 +766,11 @@ def _check_problem(check: Check) -> str | None:
     for token in (check.method, *(name for name, _ in check.headers)):
         if not _TOKEN.fullmatch(token):
             return f'"{token}" cannot be the method or the name of a header'
-    return _kind_problem(check)
+    return None
 
 
 def _kind_problem(check: Check) -> str | None:
-    if check.kind == "exec" and not check.command:
+    if check.kind == "exec" and not _COMMAND.fullmatch(check.command):
         return "an exec check needs the name of a command"
     if check.kind != "exec" and check.command:
         return "only an exec check has a command"

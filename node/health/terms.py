@@ -41,6 +41,7 @@ Reason = Literal[
 HealthVerdict = Literal["up", "down", "undecided"]
 
 
+MEMBERS_MAX = 99
 EVIDENCE_CHARACTERS_MAX = 300
 """Maximum length of each text in a health vote."""
 RATE_LIMITED = "HTTP 429 (rate limited)"

@@ -45,7 +45,17 @@ from node.zone.check import check_zone
 from node.zone.dnssec.keys import CannotSign, Keyring
 from node.zone.dnssec.signer import SPREAD_S, VALIDITY_S
 from node.zone.name import is_within, plain, to_text
-from node.zone.rrset import DS, NS, SOA, make_rrset, rrset_problem, type_to_text, written_rrset
+from node.zone.rrset import (
+    DS,
+    NS,
+    SOA,
+    comment_problem,
+    make_rrset,
+    rrset_problem,
+    type_to_text,
+    with_comments,
+    written_rrset,
+)
 from node.zone.zone import Replacement, Zone, new_zone, serial_of, with_serial
 
 
@@ -136,6 +146,9 @@ class ZoneRestore:
             child = self.state.zones.get(rrset.name) if rrset.type == DS else None
             if child is not None and not child.is_signed:
                 self.problems.append(f"the DS of {plain(child.name)} is left out: that zone is not signed now")
+            elif comment_problem(rrset):
+                self.problems.append(f"a long comment at {plain(rrset.name)} is shortened")
+                replacements.append(Replacement(rrset.name, rrset.type, with_comments(rrset, {})))
             else:
                 replacements.append(Replacement(rrset.name, rrset.type, rrset))
         # Signatures cover the addresses of automatic hints, so these are filled in as staging will do it.
@@ -235,7 +248,8 @@ def _iter_health(stored: ServiceState, now_ms: int) -> Iterator[FirstHealth]:
 
 def _require_restorable(state: State, backup: ZoneBackup) -> None:
     if bad_name(backup) is not None or any(
-        rrset_problem(rrset) or not is_within(rrset.name, backup.zone) for rrset in backup.rrsets
+        rrset_problem(rrset, is_stored=True) or not is_within(rrset.name, backup.zone)
+        for rrset in backup.rrsets
     ):
         raise ImportRefused("invalid", "the backup has an invalid name or record", "use another backup")
     if backup.zone in state.zones:

@@ -23,6 +23,7 @@ from node.state.apply.zones import check_index
 from node.state.changes.plan_difference import PlanDifference, change_word, make_difference
 from node.state.draft import Draft
 from node.state.model.command import Step, decode_as, format_of
+from node.state.model.command_base import length_problem
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
 from node.util import stable_msgpack
@@ -316,7 +317,7 @@ def put_object(
     """Create or replace an object. Its domain names must be canonical."""
     key = kind.key(spec)
     before = kind.find(draft.state, key)
-    if problem := kind.problem(spec):
+    if problem := kind.problem(spec) or length_problem(spec):
         return draft.refused("invalid", problem)
     if refusal := check_index(draft, kind.noun, if_index, kind.index_of(draft.state, key)):
         return refusal

@@ -68,6 +68,7 @@ RDATA_CHARACTERS_MAX = 300_000
 """Enough for the longest record with every byte escaped."""
 TTL_CHARACTERS_MAX = 20
 RDATAS_MAX = 1_000
+COMMENT_CHARACTERS_MAX = 255
 WRITTEN_BYTES_MAX = 256 * 1024
 """Limit of the encoded ``WrittenForm`` of an RRset."""
 MESSAGE_BYTES_MAX = 65_535
@@ -167,7 +168,10 @@ def record_comments(rrset: RRset) -> dict[bytes, str]:
     """Return the comment of each record, also an empty one, by the record's ``lowercase_names``."""
     rdatas = rrset.rdatas + rrset.disabled_rdatas
     charge_comparison(rrset.type, rdatas)
-    return {lowercase_names(rrset.type, rdata): rrset.comment_of(rdata) for rdata in rdatas}
+    # A backup can bring a longer comment, of which an edit would store one copy for each record.
+    return {
+        lowercase_names(rrset.type, rdata): rrset.comment_of(rdata)[:COMMENT_CHARACTERS_MAX] for rdata in rdatas
+    }
 
 
 def with_comments(rrset: RRset, comments: dict[bytes, str]) -> RRset:
@@ -402,12 +406,16 @@ _NAME_FINDERS: dict[int, Callable[[bytes], tuple[int, int]]] = {
 def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     """Return why the RRset cannot be stored, or None.
 
-    ``is_stored``: it comes from a snapshot or a backup. It may then have a ``hashing_problem``, which must not keep the
-    other zones from loading. Queries ignore such a record.
+    ``is_stored``: it comes from a snapshot or a backup. It may then have a ``comment_problem`` or a ``hashing_problem``,
+    which must not keep the other zones from loading. Queries ignore a record with the latter.
 
     Does not use dnspython: nodes with different versions of it must agree.
     """
+    if rrset.comments and not is_stored and (error := comment_problem(rrset)):
+        return error
     if rrset.disabled_rdatas and rrset.rdatas:  # they must be valid when they are enabled
+        if not is_stored and (error := size_problem(rrset)):  # before the next line drops repeated records
+            return error
         rrset = with_records(rrset, rrset.rdatas + rrset.disabled_rdatas, ())
     if len(rrset.rdatas) == 1 and len(rrset.rdatas[0]) == _FIXED_SIZES.get(rrset.type) and not rrset.written:
         return _ttl_problem(rrset.ttl)  # fast path for addresses
@@ -426,6 +434,19 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
         error = rdata_problem(rrset.type, rdata, is_stored=is_stored)
         if error is not None:
             return error
+    return None
+
+
+def comment_problem(rrset: RRset) -> str | None:
+    """Return why the comments of an RRset are too long or too many, or None."""
+    longest = max(map(len, rrset.comment_texts), default=0)
+    if longest > COMMENT_CHARACTERS_MAX:
+        return f"a comment can have at most {COMMENT_CHARACTERS_MAX} characters, not {longest}"
+    if isinstance(rrset.comments, str):
+        return None
+    commented_bytes = sum(len(rdata) for rdata, _ in rrset.comments)
+    if len(rrset.comments) > RDATAS_MAX or commented_bytes > MESSAGE_BYTES_MAX:
+        return "there are comments for more records than an RRset can hold"
     return None
 
 

@@ -11,9 +11,8 @@ from node.util.addresses import CHARACTERS_MAX as API_URL_CHARACTERS_MAX
 from node.util.addresses import parse_api_url
 from node.util.text import PATTERN_CHARACTERS_MAX
 from node.util.validation import Parse
-from node.zone.rrset import RDATAS_MAX, TTL_MAX
+from node.zone.rrset import COMMENT_CHARACTERS_MAX, RDATAS_MAX, TTL_MAX
 
-COMMENT_CHARACTERS_MAX = 255
 _Comment = Annotated[str, Meta(max_length=COMMENT_CHARACTERS_MAX)]
 KEY_CHARACTERS_MAX = 10_000
 OPERATIONS_MAX = 1_000

@@ -16,9 +16,17 @@ from node.compat.powerdns.contents import record_content
 from node.health.service import Service
 from node.state.apply.signing import own_rrsets
 from node.state.state import ServiceState, State
-from node.zone.files.zone_file import COMMENT_CHARACTERS_MAX
 from node.zone.name import Name, plain, to_text
-from node.zone.rrset import AAAA, A, RRset, WrittenComment, WrittenForm, split_records, type_to_text
+from node.zone.rrset import (
+    AAAA,
+    COMMENT_CHARACTERS_MAX,
+    A,
+    RRset,
+    WrittenComment,
+    WrittenForm,
+    split_records,
+    type_to_text,
+)
 from node.zone.zone import Zone
 
 Row = dict[str, Any]

@@ -364,7 +364,7 @@ def unserved_reason(state: State, class_rrset: ClassRRset) -> str | None:
     return None
 
 
-def _rrset_problem(class_rrset: ClassRRset) -> str | None:
+def _rrset_problem(class_rrset: ClassRRset, *, is_stored: bool = False) -> str | None:
     if not is_canonical(class_rrset.rrset.name) or not is_within(class_rrset.rrset.name, class_rrset.zone):
         return f"the name is not inside the zone {to_text(class_rrset.zone)}"
     if class_rrset.rrset.type in _COMMON_TYPES:
@@ -373,7 +373,7 @@ def _rrset_problem(class_rrset: ClassRRset) -> str | None:
         return "records of a class cannot be disabled"
     if class_rrset.rrset.type in SVCB_TYPES and any(map(auto_keys, class_rrset.rrset.rdatas)):
         return "records of a class cannot have automatic hints; write the addresses, or leave the hints out"
-    return rrset_problem(class_rrset.rrset)
+    return rrset_problem(class_rrset.rrset, is_stored=is_stored)
 
 
 @applies(ChangeClassRRset)
@@ -499,7 +499,7 @@ def restored_rows(kind: str, rows: list[Any], content: State, index: int) -> dic
             earlier = restored.get(name, content.class_rrsets.get(name, ()))
             restored[name] = (*earlier, replace(row, index=index))
         fits = all(row.class_name in content.classes and row.zone in content.zones for row in rows)
-        problems = list(map(_rrset_problem, rows)) if fits else []
+        problems = [_rrset_problem(row, is_stored=True) for row in rows] if fits else []
     if not fits or any(problems):
         raise ValueError(next(filter(None, problems), "its client classes conflict"))
     return restored

@@ -24,6 +24,8 @@ NODE_REQUESTS_MAX = 8_192
 CLIENT_REQUESTS_MAX = 10_000
 ALL_CLIENT_REQUESTS_MAX = 20_000
 """Cached results of all API clients together. The limit above is for one client."""
+_TEXT_CHARACTERS_MAX = 1_000
+"""A refusal may quote the request, so the cache keeps only its beginning."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -136,7 +138,8 @@ def _numbered_cache(
 def _make_row(request_id: RequestId, result: Result) -> CachedResult:
     client, key, digest = request_id.client, request_id.key, request_id.digest
     if isinstance(result, Refused):
-        return CachedResult(client, key, digest, None, result)
+        detail, hint = result.detail[:_TEXT_CHARACTERS_MAX], result.hint[:_TEXT_CHARACTERS_MAX]
+        return CachedResult(client, key, digest, None, Refused(result.index, result.code, detail, hint))
     return CachedResult(client, key, digest, result, None)
 
 

@@ -10,7 +10,7 @@ import msgspec
 
 from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store
-from node.state.model.command_base import applies
+from node.state.model.command_base import applies, length_problem
 from node.state.model.command_types import JoinToken, UseJoinToken
 from node.state.state import JoinTokenState, Refused, Result, State
 from node.util.addresses import host_of, node_hosts
@@ -104,6 +104,8 @@ def use_join_token(draft: Draft, command: UseJoinToken) -> Result:
     assert row is not None
     if not command.node or not command.raft or len(command.attempt_sha256) != _DIGEST_BYTES:
         return draft.refused("invalid", "a machine that joins needs a name, an address and a secret")
+    if problem := length_problem(command):
+        return draft.refused("invalid", problem)
     refusal = (
         _refuse_name(draft, row, command.node)
         or _refuse_taken(draft, row, command)

@@ -15,7 +15,7 @@ from node.state.apply.tokens import RESERVED, lockout, scopes_problem, token_pro
 from node.state.apply.zones import check_index
 from node.state.draft import Draft
 from node.state.kinds import Edit, Kind, store
-from node.state.model.command_base import applies
+from node.state.model.command_base import applies, length_problem
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens, TryTotpCode
 from node.state.model.token_scopes import covers
 from node.state.state import Refused, Result, State, TokenState, Totp, User, UserState
@@ -81,7 +81,7 @@ def put_user(draft: Draft, command: PutUser) -> Result:
         password=before.password if command.password is None else command.password,
         totp=_changed_totp(before, command),
     )
-    reason = user_problem(after.spec)
+    reason = user_problem(after.spec) or length_problem(command)
     if reason is not None:
         return draft.refused("invalid", reason)
     if after == old:

@@ -55,6 +55,7 @@ from node.zone.rrset import (
     TXT,
     A,
     RRset,
+    comment_problem,
     is_same,
     iter_record_texts,
     record_comments,
@@ -130,6 +131,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             count += 1
             part = msgspec.json.decode(line, type=DesiredState)
             for zone in part.zones:
+                _require_short_comments(zone.rrsets)
                 zones.setdefault(zone.zone, zone)
                 rrsets.setdefault(zone.zone, []).extend(zone.rrsets)
             for command in part.objects:
@@ -150,6 +152,13 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
     )
     desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects), service_defaults)
     return PlanRequest(desired, header.prune, header.plan)
+
+
+def _require_short_comments(rrsets: tuple[RRset, ...]) -> None:
+    """Raise ``BadPlanRequest``. Merging the file's comments with the present ones would cut a long one in silence."""
+    for rrset in rrsets:
+        if problem := comment_problem(rrset):
+            raise BadPlanRequest(problem)
 
 
 def _read_header(line: bytes) -> PlanHeader:

@@ -16,6 +16,9 @@ from node.zone.name import Name
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+TEXT_CHARACTERS_MAX = 2_048
+LIST_ITEMS_MAX = 10_000
+
 
 def _kebab_case(class_name: str) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])", "-", class_name).lower()
@@ -101,6 +104,27 @@ def applies(*commands: type[BaseCommand]) -> Callable[[F], F]:
         return handler
 
     return register
+
+
+def length_problem(value: object, field: str = "") -> str | None:
+    """Return which text or list in a struct is too long, or None. ``field`` is the name of the value.
+
+    These limits hold for fields that have no lower one of their own, also if a client sends the stored form.
+    """
+    parts: Iterable[tuple[str, object]] = ()
+    if isinstance(value, str) and len(value) > TEXT_CHARACTERS_MAX:
+        return f"{field} can have at most {TEXT_CHARACTERS_MAX} characters, not {len(value)}"
+    if isinstance(value, tuple):
+        if len(value) > LIST_ITEMS_MAX:
+            return f"{field} can have at most {LIST_ITEMS_MAX} items, not {len(value)}"
+        parts = ((field, item) for item in value)
+    elif isinstance(value, msgspec.Struct):
+        parts = msgspec.structs.asdict(value).items()
+
+    for name, part in parts:
+        if problem := length_problem(part, name):
+            return problem
+    return None
 
 
 def names_in(struct: object) -> dict[Name, None]:

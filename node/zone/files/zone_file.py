@@ -35,6 +35,7 @@ from node.zone.rrset import (
     ALIAS,
     BESIDE_CNAME,
     CNAME,
+    COMMENT_CHARACTERS_MAX,
     NS,
     RRSIG,
     SOA,
@@ -188,7 +189,6 @@ class BadZoneFile(ValueError):
 RECORDS_MAX = 5_000_000
 GENERATED_CHARACTERS_MAX = 256 * 1024 * 1024
 """Limit for all $GENERATE of a file: as much as the largest file that the API accepts."""
-COMMENT_CHARACTERS_MAX = 255
 PAUSE_LINES = 1_000
 PAUSE_CHARACTERS = 4_096
 """An entry with more characters than this takes as long to parse as many ordinary lines."""

@@ -6,12 +6,14 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from node.state import snapshot
 from node.state.backup import BackupReader, BadBackup, encode, make_header
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.snapshot import summarize
+from node.zone.zone import with_history
 from tests.node.state.conftest import COMMANDS, WWW, ZONE, Cluster, rrset, seeded
 from tests.support.state.backups import backup_of, small_backup
 
@@ -22,7 +24,8 @@ def test_backup_round_trip(history: list) -> None:  # type: ignore[type-arg]
     for command in history:
         cluster.do(command)
     reader = BackupReader(io.BytesIO(backup_of(cluster.state)))
-    assert cluster.state == snapshot.load(reader.pieces())
+    zones = cluster.state.zones.set(ZONE, with_history(cluster.state.zones[ZONE], ()))
+    assert snapshot.load(reader.pieces()) == replace(cluster.state, zones=zones)
     header = reader.header
     assert (cluster.state.index, snapshot.digest(cluster.state)) == (header.index, header.digest)
     summary = BackupReader(io.BytesIO(backup_of(cluster.state))).survey()

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from node.health import check
 from node.health import service as service_limits
 from node.health.check import Check, Part
+from node.health.terms import MEMBERS_MAX
 from node.health.verdict import Rule
-from node.state import machine
 from node.state.all_kinds import KINDS
 from node.state.apply import classes, hosts, leases, services, signing, tokens, zones
 from node.state.apply.deduplication import NODE_REQUESTS_MAX
@@ -100,7 +100,7 @@ def _texts(count: int) -> list[RRset]:
 def record_sizes() -> Recorder:
     """Record branches at the limits of records, texts and counts."""
     log = Recorder()
-    log.try_each(*(Seed(tuple(Member(f"ns{n}") for n in range(size))) for size in _around(machine.MEMBERS_MAX)))
+    log.try_each(*(Seed(tuple(Member(f"ns{n}") for n in range(size))) for size in _around(MEMBERS_MAX)))
     log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),), (service("192.0.2.1"),)))
     log.require(KINDS["class"].put(ClientClass("office", ("10.0.0.0/8",))))
     log.take_snapshot()

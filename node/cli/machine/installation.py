@@ -69,7 +69,7 @@ _PORT = click.IntRange(1, 65535)
 machine_options = combine_options(
     click.option("--name", metavar="NAME", help="Name of this node (the short host name)."),
     click.option("--address", metavar="HOST[:PORT]", help="Address for the other nodes (detected; port 7300)."),
-    click.option("--bind", metavar="IP", help="Address to listen on, behind NAT."),
+    click.option("--bind", metavar="IP", help="Address to listen on: behind NAT, or to keep DNS private."),
     click.option("--dns-port", type=_PORT, metavar="PORT", help="Port for DNS (53, or that of the cluster)."),
     click.option("--api-port", type=_PORT, metavar="PORT", help=f"Port of the API and dashboard ({API_PORT})."),
     click.option("--site", metavar="SITE", help="Site of the node."),
@@ -115,8 +115,11 @@ def more_dns_addresses(machine: LocalMachine, port: int) -> list[str]:
     A wildcard would be simpler, but systemd-resolved has port 53 on a loopback address of many machines.
     """
     own = machine.bind or machine.host
-    if is_loopback(own):
+    # With a public address, --bind only says where NAT forwards to. With a private one, it is meant as a restriction.
+    is_private = not is_host_name(machine.host) and not ipaddress.ip_address(machine.host).is_global
+    if is_loopback(own) or (machine.bind and is_private):
         return []
+
     hosts = [host for host in _machine_addresses() if ipaddress.ip_address(host).is_global]
     hosts += filter(None, [source_address("192.0.2.1")])  # NAT forwards to the address of the default route
     # A family needs no more if the node has a wildcard or a public address in it. Other nodes may have the rest.

@@ -20,6 +20,8 @@ PRIVATE, PUBLIC, IPV6 = "10.0.0.1", "11.0.0.1", "2a00::1"
         ("ns1.example.net", None, [PRIVATE, PUBLIC, IPV6], [f"[{IPV6}]:53"]),
         ("127.0.0.1", None, [PUBLIC, IPV6], []),
         (PRIVATE, None, [PRIVATE, "11.0.0.53"], []),
+        ("10.1.0.1", "10.1.0.1", [PRIVATE, "10.1.0.1", PUBLIC, IPV6], []),
+        ("ns1.example.net", PRIVATE, [PRIVATE, IPV6], [f"[{IPV6}]:53"]),
     ],
 )
 def test_more_addresses(

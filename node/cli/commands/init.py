@@ -393,6 +393,7 @@ def _create_first_node(
     say = session.out.line
     if options.no_start:
         say(f"Created the cluster {cluster} in {installation.directory}.")
+        installation.show_dns_addresses(session.out)
         say(f"Start {machine.name}: {installation.start_command}")
         say(f"Then get the command for each further machine: qdns node join-token{installation.config_option}")
     else:

@@ -202,6 +202,7 @@ def join(
     attempt_path.unlink(missing_ok=True)
     if options.no_start:
         session.out.line(f"{name} was added to the cluster. Start it: {installation.start_command}")
+        installation.show_dns_addresses(session.out)
     else:
         _show_joined(session, installation, name)
 

@@ -223,10 +223,14 @@ class Installation:
             f"then `mv --backup=numbered -T {folder} {folder}.old`"
         )
 
+    def show_dns_addresses(self, out: Printer) -> None:
+        """Print all DNS addresses of the node, because the operator may not expect the public ones."""
+        addresses = check_config(self.config_path.read_text(), self.directory).node.dns
+        out.line(f"The node's DNS addresses: {', '.join(addresses)}; see [dns] listen in {self.config_path}.")
+
     def show_control(self, out: Printer) -> None:
-        """Print where else the running node answers, and how it is stopped and started."""
-        if more_dns := self._local_cluster.members[0].dns[1:]:
-            out.line(f"It also answers at {', '.join(more_dns)}; see [dns] listen in {self.config_path}.")
+        """Print where the running node answers, and how it is stopped and started."""
+        self.show_dns_addresses(out)
         if self.uses_systemd:
             out.line(f"It runs under systemd: systemctl status {SERVICE}")
             return

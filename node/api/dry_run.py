@@ -6,6 +6,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.first_addresses import effect_warnings
 from node.api.http.http_types import Proposal, Request, json_response
+from node.api.security_warnings import iter_security_warnings
 from node.api.v1.bulk import change_row, check_outcome, try_commands
 from node.api.write_warnings import iter_drill_warnings, iter_service_warnings
 from node.responses.plans import DryRun, ExpectedEvent
@@ -27,6 +28,7 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     trial = try_commands((*proposal.staging, proposal.command), request, context)
     applied = trial.applied
     after = applied.state
+    request.warnings += iter_security_warnings(context, after, after.index)
     request.warnings += iter_service_warnings(after, proposal.command, after.index)
     request.warnings += iter_drill_warnings(after, proposal.command)
     request.warnings += effect_warnings(after, request.identity, after.index)

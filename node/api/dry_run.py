@@ -28,7 +28,7 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     trial = try_commands((*proposal.staging, proposal.command), request, context)
     applied = trial.applied
     after = applied.state
-    request.warnings += iter_security_warnings(context, after, after.index)
+    request.warnings += iter_security_warnings(context, request.identity, after, after.index)
     request.warnings += iter_service_warnings(after, proposal.command, after.index)
     request.warnings += iter_drill_warnings(after, proposal.command)
     request.warnings += effect_warnings(after, request.identity, after.index)

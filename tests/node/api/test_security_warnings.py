@@ -6,16 +6,21 @@ from typing import Any
 
 import pytest
 
+from node.api.http.http_types import Identity
 from node.api.security_warnings import iter_security_warnings
+from node.state.apply.tokens import TOKEN
+from node.state.model.command_types import ApiToken
 from node.state.node_tags import NodeTags
 from tests.node.api.conftest import Api, FakeCluster, Peer
+from tests.support.api.tokens import ADMIN, bearer, digest_of
 
 PRIVATE, PUBLIC = "10.1.0.1:53", "11.0.0.1:53"
 
 
 def put(api: Api, path: str, **body: Any) -> str:
-    """Write an object, and return the warnings."""
-    response = api.put(path, json=body)
+    """Write an object as an administrator, and return the warnings."""
+    api.cluster.do(TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
+    response = api.put(path, json=body, headers=bearer(ADMIN))
     assert response.is_success, response.text
     return "\n".join(json.loads(response.headers.get("Qdns-Warning", "[]")))
 
@@ -50,4 +55,54 @@ def test_client_of_some_zones_is_not_warned(cluster: FakeCluster) -> None:
     create_zone(api, "office.internal")
 
     context = replace(api.context, has_zone_view=True)
-    assert list(iter_security_warnings(context, cluster.state, cluster.state.index)) == []
+    assert (
+        list(
+            iter_security_warnings(
+                context, Identity("shop", ("write zone=office.internal",)), cluster.state, cluster.state.index
+            )
+        )
+        == []
+    )
+
+
+EXPOSED = "shop may change name servers (ns1.example.net), and so redirect zones beyond its rights: second.com;"
+
+
+@pytest.fixture(name="hoster")
+def _hoster(api: Api) -> Api:
+    """Return an administrator's client of a cluster in which second.com has the name server of example.net."""
+    create_zone(api, "example.net")
+    create_zone(api, "second.com")
+    return api
+
+
+@pytest.mark.parametrize(
+    ("scopes", "warns"),
+    [
+        (["write zone=example.net"], True),
+        (["records:write name=ns1.example.net type=A"], True),
+        (["write zone=example.net", "write zone=second.com"], False),
+        (["write zone=second.com"], False),
+        (["records:write zone=example.net name=home.example.net"], False),
+        (["acme zone=example.net"], False),
+        (["write"], False),
+        (["admin"], False),
+    ],
+)
+def test_token_with_rights_to_name_servers(hoster: Api, scopes: list[str], warns: bool) -> None:
+    warnings = put(hoster, "/v1/tokens/shop", sha256="ab" * 32, scopes=scopes)
+    assert (bool(warnings), EXPOSED in warnings) == (warns, warns)
+
+
+def test_user_who_gets_rights_to_name_servers(hoster: Api) -> None:
+    assert put(hoster, "/v1/users/shop", scopes=["read"]) == ""
+    assert EXPOSED in put(hoster, "/v1/users/shop", scopes=["write zone=example.net"])
+
+    state, before_login = hoster.cluster.state, Identity("", ())
+    assert list(iter_security_warnings(hoster.context, before_login, state, state.index)) == []
+
+
+@pytest.mark.parametrize(("grant", "warns"), [("**.example.net", True), ("**.example.net TXT", False)])
+def test_key_with_rights_to_name_servers(hoster: Api, grant: str, warns: bool) -> None:
+    warnings = put(hoster, "/v1/tsig/shop", secret="abcd" * 11, grant=[grant])
+    assert (bool(warnings), EXPOSED in warnings) == (warns, warns)

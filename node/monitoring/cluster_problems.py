@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from node.cluster.peers import PeerAnswer
 from node.monitoring.bootstrap_problems import explained_nodes, find_bootstrap_problems
 from node.monitoring.class_problems import find_class_problems
 from node.monitoring.context import NodeContext
@@ -30,6 +31,7 @@ from node.monitoring.node_problems import (
     find_node_problems,
 )
 from node.monitoring.problem_rows import problem_row
+from node.monitoring.replica_rows import find_reach_problems
 from node.monitoring.replication_problems import (
     find_consistency_problems,
     find_digest_problems,
@@ -70,6 +72,7 @@ def find_problems(
     state: State,
     replica: RaftStatus,
     nodes: list[NodeStatus],
+    answers: Mapping[str, PeerAnswer],
     pushes: list[Row],
     services: Mapping[Name, ServiceSummary],
     *,
@@ -117,6 +120,7 @@ def find_problems(
         *find_memory_problems(context.cluster.memory_use()),
         *member_problems,
         *(_summarize(replica_problems) if is_for_people else replica_problems),
+        *find_reach_problems(replica, answers, nodes),
         *fault_problems,
         *find_upgrade_problems(state.format, nodes),
         *find_trust_problems(nodes, explained_nodes(replica)),

@@ -111,7 +111,7 @@ def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -
     if context.node in replica.replica_names:
         nodes = [row for row in nodes if row.name == context.node]
     return find_problems(
-        context, state, replica, nodes, target_rows(state, context.pushes()), {}, is_for_people=False
+        context, state, replica, nodes, answers, target_rows(state, context.pushes()), {}, is_for_people=False
     )
 
 
@@ -191,7 +191,7 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
     zones = (state.zones[name] for name in sort_names(state.zones))
     pushes = target_rows(state, context.pushes())
     services = {fqdn: service_row(state.services[fqdn]) for fqdn in until_cancelled(sort_names(state.services))}
-    problems = find_problems(context, state, replica, nodes, pushes, services)
+    problems = find_problems(context, state, replica, nodes, answers, pushes, services)
     return ClusterStatus(
         cluster=context.cluster_name,
         health=health_of(problems),

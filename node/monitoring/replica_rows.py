@@ -4,13 +4,15 @@ Every voter has a Raft connection to every replica, and reports on them in its o
 best: only the leader knows how much of the log each replica has.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 import msgspec
 
 from node.cluster.peers import PeerAnswer, announced_url
-from node.responses.node_status import ReplicaReport
+from node.monitoring.problem_rows import problem_row
+from node.responses.node_status import NodeStatus, ReplicaReport
 from node.responses.problems import StatusProblem
+from node.state.apply.health_evaluation import format_some
 from node.state.node_tags import decode
 from node.util.text import one_line
 from raft.status import PeerStatus, RaftStatus
@@ -42,9 +44,14 @@ def _report(peer: PeerStatus, commit_index: int) -> ReplicaReport:
 
 
 def best_reports(status: RaftStatus, answers: Mapping[str, PeerAnswer]) -> dict[str, tuple[str, ReplicaReport]]:
-    """Return a reporting node and its report for each replica: the leader's, else this node's, else any."""
-    by_node = {name: _read_reports(answer) for name, answer in answers.items()}
-    by_node[status.node] = report_replicas(status)
+    """Return a reporting node and its report for each replica: the leader's, else this node's, else any.
+
+    A node without a quorum counts last: if it is cut off, all replicas look dead to it.
+    """
+    by_node = _reports_by_node(status, answers)
+    has_quorum = {name: bool((answer.row or {}).get("quorum")) for name, answer in answers.items()}
+    has_quorum[status.node] = status.has_quorum
+
     leader = status.leader
     if status.halt is not None:  # a halted replica does not learn of new leaders
         leader = next(
@@ -52,9 +59,39 @@ def best_reports(status: RaftStatus, answers: Mapping[str, PeerAnswer]) -> dict[
         )
     best: dict[str, tuple[str, ReplicaReport]] = {}
     # The best reporter sorts last, so its reports overwrite the others.
-    for reporter in sorted(by_node, key=lambda name: (name == leader, name == status.node)):
+    for reporter in sorted(by_node, key=lambda name: (has_quorum[name], name == leader, name == status.node)):
         best |= {replica: (reporter, report) for replica, report in by_node[reporter].items()}
     return best
+
+
+def find_reach_problems(
+    status: RaftStatus, answers: Mapping[str, PeerAnswer], nodes: list[NodeStatus]
+) -> Iterator[StatusProblem]:
+    """Report each voter that could be elected, but has no connection to replicas that work.
+
+    A voter without a quorum has a problem of its own, and so has a replica that the leader cannot reach.
+    """
+    by_node = _reports_by_node(status, answers)
+    working = {row.name for row in nodes if row.state in ("connected", "ready")}
+    for row in nodes:
+        if row.member_role != "voter" or not row.quorum:
+            continue
+
+        unconnected = {name for name, report in by_node.get(row.name, {}).items() if not report.connected}
+        if missed := sorted(unconnected & working):
+            text = (
+                f"{row.name} has no connection to some replicas ({format_some(missed)}), which answer SERVFAIL "
+                "whenever it is the leader; open the Raft port between them"
+            )
+            yield problem_row("replicas_unreached", "warning", text, "qdns node show", row.name)
+
+
+def _reports_by_node(
+    status: RaftStatus, answers: Mapping[str, PeerAnswer]
+) -> dict[str, dict[str, ReplicaReport]]:
+    by_node = {name: _read_reports(answer) for name, answer in answers.items()}
+    by_node[status.node] = report_replicas(status)
+    return by_node
 
 
 def _read_reports(answer: PeerAnswer) -> dict[str, ReplicaReport]:

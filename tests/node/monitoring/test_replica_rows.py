@@ -83,14 +83,33 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
     cluster.replica = replace(cluster.replica, node="ns2", role="follower", learners=cut_off)
     on_follower = read_status(cluster.context(node="ns2"), answers)
     become_replica(cluster)
-    for status in (on_follower, read_status(cluster.context(node="r0"), answers)):
-        assert ["node_unreachable", "node_halted"] == codes(status)
+    on_replica = read_status(cluster.context(node="r0"), answers)
+    for status, more_codes in ((on_follower, ["replicas_unreached"]), (on_replica, [])):
+        assert codes(status) == ["node_unreachable", "node_halted", *more_codes]
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
             "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, it answers SERVFAIL if a majority that serves DNS works without it, and otherwise from its old data."
             == status["problems"][1]["text"]
         )
         assert ("connected", 2) == (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"])
+
+
+@pytest.mark.parametrize(("has_quorum", "code"), [(True, "replicas_unreached"), (False, "node_isolated")])
+def test_voter_that_reaches_no_replica(cluster: FakeCluster, has_quorum: bool, code: str) -> None:
+    reports = read_node(with_replicas(cluster).context())["replicas"]
+    unconnected = {name: report | {"connected": False} for name, report in reports.items()}
+
+    status = read_status(cluster.context(), peers(cluster, replicas=unconnected, quorum=has_quorum))
+    assert [(problem["code"], problem["subject"]) for problem in status["problems"]] == [(code, "ns3")]
+    assert row_of(status, "r7")["state"] == "connected"
+
+
+def test_cut_off_voter_believes_the_others(cluster: FakeCluster) -> None:
+    answers = peers(with_replicas(cluster))
+    cut_off = tuple(Peer(name, connected=False) for name in NAMES)
+    cluster.replica = replace(cluster.replica, leader=None, has_quorum=False, learners=cut_off)
+
+    assert row_of(read_status(cluster.context(), answers), "r7")["state"] == "connected"
 
 
 def test_failed_request_is_reported(cluster: FakeCluster) -> None:

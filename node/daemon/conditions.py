@@ -1,17 +1,22 @@
-"""Reports the conditions that a node waits out: a missing address, and certificates that are not valid now.
+"""Reports the conditions that a node waits out: a missing address, little disk space, and certificates that are not valid now.
 
 The node starts in spite of them, and answers DNS from its disk. Its sockets are bound already, and it keeps dialling the
 other nodes, so it needs no restart when they pass.
 """
 
+import contextlib
 import datetime as dt
+import shutil
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
 
 import structlog
 
 from node.config.model import Node
 from node.util.addresses import host_of, is_assigned, is_host_name
 from node.util.faults import Fault, faults
+from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from raft.status import CertificateStatus, RaftStatus
 
@@ -19,6 +24,9 @@ logger = structlog.get_logger()
 
 PERIOD_S = 5.0
 CA_WARN_S = 180 * 86_400
+DISK_FREE_SHARE_MIN = 0.1
+DISK_FREE_BYTES_MIN = 1024**3
+"""A disk is nearly full below both limits: a tenth of a huge disk is plenty, and a small volume never has 1 GiB."""
 
 
 async def watch_conditions(node: Node, status: Callable[[], RaftStatus]) -> None:
@@ -66,6 +74,25 @@ def find_conditions(
     elif certificate.ca_ends_at_s - now_s <= CA_WARN_S:
         text = f"the CA of the cluster expires on {_day(certificate.ca_ends_at_s)}; {advice}"
         yield Fault("ca_ends", "warning", text)
+
+
+async def watch_disk(data_dir: Path) -> None:
+    """Report a disk that is nearly full, until cancelled."""
+    while True:
+        with contextlib.suppress(OSError):  # Raft reports a data directory that is missing or broken
+            await run_in_own_thread(watch_disk, partial(check_disk, data_dir))
+        await next_period(PERIOD_S)
+
+
+def check_disk(data_dir: Path) -> None:
+    """Begin or end the fault ``disk_low``. It blocks while the disk hangs. Raises ``OSError``."""
+    usage = shutil.disk_usage(data_dir)
+    if usage.free >= min(DISK_FREE_BYTES_MIN, DISK_FREE_SHARE_MIN * usage.total):
+        faults.end("disk_low")
+        return
+
+    text = f"its disk has only {usage.free // 1024**2:,} MiB left; free some space, because a full disk halts the node"
+    faults.begin(Fault("disk_low", "warning", text))
 
 
 def _day(unix_s: float) -> str:

@@ -10,7 +10,7 @@ import pytest
 from node.cluster.cluster import Machine
 from node.config.errors import ConfigError
 from node.config.reader import loads
-from node.daemon.conditions import find_conditions, watch_conditions
+from node.daemon.conditions import check_disk, find_conditions, watch_conditions
 from node.util.faults import Faults
 from raft.consensus.clocks import ClockStatus
 from raft.consensus.pysyncobj_adapter import now_s
@@ -78,3 +78,22 @@ def test_entry_is_not_skipped_for_lack_of_memory(monkeypatch: pytest.MonkeyPatch
     with pytest.raises(MemoryError):
         machine.apply(1, b"")
     assert (0, None) == (machine.state.index, machine.skipped)
+
+
+@pytest.mark.parametrize(
+    ("total_mib", "free_mib", "codes"),
+    [(20_000, 900, ["disk_low"]), (500, 40, ["disk_low"]), (500, 400, []), (1_000_000, 2_000, [])],
+)
+def test_nearly_full_disk(
+    monkeypatch: pytest.MonkeyPatch, total_mib: int, free_mib: int, codes: list[str]
+) -> None:
+    faults, usage = Faults(), Mock(total=total_mib * 1024**2, free=free_mib * 1024**2)
+    monkeypatch.setattr("node.daemon.conditions.faults", faults)
+    monkeypatch.setattr("shutil.disk_usage", lambda _path: usage)
+
+    check_disk(Path())
+    assert [fault.code for fault in faults.present()] == codes
+
+    usage.free = usage.total
+    check_disk(Path())
+    assert list(faults.present()) == []

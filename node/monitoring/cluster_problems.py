@@ -48,7 +48,7 @@ from node.monitoring.service_problems import (
     unsettled_services,
 )
 from node.monitoring.signing_problems import find_signing_problems
-from node.monitoring.trust_problems import find_token_problems, find_trust_problems
+from node.monitoring.trust_problems import find_expiring_tokens, find_token_problems, find_trust_problems
 from node.monitoring.upgrade_status import find_upgrade_problems
 from node.monitoring.zone_problems import find_record_faults
 from node.responses.builders.services import service_row
@@ -126,6 +126,7 @@ def find_problems(
         *find_trust_problems(nodes, explained_nodes(replica)),
         *find_clock_problems(replica),
         *find_token_problems(state, context.file.tokens, now_ms),
+        *find_expiring_tokens(state, now_ms),
         *find_config_problems(context, state, nodes),
         *zone_problems,
         *find_name_server_problems(context.delegations, state, nodes),

@@ -1,4 +1,4 @@
-"""Problems of certificates, refused connections and admin tokens."""
+"""Problems of certificates, refused connections and tokens."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
@@ -10,8 +10,8 @@ from node.responses.node_status import CertificateRow, NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.times import DAY_MS, format_time
 from node.state.apply.tokens import has_administrator, is_administrator
-from node.state.model.token_scopes import Need, allows
-from node.state.state import State
+from node.state.model.token_scopes import Need, allows, is_limited
+from node.state.state import State, TokenState
 from node.util.text import pluralize
 
 EXPIRY_DAYS = 30
@@ -19,6 +19,10 @@ EXPIRY_DAYS = 30
 
 Within the same period, the expiry of the last admin token is a warning instead of a note.
 """
+TOKEN_WARNING_DAYS = 7
+"""A token is a problem if it expires within this many days, and was used within as many."""
+SHORT_LIFETIME_DAYS = 14
+"""A token that is made for at most this many days, as for a CI job, is meant to expire."""
 
 
 def find_trust_problems(rows: Sequence[NodeStatus], explained: Collection[str] = ()) -> Iterator[StatusProblem]:
@@ -74,3 +78,27 @@ def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> 
     text = f"the last admin token expires on {day}; create one without an expiry date"
     severity: Literal["warning", "note"] = "warning" if last_ms - now_ms < EXPIRY_DAYS * DAY_MS else "note"
     yield problem_row("administrator_ends", severity, text, command)
+
+
+def find_expiring_tokens(state: State, now_ms: int) -> Iterator[StatusProblem]:
+    """Warn once of all tokens that are in use and expire soon."""
+    tokens = list(state.tokens.values())
+    for user in state.users.values():
+        if not is_limited(user.scopes):  # a token that a customer makes must not degrade the cluster
+            tokens += user.tokens
+
+    ends = [token.spec.expires_ms for token in tokens if _needs_renewal(token, now_ms)]
+    if ends:
+        text = (
+            f"{pluralize(len(ends), 'token')} in use will expire soon, starting at {format_time(min(ends))}; "
+            "replace such a token, and delete the old one"
+        )
+        yield problem_row("token_ends", "warning", text, "qdns token list")
+
+
+def _needs_renewal(token: TokenState, now_ms: int) -> bool:
+    expires_ms = token.spec.expires_ms
+    expires_soon = now_ms < expires_ms <= now_ms + TOKEN_WARNING_DAYS * DAY_MS
+    is_in_use = now_ms // DAY_MS - token.used_day <= TOKEN_WARNING_DAYS  # sessions record no use
+    is_long_lived = expires_ms - token.at_ms > SHORT_LIFETIME_DAYS * DAY_MS
+    return expires_soon and is_in_use and is_long_lived

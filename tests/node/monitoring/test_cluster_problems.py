@@ -1,14 +1,17 @@
 """Who administers a cluster for a time only is told before that time is over."""
 
 import pytest
+from immutables import Map
+from msgspec.structs import replace
 
 from node.monitoring.context import Token
 from node.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
 from node.responses.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
+from node.state.state import TokenState, UserState
 from tests.node.api.conftest import NOW_MS, FakeCluster
-from tests.support.api.status import read_status
+from tests.support.api.status import codes, read_status
 
 READER, ADMIN = ("read",), ("admin",)
 
@@ -49,3 +52,32 @@ def test_status_reports_token_expiry(cluster: FakeCluster) -> None:
     ]
     assert "expires on 2023-11-15" in problem["text"]
     assert ["qdns", "token", "create", "NAME", "--scope", "admin"] == problem["next"]
+
+
+def aged_token(age_days: int, unused_days: int, left_days: int) -> TokenState:
+    token = ApiToken("secret-name", bytes(32), READER, NOW_MS + left_days * DAY_MS)
+    return TokenState(token, 1, NOW_MS - age_days * DAY_MS, used_day=NOW_MS // DAY_MS - unused_days)
+
+
+@pytest.mark.parametrize(
+    ("token", "warns"),
+    [
+        (aged_token(age_days=83, unused_days=7, left_days=7), True),
+        (aged_token(age_days=82, unused_days=0, left_days=8), False),
+        (aged_token(age_days=83, unused_days=8, left_days=7), False),
+        (aged_token(age_days=90, unused_days=0, left_days=0), False),
+        (aged_token(age_days=13, unused_days=0, left_days=1), False),
+    ],
+)
+def test_token_in_use_expires(cluster: FakeCluster, token: TokenState, warns: bool) -> None:
+    cluster.state = replace(cluster.state, tokens=Map({token.spec.name: token}))
+    status = read_status(cluster.context(), {})
+    assert ("token_ends" in codes(status)) == warns
+    assert token.spec.name not in str(status)
+
+
+@pytest.mark.parametrize(("scopes", "warns"), [(ADMIN, True), (READER, False)])
+def test_token_of_a_user_expires(cluster: FakeCluster, scopes: tuple[str, ...], warns: bool) -> None:
+    user = UserState("alice", scopes, tokens=(aged_token(age_days=89, unused_days=0, left_days=1),))
+    cluster.state = replace(cluster.state, users=Map({"alice": user}))
+    assert ("token_ends" in codes(read_status(cluster.context(), {}))) == warns

@@ -11,6 +11,14 @@ groups:
           summary: "Prometheus cannot reach {{ $labels.instance }}"
           description: "The node has stopped, or it refuses the token. Run: qdns status"
 
+      # A node that comes back within seconds is never down for long enough. Other programs have the first metric, too.
+      - alert: QuorumdnsRestarting
+        expr: changes(process_start_time_seconds[1h]) > 3 and on (job, instance) last_over_time(qdns_raft_has_quorum[1h])
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in an hour"
+          description: "It may crash or run out of memory. Run there: journalctl -u quorumdns"
+
       - alert: QuorumdnsCriticalProblem
         expr: max by (job, code) (qdns_problems{severity="critical"}) > 0
         for: 30s

@@ -99,6 +99,15 @@ def test_alert_fires(tmp_path: Path, alert: str, series: str, bad: float, good: 
 
 MANY = (
     (
+        "QuorumdnsRestarting",
+        (
+            ('qdns_raft_has_quorum{job="dns",instance="ns1"}', "1x120"),
+            ('process_start_time_seconds{job="dns",instance="ns1"}', "1x9 2x9 3x9 4x9 LASTx80"),
+            ('process_start_time_seconds{job="other",instance="ns1"}', "0+1x120"),
+        ),
+        {"LAST": ("5", "4")},
+    ),
+    (
         "QuorumdnsNodeDown",
         (
             ('qdns_raft_has_quorum{job="dns",instance="ns1"}', "1x4"),

@@ -47,7 +47,7 @@ class Notices:
         self._words = words
 
     def note(self, main_heard_at: float) -> None:
-        """Take a notice, unless the main process runs: it knows better, and nobody can silence it with a copy."""
+        """Take a notice, unless the table's main process runs: it knows better, and nobody can silence it with a copy."""
         now = time.monotonic()
         if now - main_heard_at > MAIN_SILENT_S:
             self._words[_FROM_MS] = int(1000 * (main_heard_at + BEHIND_S))

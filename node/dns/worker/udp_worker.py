@@ -51,6 +51,10 @@ class UdpWorker:
         self._alone_since = time.monotonic()
         self._heard_at = time.monotonic()
         """When the last message of the main process came."""
+        self._is_table_maintained = False
+        """Whether the table is from the main process that is connected now."""
+        self._maintained_at = self._heard_at
+        """When that process was last heard. One that fails to start sends messages too, but leaves the table old."""
         self._missing_since: float | None = None
         self._next_try = 0.0
         # Not epoll: it makes the kernel search for a waiter with every datagram.
@@ -162,11 +166,14 @@ class UdpWorker:
                 self._poll.unregister(self._link.fileno())
                 self._link.close()
                 self._link = None
+                self._is_table_maintained = False
                 self._backlog.clear()
                 self._alone_since = time.monotonic()
                 return
             self._heard_at = time.monotonic()
             self._handle(message, fds)
+            if self._is_table_maintained:
+                self._maintained_at = self._heard_at
 
     def _handle(self, message: bytes, fds: list[int]) -> None:
         match message[:1]:
@@ -181,15 +188,19 @@ class UdpWorker:
                     self._backlog.release(ticket)
             case ipc.SETUP:
                 self._set_up(fds, ipc.read_fields(message))
+                self._is_table_maintained = True
             case ipc.TABLE:
                 self._switch(*fds)
+                self._is_table_maintained = True
             case ipc.POLICY:
                 self._apply_policy(ipc.read_fields(message))
             case ipc.STOP:
                 self.end()
             case ipc.PING:
                 self._send(ipc.PONG)
-                if not self._notices.is_behind():  # the main process is back in time
+                if (
+                    self._is_table_maintained and not self._notices.is_behind()
+                ):  # the main process is back in time
                     self._notices.forget()
                 self._load_reader()
                 if message == ipc.PING_AND_CLEAR:
@@ -269,7 +280,7 @@ class UdpWorker:
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
         """Forward a packet to the main process; shed it if it has no ticket or the queue is full."""
         if packet == self._notice:
-            self._notices.note(self._heard_at)
+            self._notices.note(self._maintained_at)
             self._backlog.release(sender.ticket)
             return
         if self._link is None or (

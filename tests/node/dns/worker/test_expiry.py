@@ -1,10 +1,12 @@
 """The leader's notices to UDP workers without a main process."""
 
+from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from node.dns.worker import expiry
+from node.dns.worker import expiry, ipc, udp_worker
 from node.util.behind import BEHIND_S
 
 
@@ -23,3 +25,27 @@ def test_notice_counts_for_a_while_and_only_without_a_main_process(monkeypatch: 
     receiver.note(main_heard_at=100)
     times_s = (99 + BEHIND_S, 100 + BEHIND_S, 103 + expiry.NOTICE_COUNTS_S)
     assert [False, True, False] == [is_behind_at(now_s) for now_s in times_s]
+
+
+def test_only_a_new_table_resets_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Mock(return_value=100.0)
+    for module in (expiry, udp_worker):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=clock))
+    for name in ("select", "signal", "MappedTable", "Backlog", "ipc.Directory"):
+        monkeypatch.setattr(f"node.dns.worker.udp_worker.{name}", Mock())
+    monkeypatch.setattr(udp_worker, "os", Mock(O_NONBLOCK=0, O_CLOEXEC=0, pipe2=lambda _flags: (-1, -1)))
+    worker = udp_worker.UdpWorker(Path(), 0, "", None)
+    worker._notice = b"notice"
+
+    def is_behind_after_start(message: bytes) -> bool:
+        """Let a main process send one message and die. The leader's notice follows 4 seconds later."""
+        monkeypatch.setattr(ipc, "receive", Mock(side_effect=[(message, [-1, -1]), (b"", [])]))
+        worker._link = Mock()
+        worker._read_messages()
+
+        clock.return_value += 4
+        worker._forward(0, b"notice", Mock())
+        return worker._notices.is_behind()
+
+    messages = (ipc.TABLE, ipc.PING, ipc.PING, ipc.PING, ipc.TABLE)
+    assert [is_behind_after_start(message) for message in messages] == [False, False, True, True, False]

@@ -138,11 +138,36 @@ def _data_directory(config: "Config") -> CheckResult:
         return CheckResult(
             "data directory", "skipped", f"{folder} belongs to another user", "run qdns as that user"
         )
+    if damage := _find_journal_damage(config):
+        hint = 'a running node repairs it, so do not kill it; otherwise see "Damaged data directory" in docs/reference/storage.md'
+        return CheckResult("data directory", "critical", damage, hint)
+
     free = shutil.disk_usage(folder).free
     text = f"{folder}: {free // (1024 * 1024):,} MiB free".replace(",", " ")
     if free < FREE_BYTES_MIN:
         return CheckResult("data directory", "critical", text, "free up disk space")
     return CheckResult("data directory", "ok", text)
+
+
+def _find_journal_damage(config: "Config") -> str:
+    """Return why the node could not start from its journal; empty if it could. The node may be writing it."""
+    from node.util.regular_files import open_regular
+    from raft.errors import RaftError
+    from raft.storage.journal_records import read_header, replay
+
+    path = config.data_dir / "journal"
+    try:
+        with open(path, "rb", opener=open_regular) as file:
+            data = file.read()
+        header, begin = read_header(path, data, config.cluster.name, config.node.name)
+        replay(path, data, begin, header.salt)
+    except (FileNotFoundError, PermissionError):  # the node is new, or runs as another user
+        return ""
+    except OSError as error:
+        return f"cannot read {path}: {os_reason(error)}"
+    except RaftError as error:
+        return str(error).partition(". ")[0]  # the advice after the first sentence is wrong for a running node
+    return ""
 
 
 def _set_aside_copies(config: "Config") -> Iterator[CheckResult]:

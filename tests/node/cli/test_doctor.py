@@ -12,10 +12,12 @@ import requests
 
 from node.cli.client import Client
 from node.cli.commands.bugreport import PARTS, redacted
-from node.cli.commands.doctor import check_nodes
+from node.cli.commands.doctor import check_machine, check_nodes
 from node.cli.decoding import decode
 from node.cli.stored_login import mark_dev_running
+from node.config.reader import loads
 from node.responses.status import ClusterStatus
+from raft.storage.journal import WalJournal
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete, problem
 from tests.support.process import Process
@@ -189,3 +191,21 @@ def test_redacted(text: str) -> None:
         assert secret not in redacted(f"before {text} after")
     assert redacted(f"before {text} after").startswith("before ")
     assert redacted(f"before {text} after").endswith(" after")
+
+
+@pytest.mark.parametrize(("stored", "verdict"), [(b"change", "ok"), (b"damage", "critical")])
+def test_damaged_journal(tmp_path: Path, stored: bytes, verdict: str) -> None:
+    text = (
+        '[cluster]\nname = "lab"\n[raft]\ndata_dir = "data"\n[[nodes]]\nname = "ns1"\nraft = "127.0.0.1:7300"\n'
+    )
+    config = loads(text, {}, base=tmp_path)
+    path = config.data_dir / "journal"
+    journal = WalJournal(path, "lab", "ns1")
+    journal.add(b"change", 1, 1)
+    journal.sync()
+    journal.close()
+
+    # An incomplete write at the end is no damage.
+    path.write_bytes(path.read_bytes().replace(b"change", stored) + b"torn")
+    (result,) = (result for result in check_machine(config) if result.subject == "data directory")
+    assert (result.verdict, "is damaged" in result.text) == (verdict, verdict == "critical")

@@ -188,6 +188,11 @@ class DelegationChecks:
             with contextlib.suppress(TimeoutError, CancelledError):
                 asyncio.run_coroutine_threadsafe(self._recheck(state, first, egress), loop).result(wait_s)
 
+    def is_rechecking(self, apex: Name) -> bool:
+        """Return whether a check on request still runs, so that ``views`` has an older result. Any thread may ask."""
+        task = self._rechecks.get(apex)
+        return task is not None and not task.done()
+
     async def _recheck(self, state: State, zones: list[Name], egress: EgressPolicy) -> None:
         checked_s = max((self.views[apex].checked_s for apex in zones if apex in self.views), default=-inf)
         await asyncio.sleep(checked_s + RECHECK_PAUSE_S - time.monotonic())

@@ -90,7 +90,9 @@ def _page(context: ApiContext, state: State, request: Request) -> Response:
     zones = (state.zones[name] for name in names)
     items = [
         ListedZone(
-            **as_dict(zone_row(state, zone)), delegation=delegation_status(context.delegations, state, zone)
+            **as_dict(zone_row(state, zone)),
+            is_rechecking=context.delegations.is_rechecking(zone.name),
+            delegation=delegation_status(context.delegations, state, zone),
         )
         for zone in zones
     ]

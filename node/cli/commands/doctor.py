@@ -40,6 +40,9 @@ DESCRIPTORS_MIN = 4_096
 FREE_BYTES_MIN = 512 * 1024 * 1024
 ZONES_MAX = 20
 """Maximum number of zones to query on each node."""
+RECHECK_TIMEOUT_S = 35.0
+"""Longer than a node spends on the check of a delegation."""
+RECHECK_POLL_S = 0.5
 _UNREACHABLE_HINT = "start the node, or check the firewall"
 
 
@@ -371,6 +374,17 @@ def _zone_errors(zone: str, checked: ZoneCheck) -> Iterator[CheckResult]:
         yield CheckResult(f"zone {zone}", "ok", "no errors")
 
 
+def recheck_delegations(session: Session) -> None:
+    """Let the node check the delegations again, and wait for the results. Raises ``Failure``."""
+    deadline_s = time.monotonic() + RECHECK_TIMEOUT_S
+    page = session.client.get("/v1/zones", recheck="true")
+
+    # The node responds after a few seconds even if a check still runs, as with a slow resolver.
+    while any(row.get("is_rechecking") for row in page["items"]) and time.monotonic() < deadline_s:
+        time.sleep(RECHECK_POLL_S)
+        page = session.client.get("/v1/zones")
+
+
 def _check_delegations(session: Session) -> Iterator[CheckResult]:
     """Report the node's delegation checks for the first zones, and for any other zone that has a problem."""
     try:
@@ -441,7 +455,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
     try:
         # This comes first, so that the status has the results.
         with contextlib.suppress(Failure):
-            session.client.get("/v1/zones", recheck="true")
+            recheck_delegations(session)
         status = session.client.read(ClusterStatus, "/v1/status", scope="all")
     except Failure as failure:
         facts = f" ({'; '.join(failure.facts)})" if failure.facts else ""

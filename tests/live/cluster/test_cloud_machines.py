@@ -22,8 +22,6 @@ pytestmark = [
 MACHINE, VISITOR = 1, 2
 # The code treats documentation addresses as private. The lab has no route to the real ones.
 PRIVATE, PUBLIC, IPV6 = Lab.address(MACHINE), "11.0.0.1", "2a00:1::2"
-# The lab cannot reach this machine's resolver. Each check would wait for it longer than doctor waits for the check.
-NO_RESOLVER = ("unshare", "--mount", "sh", "-c", 'mount --bind /dev/null /etc/resolv.conf && exec "$@"', "-")
 
 
 class Cloud:
@@ -55,7 +53,7 @@ class Cloud:
         option = (
             ["--out", str(self.folder)] if line.startswith("init") else ["-c", f"{self.folder}/cluster.toml"]
         )
-        words = self.lab.command(MACHINE, *NO_RESOLVER, sys.executable, "-m", "node", *line.split(), *option)
+        words = self.lab.command(MACHINE, sys.executable, "-m", "node", *line.split(), *option)
         return subprocess.run(words, check=False, capture_output=True, text=True, timeout=90)
 
     def set_up(self, options: str, *records: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from ipaddress import ip_network
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import dns.flags
 import dns.message
@@ -19,6 +19,7 @@ import pytest
 from msgspec.structs import replace
 
 from node import dns_client
+from node.cli.commands import doctor
 from node.cli.machine.join_token import parse_join_token
 from node.cluster import delegation_checks, parent_ds
 from node.cluster.address_rights import AddressRights
@@ -34,6 +35,7 @@ from node.zone.name import from_text
 from tests.node.api.conftest import Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
+from tests.support.wait import wait_until
 
 # The code treats documentation addresses as private. No packet leaves these tests: see ``Internet``.
 ONE, TWO, NEW, OTHER, PARENT = (f"11.0.0.{number}" for number in range(1, 6))
@@ -654,6 +656,32 @@ def test_requests_cannot_flood_other_servers(
         internet.asked.clear()
         api.context.delegations.recheck(api.cluster.state, api.cluster.state.zones, wait_s)
         assert is_asked == bool(internet.asked)
+
+
+@pytest.mark.usefixtures("main_loop")
+def test_doctor_waits_for_a_slow_check(api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
+    internet.ds, internet.now_s = [WRONG_DS], -delegation_checks.INTERVAL_S
+    internet.check()
+    internet.ds = []
+    has_polled = threading.Event()
+
+    async def find_parents_slowly(_apex: bytes) -> list[str]:
+        await asyncio.to_thread(has_polled.wait, 30)
+        return [join(PARENT, 53)]
+
+    def get(path: str, **params: str) -> Any:
+        if not params:
+            has_polled.set()
+        return api.get(path, params=params).json()
+
+    monkeypatch.setattr(delegation_checks, "_find_parents", find_parents_slowly)
+    monkeypatch.setattr("node.api.v1.zones.RECHECK_WAIT_S", 0.0)
+    monkeypatch.setattr(doctor, "RECHECK_POLL_S", 0.01)
+    api.get("/v1/zones?recheck=true")
+    wait_until(lambda: api.context.delegations.is_rechecking(from_text("first.com")), "the check has begun")
+
+    doctor.recheck_delegations(Mock(client=Mock(get=get)))
+    assert delegation(api, "first.com") == ("delegated", "none")
 
 
 def test_zone_that_is_signed_before_its_move_is_no_problem(api: Api, internet: Internet) -> None:

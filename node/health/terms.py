@@ -55,3 +55,17 @@ def is_rate_limited(evidence: str) -> bool:
 
 PUBLISHED_UNCHECKED = "endpoints are published unchecked until their first verdict"
 """A warning of the API. ``qdns`` leaves it out where it shows the first results of the check."""
+
+
+Family = Literal["IPv4", "IPv6"]
+FAMILIES: tuple[Family, ...] = ("IPv4", "IPv6")
+
+
+def is_ipv6(key: str) -> bool:
+    """Return whether an address or host name is an IPv6 address."""
+    return ":" in key
+
+
+def family_of(key: str) -> Family:
+    """Return the family of an address. A host name counts as IPv4."""
+    return "IPv6" if is_ipv6(key) else "IPv4"

@@ -157,6 +157,8 @@ def test_other_routes_are_closed(api: Api) -> None:
 
 
 def test_own_zone_with_history_and_undo(api: Api) -> None:
+    for target in api.cluster.state.targets:  # undo keeps a name that a target may have had
+        api.cluster.do(TARGET.delete(target))
     written = api.put("/v1/services/new.example.org", json=CHECK, headers=OWN).json()["index"]
     assert [written] == [each["index"] for each in api.get("/v1/audit", headers=OWN).json()["items"]]
     assert 200 == api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code

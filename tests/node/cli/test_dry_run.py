@@ -6,6 +6,7 @@ import re
 import pytest
 
 from node.cli.errors import ExitCode
+from node.state.apply.push_targets import TARGET
 from node.state.changes.audit_log import find_entry
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
@@ -27,6 +28,8 @@ WRITES = (
 
 @pytest.mark.parametrize("line", WRITES)
 def test_dry_run_then_write_then_undo(run_commands: RunCommands, cluster: FakeCluster, line: str) -> None:
+    if line.startswith("service create"):
+        cluster.do(TARGET.delete("knot"))  # undo keeps a name that a target may have had
     before = cluster.state
     [dry_run] = run_commands(f"{line} --dry-run")
     assert ExitCode.DIFFERENT == dry_run.code, dry_run

@@ -151,6 +151,8 @@ def test_more_rows_keep_the_input(api: Api) -> None:
 
 
 def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None:
+    api.cluster.do(TARGET.delete("knot"))  # undo keeps a name that a target may have had
+
     def put(type_: str, *rdatas: str) -> None:
         api.put(
             f"/v1/zones/example.org/rrsets/new.example.org/{type_}", json={"ttl": 600, "rdatas": rdatas}

@@ -266,15 +266,9 @@ class PlanBuilder:
                 text = describe_changes(settings_of(before), settings_of(after))
                 self.add("record", name, soa_with_serial(before, 0), soa_with_serial(after, 0), text)
                 continue
-            texts = [_rrset_text(version) for version in (before, after) if version is not None]
-            if before and after and msgspec.structs.replace(before, comments=after.comments) == after:
-                texts = [
-                    f"comment: {'; '.join(version.comment_texts) or 'none'}" for version in (before, after)
-                ]
-            self.add("record", name, before, after, " -> ".join(texts))
-            if (
-                rrset.type not in (A, AAAA) or rrset.name not in self.state.aliases
-            ):  # else the ALIAS is compared
+            self.add("record", name, before, after, _describe_record_change(before, after))
+            is_from_alias = rrset.type in (A, AAAA) and rrset.name in self.state.aliases
+            if not is_from_alias:  # else the ALIAS is compared
                 required.append(_require_unchanged(rrset, before))
         if changes:
             self.steps.append(ChangeZone(zone, tuple(changes), tuple(required)))
@@ -373,10 +367,25 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         is_replaced = type_ in SERVICE_TYPES and (is_pruned or name in zone.aliases)
         present = None if is_replaced else zone.get(name, type_)
         after = soa_with_serial(rrset, zone.serial) if type_ == SOA else rrset
+        after = _with_present_comments(present, after)
         if present is None or not _is_as_desired(present, after):
-            pairs.append((present, _with_present_comments(present, after)))
+            pairs.append((present, after))
     gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
     builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
+
+
+def _describe_record_change(before: RRset | None, after: RRset | None) -> str:
+    records = " -> ".join(_rrset_text(version) for version in (before, after) if version is not None)
+    if before is None or after is None:
+        return records
+
+    comments = " -> ".join(
+        f"comment: {'; '.join(version.comment_texts) or 'none'}" for version in (before, after)
+    )
+    if msgspec.structs.replace(before, comments=after.comments) == after:
+        return comments
+    has_new_comment = not set(after.comment_texts) <= set(before.comment_texts)
+    return f"{records} ({comments})" if has_new_comment else records
 
 
 def _with_disabled_records(zone: Zone, rrset: RRset) -> RRset:
@@ -394,8 +403,8 @@ def _with_present_comments(present: RRset | None, desired: RRset) -> RRset:
 
 
 def _is_as_desired(present: RRset, desired: RRset) -> bool:
-    """Return whether an RRset needs no change. Differences in its comments or written form are ignored."""
-    comparable = msgspec.structs.replace(present, comments=desired.comments, written=desired.written)
+    """Return whether an RRset needs no change. Differences in its written form are ignored."""
+    comparable = msgspec.structs.replace(present, written=desired.written)
     return not present.is_marked_deleted and is_same(comparable, desired)
 
 

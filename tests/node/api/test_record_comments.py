@@ -101,6 +101,21 @@ def test_apply_keeps_comments_that_the_file_lacks(api: Api) -> None:
     assert {"a": "one", "c": ""} == comments(api)
 
 
+def test_plan_shows_a_comment_that_the_file_changes(api: Api) -> None:
+    rrset = make_rrset(from_text(NAME), TXT, 60, [b"\1a", b"\1b"])
+    plain, commented = (
+        replace(FILE, zones=(replace(FILE.zones[0], rrsets=(version,)),))
+        for version in (rrset, replace(rrset, comments=((b"\1b", "new"),)))
+    )
+    assert post(api, "/v1/apply", plain).is_success
+    assert "-> comment: one; new" in post(api, "/v1/plan", commented).text
+
+    assert post(api, "/v1/apply", commented).is_success
+    assert comments(api) == {"a": "one", "b": "new"}
+    for file in (plain, commented):
+        assert post(api, "/v1/plan", file).json()["changes"] == []
+
+
 @pytest.mark.parametrize("sends_comments", [False, True])
 def test_powerdns_client_leaves_them(api: Api, sends_comments: bool) -> None:
     more = {"comments": powerdns_comments(api)} if sends_comments else {}

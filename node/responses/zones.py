@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Annotated, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from node.responses.field_types import Index, doc
 from node.responses.writes import Written
@@ -105,6 +105,10 @@ class Delegation(Struct):
 
     nameservers: list[NameServer]
     ds: Annotated[list[str], doc("empty unless the cluster signs the zone")]
+    parent: Annotated[str | UnsetType, doc("its parent zone, if this cluster has that")] = UNSET
+    is_delegated: Annotated[bool | UnsetType, doc("whether the cluster keeps its NS and DS records there")] = (
+        UNSET
+    )
 
 
 class ZoneDetails(ZoneRow):

@@ -4,9 +4,10 @@ from node.api.context import ApiContext
 from node.api.http.problem_details import Problem, invalid_body
 from node.responses.builders.dnssec import ds_texts
 from node.responses.zones import Delegation, NameServer
+from node.state.apply.signing import zone_for_ds
 from node.state.model.zone_settings import zone_settings
 from node.state.name_servers import node_rrset
-from node.state.state import State
+from node.state.state import State, parent_zone
 from node.util.addresses import host_of, is_host_name
 from node.zone.name import BadName, Name, from_text, is_within, plain
 from node.zone.rrset import AAAA, A, RRset, rdata_to_text
@@ -47,7 +48,11 @@ def delegation_of(state: State, zone: Zone) -> Delegation:
     """Return the name servers of a zone with their glue, and its DS records."""
     servers = [NameServer(plain(name), _glue_of(zone, name)) for name in zone_settings(zone).nameservers]
     servers.sort(key=lambda server: server.name)
-    return Delegation(servers, ds_texts(state, zone.name) if zone.name in state.signing else [])
+    delegation = Delegation(servers, ds_texts(state, zone.name) if zone.name in state.signing else [])
+    if parent := parent_zone(state, zone.name):
+        delegation.parent = plain(parent.name)
+        delegation.is_delegated = zone_for_ds(state, zone.name) is not None
+    return delegation
 
 
 def _glue_of(zone: Zone, name: Name) -> list[str] | None:

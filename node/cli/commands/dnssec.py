@@ -76,7 +76,7 @@ def sign_zone(session: Session, zone: str, nsec3: bool, algorithm: str | None) -
         reply = session.client.write("PUT", _path(zone), body)
     session.undo_command = f"qdns dnssec unsign {zone}"
     _report_signed(session, zone, reply)
-    session.remark(f"next: qdns dnssec ds {zone}   shows the DS record for the registrar")
+    session.remark(f"next: qdns dnssec ds {zone}   shows the DS record for the parent zone")
 
 
 def _report_signed(session: Session, zone: str, reply: Json, key_files: str = "") -> None:

@@ -422,19 +422,27 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
         _show_delegation(session, name, delegation)
 
 
-def _show_delegation(session: Session, name: str, delegation: Delegation) -> None:
-    """Print what the registrar needs, and what is missing for that."""
+def _describe_next_step(name: str, delegation: Delegation) -> str:
     from node.state.name_servers import is_internal
     from node.zone.name import from_text
     from node.zone.reverse import is_reverse
 
-    apex, servers = from_text(name), delegation.nameservers
+    apex = from_text(name)
+    if delegation.is_delegated:
+        return f"It needs no registrar: your zone {delegation.parent} delegates it to these name servers:"
+    if delegation.parent:
+        return f"It needs no registrar. To delegate it, add NS records for it to your zone {delegation.parent}:"
     if not is_reverse(apex):
-        session.remark("Enter these name servers at your registrar:")
-    elif is_internal(apex):
-        session.remark("Let your resolvers forward the zone to these name servers:")
-    else:
-        session.remark("Ask the provider of your IP addresses to delegate the zone to these name servers:")
+        return "Enter these name servers at your registrar:"
+    if is_internal(apex):
+        return "Let your resolvers forward the zone to these name servers:"
+    return "Ask the provider of your IP addresses to delegate the zone to these name servers:"
+
+
+def _show_delegation(session: Session, name: str, delegation: Delegation) -> None:
+    """Print what the registrar needs, and what is missing for that."""
+    servers = delegation.nameservers
+    session.remark(_describe_next_step(name, delegation))
     width = max(len(server.name) for server in servers)
     for server in servers:
         session.out.verbatim(f"  {server.name:<{width}}  {' '.join(server.glue or ())}".rstrip())
@@ -446,7 +454,7 @@ def _show_delegation(session: Session, name: str, delegation: Delegation) -> Non
         session.remark(
             f"The Internet cannot reach {', '.join(private)}. For a public zone, set public addresses with qdns record set."
         )
-    if delegation.ds:
+    if delegation.ds and not delegation.is_delegated:
         session.remark(f"Add this DS record when resolvers use them, and qdns dnssec status {name} says so:")
         for text in delegation.ds:
             session.out.verbatim(f"  {name.removesuffix('.')}. IN DS {text}")

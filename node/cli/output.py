@@ -1,6 +1,6 @@
 """Tables, JSON, CSV and lines of text.
 
-In a pipe, columns are never cut and have no colour. On a terminal that is too narrow, the flexible column is cut first,
+In a pipe, columns are never cut and have no colour. On a terminal that is too narrow, flexible columns are cut first,
 then columns are dropped from the right. Lines of text are wrapped.
 """
 
@@ -91,16 +91,19 @@ def _fitted(widths: list[int], columns: Sequence[Column[Any]], limit: int | None
     """Return the widths of the columns that fit."""
     if limit is None:
         return widths
-    flexible = next((position for position, column in enumerate(columns) if column.flexible), None)
-    while len(widths) > 1 and _total(widths) > limit:
-        # Try to take the whole excess from the flexible column. If too little of it would remain, drop the last
-        # column and try again.
-        if flexible is not None and flexible < len(widths):
-            narrowed = widths[flexible] - (_total(widths) - limit)
-            if narrowed >= min(FLEXIBLE_COLUMNS_MIN, widths[flexible]):
-                return [*widths[:flexible], narrowed, *widths[flexible + 1 :]]
-        widths = widths[:-1]
-    return [min(width, limit) for width in widths]
+    narrowest = [
+        min(width, FLEXIBLE_COLUMNS_MIN) if column.flexible else width
+        for width, column in zip(widths, columns, strict=True)
+    ]
+    while len(narrowest) > 1 and _total(narrowest) > limit:
+        narrowest.pop()
+
+    # The column with the most to spare gives way first.
+    fitted = [min(width, limit) for width in widths[: len(narrowest)]]
+    while _total(fitted) > limit:
+        widest = max(range(len(fitted)), key=lambda position: fitted[position] - narrowest[position])
+        fitted[widest] -= 1
+    return fitted
 
 
 def _total(widths: Sequence[int]) -> int:

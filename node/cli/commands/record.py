@@ -71,6 +71,8 @@ def note(rrset: RRsetRow | ClassRRsetRow, rdata: str) -> str:
 
 
 def _iter_notes(rrset: RRsetRow, rdata: str) -> Iterator[str]:
+    if rrset.disabled or rdata in (rrset.disabled_rdatas or ()):
+        yield "disabled"  # first, because a narrow terminal cuts the end
     for lease in rrset.record_leases:
         if lease.rdata == rdata:
             yield _lease(lease.lease_s, lease.lease_left_s)
@@ -80,8 +82,6 @@ def _iter_notes(rrset: RRsetRow, rdata: str) -> Iterator[str]:
         yield f"now {' '.join(rrset.addresses) or 'without addresses'}"
     if isinstance(rrset.ttl_now, int):
         yield f"served with TTL {rrset.ttl_now}"
-    if rrset.disabled or rdata in (rrset.disabled_rdatas or ()):
-        yield "disabled"
     if rrset.lease_s:
         yield _lease(rrset.lease_s, rrset.lease_left_s)
     if rrset.comments:
@@ -93,11 +93,11 @@ def _lease(lease_s: int, left_s: float | None) -> str:
 
 
 COLUMNS: Sequence[Column[ListedRecord]] = (
-    Column("NAME", lambda row: row.rrset.name),
+    Column("NAME", lambda row: row.rrset.name, flexible=True),
     Column("TTL", lambda row: row.rrset.ttl, right=True),
     Column("TYPE", lambda row: row.rrset.type),
     Column("DATA", lambda row: row.rdata, flexible=True),
-    Column("NOTE", lambda row: note(row.rrset, row.rdata)),
+    Column("NOTE", lambda row: note(row.rrset, row.rdata), flexible=True),
     Column("INDEX", lambda row: row.rrset.index, right=True, wide=True),
 )
 
@@ -223,10 +223,24 @@ def set_record(
     _remark_replaced(session, reply)
     if joined is not None and not getattr(joined, "disabled", False):
         _warn_if_still_served(joined.rdatas, reply)
-    if before is not None and _has_spf(before.rdatas) and not _has_spf(values):
+    if before is not None:
+        _warn_of_removed(before, reply, has_comment=comment is not None)
+
+
+def _warn_of_removed(before: RRsetRow | ClassRRsetRow, reply: Json, *, has_comment: bool) -> None:
+    """Warn if the user probably meant to keep the records that ``record set`` has replaced."""
+    after = reply.get("rdatas") or before.rdatas
+    removed = [rdata for rdata in before.rdatas if rdata not in after]
+    cause = f"because set replaces all {before.type} records"
+
+    if has_comment and removed and not getattr(before, "disabled", False):
         write_stderr(
-            f"warning: this removes the SPF record of {name}, because set replaces all {before.type} records; "
-            "qdns record add keeps the others"
+            f"warning: this removes {', '.join(removed)}, {cause}; qdns record add --comment keeps the others"
+        )
+    elif _has_spf(removed) and not _has_spf(after):
+        name = before.name.removesuffix(".")
+        write_stderr(
+            f"warning: this removes the SPF record of {name}, {cause}; qdns record add keeps the others"
         )
 
 
@@ -349,11 +363,11 @@ def _match_note(row: SearchMatch) -> str:
 
 
 FIND_COLUMNS: Sequence[Column[SearchMatch]] = (
-    field_column("NAME", lambda row: row.name),
+    field_column("NAME", lambda row: row.name, flexible=True),
     field_column("TTL", lambda row: row.ttl, right=True),
     Column("TYPE", lambda row: row.type or row.kind),
     field_column("DATA", lambda row: row.data, flexible=True),
-    Column("NOTE", _match_note),
+    Column("NOTE", _match_note, flexible=True),
     field_column("ZONE", lambda row: row.zone, wide=True),
 )
 

@@ -133,7 +133,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
         "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
         title="Undo a change", about=describe_request(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
-        kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
+        kept=[change for change in row.changes if change.change == "left"],
         sent={"plan": row.plan}, submit_label="Undo this change",
     )  # fmt: skip
 

@@ -48,6 +48,6 @@ def post_records(context: ApiContext, request: Request) -> Reply:
         command=_COMMAND, title="Change records", action="/records", submit_label="Change records",
         back=(f"/records?{urlencode(selection)}", "Find and replace"),
         changes=changes[:CHANGES_SHOWN], count=len(changes),
-        kept=[change for change in row.changes if change.change == "left"][:CHANGES_SHOWN],
+        kept=[change for change in row.changes if change.change == "left"],
         sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row.plan},
     )  # fmt: skip

@@ -44,6 +44,12 @@ class EventPage(Struct):
     gap: Annotated[
         bool | UnsetType, doc("true if some events after the requested index may no longer be kept")
     ] = UNSET
+    previous: Annotated[str | UnsetType, doc("the value to send as `before`, if there are earlier events")] = (
+        UNSET
+    )
+    complete_since: Annotated[
+        str | UnsetType | None, doc("if events were deleted: the time from which all are kept")
+    ] = UNSET
 
 
 class LogEntry(Struct):

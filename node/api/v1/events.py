@@ -35,7 +35,7 @@ from node.state.apply.classes import iter_class_rrsets
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Line
 from node.state.service_explanation import explain_address
-from node.state.state import Event, State, event_matches, has_gap, iter_events_after
+from node.state.state import Event, State, event_matches, has_gap, iter_events_after, oldest_event_number
 from node.util.cancellation import until_cancelled
 from node.util.text import Glob, format_wait
 from node.zone.name import Name, to_text
@@ -110,6 +110,7 @@ def _read_question(request: Request) -> tuple[Name, int]:
 
 PATTERNS_MAX = 20
 PATTERNS_CHARACTERS_MAX = 1_000
+_CURSOR = {"type": "string", "pattern": "^[0-9]{1,18}(\\.[0-9]{1,18})?$"}
 
 
 @Route(
@@ -129,9 +130,10 @@ PATTERNS_CHARACTERS_MAX = 1_000
         LIMIT,
         Parameter(
             "after",
-            {"type": "string", "pattern": "^[0-9]{1,18}(\\.[0-9]{1,18})?$"},
+            _CURSOR,
             "a log index, or the value of `next` from the previous page",
         ),
+        Parameter("before", _CURSOR, "the value of `previous`, for the events before that page"),
     ),
     accepts_zone_scopes=True,
 )
@@ -144,20 +146,36 @@ def list_events(context: ApiContext, request: Request) -> Reply:
     def is_wanted(event: Event) -> bool:
         return event_matches(event, patterns) and (service is None or event.data.get("service") == service)
 
-    if "text/event-stream" in request.headers.get("accept", ""):
+    is_stream = "text/event-stream" in request.headers.get("accept", "")
+    if "before" in request.query and (is_stream or "after" in request.query):
+        raise Problem("bad_request", "before cannot be combined with after, or with a stream")
+    if is_stream:
         # A browser that reconnects sends the same URL again, so the header has priority over ``after``.
         last = request.headers.get("last-event-id") or request.query.get("after")
         index, number = _read_cursor(last) if last else (state.index, None)
         may_read, zones = partial(may_still_read, context, request), request.identity.readable_zones
         return EventStream(index, number, may_read, context.state, is_wanted, request.holder, zones)
-    return _page(state, request.query.get("after"), is_wanted, limit)
+    if "after" in request.query:
+        return _page_after(state, request.query["after"], is_wanted, limit)
+    return _newest_page(state, request.query.get("before"), is_wanted, limit)
 
 
-def _page(state: State, after: str | None, is_wanted: Callable[[Event], bool], limit: int) -> Response:
-    if after is None:
-        matching = filter(is_wanted, until_cancelled(iter_kept_events(state)))
-        newest = [event_row(event) for event in islice(matching, limit)]
-        return json_response(EventPage(items=newest[::-1], next=None), state.index)
+def _newest_page(state: State, before: str | None, is_wanted: Callable[[Event], bool], limit: int) -> Response:
+    kept = until_cancelled(iter_kept_events(state))
+    if before is not None:
+        index, number = _read_cursor(before)
+        kept = (event for event in kept if (event.index, event.number) < (index, number or 0))
+    events = list(islice(filter(is_wanted, kept), limit + 1))
+
+    page = EventPage(items=[event_row(event) for event in reversed(events[:limit])], next=None)
+    if len(events) > limit:
+        page.previous = f"{page.items[0].index}.{page.items[0].number}"
+    if has_gap(state, 0):
+        page.complete_since = format_time(state.whole.events[oldest_event_number(state.whole)].at_ms)
+    return json_response(page, state.index)
+
+
+def _page_after(state: State, after: str, is_wanted: Callable[[Event], bool], limit: int) -> Response:
     index, number = _read_cursor(after)
     following = filter(is_wanted, until_cancelled(iter_events_after(state, index, number)))
     events = list(islice(following, limit + 1))

@@ -13,7 +13,7 @@ from node.cli.main import Command
 from node.cli.options import LogIndex, Seconds, allow_empty_option, complete_zones
 from node.cli.output import Json
 from node.cli.session import Session
-from node.cli.writes import CHANGES_SHOWN_MAX, change_line, show_answers, show_changes, write_options
+from node.cli.writes import change_line, show_answers, show_changes, write_options
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ def _undo(session: Session, index: int) -> int:
     plan = _decode_plan(session.client.get(path))
     left = [change_line(change).strip() for change in plan.changes if change.change == "left"]
     if left and len(left) == len(plan.changes):
-        raise Failure(f"change {index} cannot be undone", ExitCode.CONFLICT, facts=left[:CHANGES_SHOWN_MAX])
+        raise Failure(f"change {index} cannot be undone", ExitCode.CONFLICT, facts=left)
     return _make_changes(session, plan, path, {})
 
 

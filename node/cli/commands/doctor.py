@@ -355,7 +355,11 @@ def _check_server(name: str, server: str, serials: dict[str, dict[str, int | Non
 
 def check_zones(session: Session, status: ClusterStatus) -> Iterator[CheckResult]:
     """Check the records and the delegation of the zones."""
-    for zone in _served_zones(status)[:ZONES_MAX]:
+    zones = _served_zones(status)
+    if len(zones) > ZONES_MAX:
+        text = f"only the first {ZONES_MAX} of {len(zones):,} zones were queried and checked"
+        yield CheckResult("other zones", "skipped", text, "qdns zone check ZONE")
+    for zone in zones[:ZONES_MAX]:
         try:
             checked = session.client.read(ZoneCheck, f"/v1/zones/{segment(zone)}/check")
         except Failure as failure:
@@ -370,6 +374,8 @@ def _zone_errors(zone: str, checked: ZoneCheck) -> Iterator[CheckResult]:
     for finding in items[:3]:
         text = f"{finding.name} {finding.type or ''}".rstrip() + f": {finding.text}"
         yield CheckResult(f"zone {zone}", "warning", text, f"qdns zone check {zone}")
+    if len(items) > 3:
+        yield CheckResult(f"zone {zone}", "warning", f"and {len(items) - 3} more", f"qdns zone check {zone}")
     if not items:
         yield CheckResult(f"zone {zone}", "ok", "no errors")
 

@@ -1,8 +1,11 @@
 """The command ``qdns event``."""
 
+import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from datetime import datetime
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import click
@@ -85,28 +88,50 @@ def event() -> None:
 @click.option("--since", metavar="TIME", help="Start time: 10m, 2h or 2026-11-22T14:00:00Z.")
 @_KIND
 @_SERVICE
-@click.option(
-    "-n", "--limit", type=click.IntRange(0, LIMIT_MAX), default=LIMIT, help="Maximum number of events (50)."
-)
+@click.option("-n", "--limit", type=click.IntRange(0), help="Maximum number of events (50; with --since, all).")
 @client_options
 def list_events(
-    session: Session, follow: bool, since: str | None, kind: str | None, service: str | None, limit: int
+    session: Session, follow: bool, since: str | None, kind: str | None, service: str | None, limit: int | None
 ) -> None:
     """List recent events.
 
     The table has the votes of single nodes only with -v, or with --kind.
     """
-    matches = _filter(
-        since, service, with_votes=bool(kind) or session.settings.verbose or not session.out.is_for_people
-    )
+    earliest = _read_time(since, "qdns event list --since 10m")
+    with_votes = bool(kind) or session.settings.verbose or not session.out.is_for_people
+    matches = _filter(earliest, service, with_votes=with_votes)
+    if limit is None:
+        limit = sys.maxsize if since else LIMIT
+
     # --follow continues after the last event of this response, so it needs those of other services, too.
     params = _params(limit=LIMIT_MAX, kind=kind, service=None if follow else service)
     answer = session.client.request("GET", "/v1/events", params=params)
-    events = decode(EventPage, answer.value).items
-    matching = [row for row in events if matches(row)]
-    _write(session, matching[max(0, len(matching) - limit) :], line_by_line=follow)
+    newest = decode(EventPage, answer.value)
+    matching = filter(matches, _iter_backwards(session, newest, params, earliest))
+    _write(session, list(islice(matching, limit))[::-1], line_by_line=follow)
+
+    if earliest and newest.complete_since and earliest < times.parse(newest.complete_since):
+        write_stderr(f"note: some events before {clock(newest.complete_since)} are no longer kept")
     if follow:
-        _follow(session, _last_position(events) or str(answer.index), answer.index, kind, matches)
+        _follow(session, _last_position(newest.items) or str(answer.index), answer.index, kind, matches)
+    elif next(matching, None) is not None:
+        write_stderr("note: there are earlier events; raise --limit, or use --since without it")
+
+
+def _iter_backwards(
+    session: Session, page: EventPage, params: dict[str, str], earliest: datetime | None
+) -> Iterator[EventRow]:
+    """Yield the events of a page and of those before it, newest first."""
+    while True:
+        yield from reversed(page.items)
+        # One old time proves nothing, as the clock of a node may have been wrong.
+        if not page.previous or not any(_is_since(row, earliest) for row in page.items):
+            return
+        page = session.client.read(EventPage, "/v1/events", **params, before=page.previous)
+
+
+def _is_since(row: EventRow, earliest: datetime | None) -> bool:
+    return earliest is None or (row.at is not None and times.parse(row.at) >= earliest)
 
 
 @event.command("follow", example="qdns event follow --service www.example.org")
@@ -147,7 +172,7 @@ _AUDIT_LINES_MAX = 10
     "-n",
     "--limit",
     type=click.IntRange(1),
-    help=f"Maximum number of changes ({AUDIT_LIMIT}).",
+    help=f"Maximum number of changes ({AUDIT_LIMIT}; with --since, all).",
 )
 @click.option("--all", "is_all", is_flag=True, help="All changes, for an export.")
 @client_options
@@ -165,12 +190,14 @@ def list_audit(
     """
     if is_all and limit is not None:
         raise usage("--all cannot be combined with --limit", "use only one of them")
-    limit = limit or AUDIT_LIMIT
+    if limit is None:
+        limit = sys.maxsize if is_all or since else AUDIT_LIMIT
     params = _params(**filters, since=_audit_time(since), until=_audit_time(until))
+
     entries: list[AuditEntryRow] = []
     after: str | None = None
-    while is_all or len(entries) < limit:
-        count = LIMIT_MAX if is_all else min(limit - len(entries), LIMIT_MAX)
+    while len(entries) < limit:
+        count = min(limit - len(entries), LIMIT_MAX)
         page = session.client.read(Page, "/v1/audit", **params, limit=count, **_params(after=after))
         entries += decode(list[AuditEntryRow], page.items)
         for note in page.notes:
@@ -178,8 +205,13 @@ def list_audit(
         after = page.next
         if after is None:
             break
-    entries.reverse()  # the API lists the newest first
-    out = session.out
+
+    _write_audit(session.out, entries[::-1])  # the API lists the newest first
+    if after is not None:
+        write_stderr("note: there are earlier changes; raise --limit, or use --all")
+
+
+def _write_audit(out: Printer, entries: list[AuditEntryRow]) -> None:
     if not out.is_for_people:
         out.rows(entries, _audit_columns(), lambda row: str(row.index))
         return
@@ -194,10 +226,15 @@ def list_audit(
 
 
 def _audit_time(text: str | None) -> str | None:
+    moment = _read_time(text, "qdns event audit --since 2h")
+    return moment.isoformat() if moment else None
+
+
+def _read_time(text: str | None, example: str) -> datetime | None:
     try:
-        return times.since(text).isoformat() if text else None
+        return times.since(text) if text else None
     except ValueError as error:
-        raise usage(str(error), "qdns event audit --since 2h") from None
+        raise usage(str(error), example) from None
 
 
 def _audit_lines(entry: AuditEntryRow) -> list[str]:
@@ -221,15 +258,11 @@ def _params(**params: str | int | None) -> dict[str, str]:
     return {key: str(value) for key, value in params.items() if value is not None}
 
 
-def _filter(since: str | None, service: str | None, *, with_votes: bool) -> Callable[[EventRow], bool]:
-    """Return a function that selects events. Raises ``Failure``."""
-    try:
-        earliest = times.since(since) if since else None
-    except ValueError as error:
-        raise usage(str(error), "qdns event list --since 10m") from None
+def _filter(earliest: datetime | None, service: str | None, *, with_votes: bool) -> Callable[[EventRow], bool]:
+    """Return a function that selects events."""
 
     def matches(row: EventRow) -> bool:
-        if earliest is not None and (not row.at or times.parse(row.at) < earliest):
+        if not _is_since(row, earliest):
             return False
         if not service_view.is_shown(row, with_votes=with_votes):
             return False

@@ -58,6 +58,8 @@ def list_secondaries(session: Session, name: str | None) -> None:
     warnings = list(dict.fromkeys(row.warning for row in rows if row.warning))
     for warning in warnings[:_WARNINGS_SHOWN_MAX]:
         write_stderr(f"warning: {warning}")
+    if len(warnings) > _WARNINGS_SHOWN_MAX:
+        write_stderr(f"and {len(warnings) - _WARNINGS_SHOWN_MAX} more warnings")
     if warnings:
         raise click.exceptions.Exit(ExitCode.DEGRADED)
 

@@ -69,6 +69,8 @@ def stats(
         session.out.rows(reply.items, (), lambda row: row.key)
     else:
         session.out.show(reply, lambda reply, out: _show_table(reply, out, by))
+    if len(reply.items) == limit and session.out.is_for_people:
+        write_stderr(f"note: these are the top {limit}; --limit shows more")
     _warn_of_missing(reply.missing)
     return ExitCode.DEGRADED if reply.missing else ExitCode.DONE
 

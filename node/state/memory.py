@@ -130,13 +130,14 @@ def _changes_bytes(find: Callable[[Name, int], RRset | None], changes: Sequence[
     added = [change.rrset for change in changes if isinstance(change, PutRRset | AddRdatas)]
     # Clients renew a lease by adding its record again, which takes no memory.
     kept = _records(find(*place) for place in {(rrset.name, rrset.type) for rrset in added} - freed)
+    kept |= {(name, type_, rdata, "") for name, type_, rdata, _ in kept}  # the present comment then stays
     new_bytes = rrsets_bytes(rrset for rrset in added if not _records([rrset]) <= kept)
     return new_bytes - rrsets_bytes(find(*place) for place in freed)
 
 
-def _records(rrsets: Iterable[RRset | None]) -> set[tuple[Name, int, bytes]]:
+def _records(rrsets: Iterable[RRset | None]) -> set[tuple[Name, int, bytes, str]]:
     return {
-        (rrset.name, rrset.type, rdata)
+        (rrset.name, rrset.type, rdata, rrset.comment_of(rdata))
         for rrset in filter(None, rrsets)
         for rdata in rrset.rdatas + rrset.disabled_rdatas
     }

@@ -417,6 +417,10 @@ def measure_rrsets(rrsets: list[RRset]) -> tuple[int, int]:
         if rrset.comments or rrset.disabled_rdatas or rrset.written:
             size += unserved_bytes(rrset)
             records += len(rrset.disabled_rdatas)
+            # A common comment is stored once, but one record without it gives each of the others a copy.
+            if isinstance(rrset.comments, str):
+                copies = max(0, len(rrset.rdatas) + len(rrset.disabled_rdatas) - 1)
+                size += copies * len(rrset.comments.encode())
         if rrset.type in _REFERRING_TYPES:
             size += REFERENCE_BYTES
         if rrset.type not in GENERATED_TYPES:

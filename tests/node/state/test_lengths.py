@@ -20,6 +20,7 @@ from node.state import snapshot
 from node.state.all_kinds import KINDS
 from node.state.changes import plan
 from node.state.machine import apply
+from node.state.memory import added_bytes, zone_bytes
 from node.state.model.class_types import DeleteClassMap
 from node.state.model.command import (
     BatchCommand,
@@ -230,3 +231,18 @@ def test_stored_long_comment_stops_nothing(cluster: Cluster) -> None:
 
     restore = ZoneRestore(State(), ZoneBackup(ZONE, 0, tuple(zone.iter_rrsets())), KEYRING, 0, 1)
     assert restore.problems == ["a long comment at new.example.org is shortened"]
+
+
+def test_common_comment_counts_before_it_is_copied(cluster: Cluster) -> None:
+    plain = rrset("new", "A", *(f"192.0.2.{number}" for number in range(200)))
+    accept(cluster, ChangeZone(ZONE, (PutRRset(plain),)))
+    commenting = ChangeZone(ZONE, (AddRdatas(replace(plain, comments="x" * 255)),))
+    assert added_bytes(cluster.state, commenting) > 200 * 255
+
+    accept(cluster, commenting)
+    assert added_bytes(cluster.state, commenting) == 0
+    assert added_bytes(cluster.state, ChangeZone(ZONE, (AddRdatas(plain),))) == 0
+
+    before = zone_bytes(cluster.state.zones[ZONE])
+    accept(cluster, ChangeZone(ZONE, (AddRdatas(rrset("new", "A", "198.51.100.1")),)))
+    assert zone_bytes(cluster.state.zones[ZONE]) < 1.5 * before

@@ -127,8 +127,9 @@ RENEWAL_HISTORY_RRSETS = 100
 _RENEWED_TYPES = GENERATED_TYPES | {SOA}
 _HISTORY_BYTES_PER_RRSET = 2_000
 _RRSET_OBJECT_BYTES = 250
-_RECORD_OBJECT_BYTES = 50
-"""The memory that Python needs for an RRset and for a record, besides their names and data."""
+_RECORD_OBJECT_BYTES = 55
+_TEXT_OBJECT_BYTES = 180
+"""The memory that Python needs for an RRset, a record and a comment or other text, besides their names and data."""
 REFERENCE_BYTES = 256
 """Bytes that are counted for an RRset whose answers repeat the records of other names, as that of a CNAME does."""
 _REFERRING_TYPES = frozenset({CNAME, NS, MX, SRV})
@@ -529,7 +530,17 @@ def measure_delta(delta: Delta) -> tuple[int, int]:
         if rrset.comments or rrset.disabled_rdatas or rrset.written:
             length += unserved_bytes(rrset)
             objects += _RECORD_OBJECT_BYTES * len(rrset.disabled_rdatas)
-    return max(len(rrsets), length // _HISTORY_BYTES_PER_RRSET), length + objects
+            objects += _TEXT_OBJECT_BYTES * _count_texts(rrset)
+
+    memory = length + objects
+    return max(len(rrsets), memory // _HISTORY_BYTES_PER_RRSET), memory
+
+
+def _count_texts(rrset: RRset) -> int:
+    count = 0 if isinstance(rrset.comments, str) else len(rrset.comments)
+    if rrset.written is not None:
+        count += len(rrset.written.texts) + len(rrset.written.comments)
+    return count
 
 
 def _sum_hashes(rrsets: Iterable[RRset]) -> int:

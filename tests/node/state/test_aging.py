@@ -40,6 +40,7 @@ from node.state.model.command_types import (
 )
 from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
+from node.zone.rrset import with_comments
 from node.zone.zone import RENEWAL_HISTORY_RRSETS
 from tests.node.state.conftest import WWW, ZONE, rrset
 from tests.node.state.examples import HISTORY, KEYRING
@@ -172,6 +173,18 @@ def test_estimate_covers_a_zone_after_a_restart(is_signed: bool, addresses: int)
     loaded = snapshot.load(pieces).zones[ZONE]
     assert zone_bytes(loaded) == zone_bytes(cluster.zone)
     assert 1 < zone_bytes(loaded) / memory_of(tuple(loaded.history)) < 1.6
+
+
+@pytest.mark.parametrize("comment", ["", "ab"])
+def test_history_of_many_short_records_is_limited(monkeypatch: pytest.MonkeyPatch, comment: str) -> None:
+    monkeypatch.setattr("node.zone.zone.HISTORY_RRSETS_MAX", 100)
+    cluster = Cluster()
+    records = rrset("host", "A", *(f"192.0.2.{number}" for number in range(250)))
+    records = with_comments(records, dict.fromkeys(records.rdatas[1:], comment))
+    for ttl in range(25):
+        accept(cluster, ChangeZone(ZONE, (PutRRset(replace(records, ttl=ttl)),)))
+
+    assert memory_of(tuple(cluster.zone.history)) < cluster.zone.history_bytes < 100 * 2_500
 
 
 def memory_of(value: object) -> int:

@@ -61,7 +61,7 @@ def stage(draft: Draft, command: StageImport) -> Result:
     if error:
         return error
     # The copy needs no history: the commit starts a new one.
-    zone = with_serial(zone, zone.serial, ())
+    zone = msgspec.structs.replace(with_serial(zone, zone.serial, ()), forgotten_index=0)
     draft.put_import(command.id, StagedImport(zone, begun.base_serial, begun.parts + 1, draft.index))
     return draft.accepted(begun.base_serial)
 

@@ -16,6 +16,7 @@ from node.state.model.command import (
     CastVotes,
     ChangeZone,
     Command,
+    CommitImport,
     Entry,
     ExpireFormerRecords,
     ExpireLeases,
@@ -23,6 +24,7 @@ from node.state.model.command import (
     LeasePeriod,
     ReportAddresses,
     RequestId,
+    StageImport,
 )
 from node.state.model.command_types import (
     AddRdatas,
@@ -185,6 +187,14 @@ def test_history_of_many_short_records_is_limited(monkeypatch: pytest.MonkeyPatc
         accept(cluster, ChangeZone(ZONE, (PutRRset(replace(records, ttl=ttl)),)))
 
     assert memory_of(tuple(cluster.zone.history)) < cluster.zone.history_bytes < 100 * 2_500
+
+
+def test_staged_copy_is_the_same_after_a_restart() -> None:
+    cluster = Cluster()
+    accept(cluster, StageImport("first", ZONE, 0, many(1)))
+    accept(cluster, CommitImport(ZONE, "first", 1))
+    accept(cluster, StageImport("second", ZONE, 0, many(2)))
+    assert snapshot.load(snapshot.dump(cluster.state)).imports == cluster.state.imports
 
 
 def memory_of(value: object) -> int:

@@ -25,7 +25,7 @@ from node.api.v1.rrsets import lease_left_s
 from node.compat.etcd import keys
 from node.compat.etcd.keys import EtcdProblem, Form
 from node.state.apply.signing import find_own_rrset, own_rrsets
-from node.state.state import State, iter_events_after
+from node.state.state import State, has_gap, iter_events_after
 from node.util.cancellation import until_cancelled
 from node.zone.files.helix import EtcdKey, key_text, write_records
 from node.zone.lease import SUBTREE, LeaseKey
@@ -269,8 +269,14 @@ def find_change(state: State, key: EtcdKey, searched_index: int, *, recursive: b
         if event.kind == "zone.deleted" and _can_have(from_text(event.subject), key, recursive):
             raise EtcdProblem(keys.CLEARED, f"the zone {event.subject} was deleted; read the key again")
 
+    zones = sorted(name for name in state.zones if _can_have(name, key, recursive))
+    if not zones and has_gap(state, searched_index):  # the event of a deletion may be forgotten
+        raise EtcdProblem(
+            keys.CLEARED, f"the events do not reach back to {searched_index + 1}; read the key again"
+        )
+
     earliest: tuple[int, Change] | None = None
-    for name in sorted(name for name in state.zones if _can_have(name, key, recursive)):
+    for name in zones:
         change = _in_zone(state.zones[name], key, searched_index, recursive)
         if change is not None and (earliest is None or change[0] < earliest[0]):
             earliest = change

@@ -473,3 +473,19 @@ def test_members(api: Api) -> None:
     assert (leader, leader) == ("ns1", api.get("/v2/members/leader").json()["id"])
     api.cluster.replica = replace(api.cluster.replica, leader=None)
     assert (503, 301) == error(api.get("/v2/members/leader"))
+
+
+def test_watch_of_a_zone_that_was_deleted_long_ago(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    api = Api(cluster, dev=True)
+    monkeypatch.setattr("node.compat.etcd.reads.WATCH_S", 0)
+    monkeypatch.setattr("node.state.draft.EVENTS_MAX", 10)
+    api.cluster.do(BatchCommand((*map(DeleteService, api.cluster.state.services), DeleteZone(ZONE))))
+    index = api.cluster.state.index
+    for number in range(12):
+        set_(api, "/net/other/foo/A", f"192.0.2.{number}")
+
+    assert api.get(f"{KEYS}/net/other/foo/A?wait=true&waitIndex={index}").json()["node"]["value"] == "192.0.2.0"
+    assert api.get(f"{FOO}?wait=true").status_code == 200
+    assert error(api.get(f"{FOO}?wait=true&waitIndex={index}")) == (400, 401)

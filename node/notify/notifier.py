@@ -15,8 +15,9 @@ import structlog
 from node.notify.chat import send_chat
 from node.notify.grouping import group_events
 from node.notify.mail import send_mail
+from node.notify.muting import MutedEvents
 from node.notify.program import run_script
-from node.notify.schedule import MaintenanceHistory, NotificationStep, ReceiverSchedule, next_step
+from node.notify.schedule import NotificationStep, ReceiverSchedule, next_step
 from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Webhook
 from node.notify.webhook import send_webhook
 from node.state.apply.notification_progress import ReceiverStatus
@@ -76,7 +77,7 @@ class Notifier:
         self._settings = settings
         self._send = send
         self._wall_ms = wall_ms
-        self._maintenances = MaintenanceHistory()
+        self._muted = MutedEvents()
         self._wakes: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._running = False
@@ -181,7 +182,7 @@ class Notifier:
         """Return the next step, and the seconds to wait; 0 if it is due."""
         state, now, wall_ms = self._state(), asyncio.get_running_loop().time(), self._wall_ms()
         step = next_step(
-            schedule, state, self._node, self._reachable(), self._settings, self._maintenances, now, wall_ms
+            schedule, state, self._node, self._reachable(), self._settings, self._muted, now, wall_ms
         )
         return step, _POLL_S if step.action == "none" else min(max(step.at - now, 0.0), _POLL_S)
 

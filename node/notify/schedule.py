@@ -1,78 +1,21 @@
 """Decides which events a receiver gets next, and which node sends them."""
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import Literal
 
-from node.notify.grouping import OUTAGE_EVENTS, message_size
+from node.notify.grouping import message_size
+from node.notify.muting import MutedEvents, MuteReason, first_number
 from node.notify.settings import NotifierSettings, Receiver, Subscription
 from node.state.notification import SEVERITIES, event_name, event_severity, local_event, matches
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, ReceiverProgress, State
-from node.zone.name import BadName, from_text
 
-_MUTED = (*OUTAGE_EVENTS, "vote.cast", "vote.withdrawn")
-"""Events that are not sent while their service is in maintenance."""
 _ABOUT_RECEIVERS = ("notification.failed", "notification.abandoned")
 _SENT_AS_ALARMS = ("node.down", "node.up")
 """``node.notify.alarms`` sends these events itself."""
-
-
-class MaintenanceHistory:
-    """Maintenance periods by service, derived from the events; each event is read once."""
-
-    def __init__(self) -> None:
-        self._next = 0
-        self._changes: dict[str, list[tuple[int, bool]]] = {}
-        """By service: the numbers of the events that began (True) or ended (False) a maintenance."""
-
-    def covers(self, state: State, service: str, number: int) -> bool:
-        """Return whether the service was in maintenance at the event with this number."""
-        self._read_events(state)
-        changes = self._changes.get(service, [])
-        position = bisect_right(changes, (number, True))
-        if position:
-            return changes[position - 1][1]
-        if changes:
-            return not changes[0][1]  # a period that ends there had begun before
-        return self._is_in_maintenance(state, service)
-
-    def _read_events(self, state: State) -> None:
-        first = first_number(state)
-        if self._next > state.events_next:  # the State was replaced by one with fewer events
-            self._next, self._changes = 0, {}
-        for number in range(max(self._next, first), state.events_next):
-            event = state.events.get(number)
-            if event is not None and event.kind in ("maintenance.started", "maintenance.ended"):
-                is_begun = event.kind == "maintenance.started"
-                self._changes.setdefault(event.subject, []).append((number, is_begun))
-        self._next = state.events_next
-        self._forget(first)
-
-    def _forget(self, first: int) -> None:
-        """Remove changes older than all events, except the one that still applies."""
-        for service, changes in list(self._changes.items()):
-            while len(changes) > 1 and changes[1][0] < first:
-                del changes[0]
-            if changes[0][0] < first and not changes[0][1]:
-                del changes[0]
-            if not changes:
-                del self._changes[service]
-
-    @staticmethod
-    def _is_in_maintenance(state: State, service: str) -> bool:
-        try:
-            service_state = state.services.get(from_text(service))
-        except BadName:
-            return False
-        return service_state is not None and service_state.is_in_maintenance
-
-
-def first_number(state: State) -> int:
-    """Return the number of the oldest event that the State still has."""
-    return max(0, state.events_next - len(state.events))
 
 
 def is_subscribed(subscription: Subscription, event: Event) -> bool:
@@ -85,18 +28,16 @@ def is_subscribed(subscription: Subscription, event: Event) -> bool:
 
 
 def matching_events(
-    state: State, receiver: Receiver, since: int, maintenances: MaintenanceHistory
+    state: State, receiver: Receiver, since: int, muted: MutedEvents
 ) -> Iterator[tuple[int, Event]]:
     """Yield the events for the receiver, with their numbers, from number ``since`` on."""
     for number in range(max(since, first_number(state)), state.events_next):
         event = state.events.get(number)
-        if event is not None and _is_wanted(state, receiver, number, event, maintenances):
+        if event is not None and _is_wanted(state, receiver, number, event, muted):
             yield number, event
 
 
-def _is_wanted(
-    state: State, receiver: Receiver, number: int, event: Event, maintenances: MaintenanceHistory
-) -> bool:
+def _is_wanted(state: State, receiver: Receiver, number: int, event: Event, muted: MutedEvents) -> bool:
     if event.kind in _ABOUT_RECEIVERS and event.data.get("receiver") == receiver.name:
         return False  # a receiver gets no events about itself
     if event.kind == "node.votes_cleared" and receiver.is_for_people and _gets_node_alarms(receiver):
@@ -104,7 +45,7 @@ def _is_wanted(
     return (
         event.kind not in _SENT_AS_ALARMS
         and is_subscribed(receiver.subscription, event)
-        and not _is_muted(state, event, number, maintenances)
+        and not _is_muted(receiver, muted.find_reason(state, number))
     )
 
 
@@ -112,9 +53,10 @@ def _gets_node_alarms(receiver: Receiver) -> bool:
     return all(matches(receiver.subscription.events, name) for name in ("node.down", "problem.started"))
 
 
-def _is_muted(state: State, event: Event, number: int, maintenances: MaintenanceHistory) -> bool:
-    service = event.data.get("service")
-    return service is not None and event_name(event) in _MUTED and maintenances.covers(state, service, number)
+def _is_muted(receiver: Receiver, reason: MuteReason | None) -> bool:
+    if reason == "service_down":
+        return receiver.is_for_people and matches(receiver.subscription.events, "service.down")
+    return reason is not None
 
 
 _UNKNOWN = ReceiverProgress(0, 0)
@@ -153,7 +95,7 @@ def next_step(
     node: str,
     reachable: Collection[str],
     settings: NotifierSettings,
-    maintenances: MaintenanceHistory,
+    muted: MutedEvents,
     now: float,
     wall_ms: int,
 ) -> NotificationStep:
@@ -168,7 +110,7 @@ def next_step(
         return NotificationStep("begin", _due_since(schedule, (-1,), now) + waits_s)
     if schedule.unreported is not None:
         return NotificationStep("report", now)
-    events, goal = _due(schedule, state, progress, 1, maintenances)
+    events, goal = _due(schedule, state, progress, 1, muted)
     if goal <= progress.next:
         schedule.due = None
         return NotificationStep("none", now)
@@ -182,9 +124,9 @@ def next_step(
         happened = now - (wall_ms - events[0].at_ms) / 1000
         at += min(max(happened + settings.gather_s - since, 0.0), settings.gather_s)
         if at <= now:
-            events, goal = _due(schedule, state, progress, settings.batch_max, maintenances)
+            events, goal = _due(schedule, state, progress, settings.batch_max, muted)
             if (size := message_size(schedule.receiver, events)) < len(events):
-                events, goal = _due(schedule, state, progress, size, maintenances)
+                events, goal = _due(schedule, state, progress, size, muted)
     return NotificationStep("send", at, goal, events, progress)
 
 
@@ -219,18 +161,18 @@ def _due(
     state: State,
     progress: ReceiverProgress,
     limit: int,
-    maintenances: MaintenanceHistory,
+    muted: MutedEvents,
 ) -> tuple[tuple[Event, ...], int]:
     """Return up to ``limit`` events to send next, and the receiver's progress after them."""
     since = progress.next
     schedule.searched_until = min(max(schedule.searched_until, since), state.events_next)
     if since < first_number(state):
-        older, goal = _due_from_older(schedule, state, since, limit, maintenances)
+        older, goal = _due_from_older(schedule, state, since, limit, muted)
         if older:
             return older, goal
     events: list[Event] = []
     goal = schedule.searched_until
-    for number, event in matching_events(state, schedule.receiver, schedule.searched_until, maintenances):
+    for number, event in matching_events(state, schedule.receiver, schedule.searched_until, muted):
         events.append(event)
         goal = number + 1
         if len(events) == 1:
@@ -243,7 +185,7 @@ def _due(
 
 
 def _due_from_older(
-    schedule: ReceiverSchedule, state: State, since: int, limit: int, maintenances: MaintenanceHistory
+    schedule: ReceiverSchedule, state: State, since: int, limit: int, muted: MutedEvents
 ) -> tuple[tuple[Event, ...], int]:
     """Like ``_due``, for a receiver that is behind the newest events.
 
@@ -255,7 +197,7 @@ def _due_from_older(
         number
         for number in numbers
         if number >= schedule.searched_until
-        and _is_wanted(state, schedule.receiver, number, older[number], maintenances)
+        and _is_wanted(state, schedule.receiver, number, older[number], muted)
     )
     wanted = list(islice(matching, limit))
     events = tuple(older[number] for number in wanted)

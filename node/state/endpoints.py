@@ -124,6 +124,11 @@ def effective_overrides(stored: ServiceState) -> dict[str, Override]:
     return overrides
 
 
+def drained_keys(stored: ServiceState) -> set[str]:
+    """Return the rows that are drained, by themselves or through their host name."""
+    return {key for key, override in effective_overrides(stored).items() if override.kind == "drain"}
+
+
 def count_endpoints(stored: ServiceState) -> int:
     """Return the number of endpoints for limits and quotas. A host name counts as its addresses, but at least once."""
     if not stored.hosts:

@@ -25,6 +25,7 @@ from node.state.apply.host_addresses import with_address_rows, without_deleted_n
 from node.state.draft import Draft
 from node.state.endpoints import (
     current_selection,
+    drained_keys,
     effective_overrides,
     has_address_rows,
     is_checked_by_address,
@@ -501,7 +502,21 @@ def _report_verdict(
     draft: Draft, service: Service, key: str, before: str, after: str, grounds: Mapping[str, str]
 ) -> None:
     rule = write_rule(service.rule)
+    if after != "up" and key in drained_keys(draft.state.services[service.fqdn]):
+        grounds = {**grounds, "drained": "true"}  # receivers do not get this event
     endpoint_event(draft, "verdict.changed", service, key, before=before, after=after, rule=rule, **grounds)
+
+
+def report_undrained_failures(draft: Draft, before: ServiceState) -> None:
+    """Report the endpoints that are down at the end of their drain, which has kept failures from the receivers."""
+    after = draft.state.services[before.service.fqdn]
+    undrained = drained_keys(before) - drained_keys(after)
+    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(after)}
+    for key, state in after.endpoints:
+        if key in undrained and state.verdict == "down" and (key in voted or not state.host):
+            _report_verdict(
+                draft, after.service, key, "down", "down", {"cause": "undrained", "host": state.host}
+            )
 
 
 def verdict_without_votes(

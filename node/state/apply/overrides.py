@@ -15,13 +15,25 @@ from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.flap_damping import Hold
 from node.health.selection import WITHDRAWN
 from node.health.service import Maintenance, Override
-from node.state.apply.health_evaluation import endpoint_event, evaluate_service, store_service, without_holds
+from node.state.apply.health_evaluation import (
+    endpoint_event,
+    evaluate_service,
+    report_undrained_failures,
+    store_service,
+    without_holds,
+)
 from node.state.apply.hosts import addresses_problem, began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft
-from node.state.endpoints import effective_overrides, has_address_rows, is_uncheckable, iter_voted_endpoints
+from node.state.endpoints import (
+    drained_keys,
+    effective_overrides,
+    has_address_rows,
+    is_uncheckable,
+    iter_voted_endpoints,
+)
 from node.state.model.command_base import applies
 from node.state.model.command_types import (
     ApplySchedule,
@@ -337,7 +349,10 @@ def _end_maintenance(draft: Draft, service_state: ServiceState) -> None:
     if service_state.maintenance is None:
         return
     store_service(draft, msgspec.structs.replace(service_state, maintenance=None))
-    down = " ".join(address for address, state in service_state.endpoints if state.verdict == "down")
+    drained = drained_keys(service_state)
+    down = " ".join(
+        key for key, state in service_state.endpoints if state.verdict == "down" and key not in drained
+    )
     before = "started" if service_state.maintenance.active else "scheduled"
     _report_maintenance(
         draft, service_state.service.fqdn, "ended", service_state.maintenance, down=down, before=before
@@ -383,6 +398,7 @@ def _put_overrides(
     after = msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items())))
     store_service(draft, after if keeps_verdicts else _renew_undrained(draft, service_state, after))
     evaluate_service(draft, fqdn)
+    report_undrained_failures(draft, service_state)
 
 
 def _renew_undrained(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:

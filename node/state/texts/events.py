@@ -94,6 +94,7 @@ def verdict_evidence(values: Values) -> str:
     """Return why a verdict changed, such as ``2 of 3 nodes: HTTP 503``; empty if the values do not say it."""
     if "cause" in values:
         causes = {
+            "undrained": "its drain has ended",
             "no_check": "it has no check",
             "service_down": "all its endpoints are down",
             "addresses_up": "one of its addresses is up",

@@ -80,6 +80,8 @@ def _run(lab: Lab, folder: Path) -> None:
         nodes.start()
         nodes.wait_ready()
         wait_until(lambda: _row(nodes)["state"] != "new", "the receiver is known to the log")
+        # An endpoint that is up from the start sends nothing.
+        wait_until(lambda: nodes.api("GET", 1, "/v1/events?kind=service.down").json()["items"], "both are down")
         for web in webs.values():
             web.start()
         expected = {("endpoint.up", ONE), ("endpoint.up", TWO)}

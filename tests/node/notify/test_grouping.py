@@ -16,7 +16,7 @@ from tests.node.push.memory_target import NODES, Log, run_virtually, service, un
 CHAT = Receiver("team", Chat("ntfy://chat.example.net/dns"))
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 SERVICES = {"api": (A, B), "shop": (B, C), "www": (A, B, C)}
-ALL_DOWN = "every endpoint is down; too few endpoints are up: failed ones stay published"
+ALL_DOWN = "every endpoint is down"
 
 
 def cluster(receiver: Receiver) -> World:
@@ -116,7 +116,7 @@ def test_another_node_sends_the_whole_message() -> None:
         await until(lambda: bool(world.messages), "told", limit_s=world.settings.gather_s)
 
     run(world, scenario)
-    assert ([13], {second}) == (world.mails, {node for node, _ in world.accepted})
+    assert ([10], {second}) == (world.mails, {node for node, _ in world.accepted})
 
 
 def test_failed_message_is_sent_again() -> None:
@@ -129,7 +129,7 @@ def test_failed_message_is_sent_again() -> None:
         world.error = None
 
     run(world, scenario)
-    assert [13] == world.mails
+    assert [10] == world.mails
 
 
 @pytest.mark.parametrize("receiver", [CHAT, MAIL])

@@ -38,8 +38,8 @@ def test_only_assigned_node_notifies() -> None:
     world = World()
 
     async def scenario() -> None:
-        world.log.vote("192.0.2.1", up=True)
         world.log.vote("192.0.2.1", up=False)
+        world.log.vote("192.0.2.1", up=True)
         await until(lambda: len(world.accepted) == 2, "told")
         world.log.do(CastVotes("ns3", (HealthVote(WWW, "192.0.2.2", up=True),)))
         await asyncio.sleep(100)
@@ -54,10 +54,10 @@ def test_only_assigned_node_notifies() -> None:
 def test_no_notification_for_old_events() -> None:
     """Neither for a new receiver nor after a restart."""
     world = World()
-    world.log.vote("192.0.2.1", up=True)
+    world.log.vote("192.0.2.1", up=False)
 
     async def scenario() -> None:
-        world.log.vote("192.0.2.2", up=True)
+        world.log.vote("192.0.2.2", up=False)
         await until(lambda: len(world.accepted) == 1, "told")
 
     run_notifiers(world, scenario)
@@ -79,7 +79,7 @@ def test_next_node_after_failure(is_known: bool, min_s: float, max_s: float) -> 
     async def scenario() -> None:
         if not is_known:
             world.unreachable.discard(FIRST)
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         took.append(await until(lambda: bool(world.accepted), "told"))
 
     run_notifiers(world, scenario, *[each for each in NODES if each != FIRST])
@@ -92,7 +92,7 @@ def test_failed_notification_is_repeated_by_all_nodes() -> None:
     world.error = NotificationError("HTTP 503")
 
     async def scenario() -> None:
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(3600)
         world.error = None
         await until(lambda: bool(world.accepted), "told", limit_s=400)
@@ -113,7 +113,7 @@ def test_old_notifications_are_abandoned() -> None:
     world.error = NotificationError("HTTP 503")
 
     async def scenario() -> None:
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         for minute in range(125):
             world.wall_ms = 2_000 + minute * 60_000
             await asyncio.sleep(60)
@@ -129,10 +129,10 @@ def test_rejected_notification_does_not_block_others() -> None:
     world.error = NotificationError("HTTP 422", is_permanent=True)
 
     async def scenario() -> None:
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         await until(lambda: world.log.state.receivers["ops"].abandoned == 1, "given up")
         world.error = None
-        world.log.vote("192.0.2.2", up=True)
+        world.log.vote("192.0.2.2", up=False)
         await until(lambda: bool(world.accepted), "told")
 
     run_notifiers(world, scenario)
@@ -146,7 +146,7 @@ def test_node_without_quorum_does_not_notify() -> None:
     world.without_quorum = {FIRST}
 
     async def scenario() -> None:
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         await until(lambda: bool(world.accepted), "told", limit_s=60)
         await asyncio.sleep(60)
 
@@ -159,7 +159,7 @@ def test_lost_report_is_repeated_without_notification() -> None:
 
     async def scenario() -> None:
         world.without_log = set(NODES)
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         await until(lambda: bool(world.accepted), "told")
         await asyncio.sleep(10)
         world.without_log = set()
@@ -174,7 +174,7 @@ def test_notification_without_report_is_repeated_with_same_key() -> None:
 
     async def scenario() -> None:
         world.without_log = {FIRST}
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         await until(lambda: len(world.accepted) == 2, "told twice", limit_s=60)
 
     run_notifiers(world, scenario)
@@ -193,7 +193,7 @@ def test_no_notifications_during_maintenance() -> None:
         world.log.vote("192.0.2.1", up=True)
         world.log.vote("192.0.2.1", up=False)
         world.log.do(SetMaintenance(WWW, False))
-        world.log.vote("192.0.2.2", up=True)
+        world.log.vote("192.0.2.2", up=False)
         await until(lambda: len(world.accepted) == 3, "told")
         await asyncio.sleep(30)
 
@@ -212,7 +212,7 @@ def test_mail_has_several_events() -> None:
     async def scenario() -> None:
         world.error = NotificationError("no")
         for number in range(40):
-            world.log.vote(f"192.0.2.{number % 3 + 1}", up=number % 2 == 0)
+            world.log.vote(f"192.0.2.{number % 3 + 1}", up=number // 3 % 2 == 1)
         await asyncio.sleep(3)
         world.error = None
         await until(lambda: bool(world.mails), "told", limit_s=100)
@@ -272,7 +272,7 @@ def test_older_report_is_ignored() -> None:
     world = World()
     world.log.do(ReportNotification("ops", "ns1", "started"))
     start = world.log.state.receivers["ops"].next
-    world.log.vote("192.0.2.1", up=True)
+    world.log.vote("192.0.2.1", up=False)
     end = world.log.state.events_next
     world.log.do(ReportNotification("ops", "ns1", "delivered", end))
     for late in (
@@ -293,13 +293,13 @@ def test_reload_of_receivers() -> None:
         for notifier in world.notifiers.values():
             notifier.reload(NotifierSettings("prod", {"ops": HOOK, "mail": MAIL}))
         await until(lambda: "mail" in world.log.state.receivers, "begun")
-        world.log.vote("192.0.2.1", up=True)
         world.log.vote("192.0.2.1", up=False)
+        world.log.vote("192.0.2.1", up=True)
         await until(lambda: len(world.accepted) == 4, "both were told")
         for notifier in world.notifiers.values():
             notifier.reload(NotifierSettings("prod", {"ops": HOOK}))
         world.accepted.clear()
-        world.log.vote("192.0.2.1", up=True)
+        world.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(100)
         assert ["ops"] == [each.name for each in world.notifiers[FIRST].status()]
 

@@ -1,0 +1,77 @@
+"""Expected failures open no alert, and every alert gets its end."""
+
+import pytest
+
+from node.health.fail_open import FailOpen
+from node.notify.muting import MutedEvents
+from node.notify.schedule import matching_events
+from node.notify.settings import Receiver, Subscription
+from node.state.model.command import PutService
+from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
+from node.state.notification import event_name
+from tests.node.notify.world import HOOK, MAIL
+from tests.node.push.memory_target import WWW, Log, service
+
+A, B = "192.0.2.1", "192.0.2.2"
+COMMANDS = {
+    "drain": SetOverrides((EndpointKey(WWW, A),), "drain"),
+    "undrain": ClearOverrides((EndpointKey(WWW, A),)),
+    "freeze": SetMaintenance(WWW, True),
+    "thaw": SetMaintenance(WWW, False),
+    "remove": PutService(service(B)),
+}
+
+
+def sent_names(log: Log, receiver: Receiver, muted: MutedEvents, since: int = 0) -> list[str]:
+    return [event_name(event) for _, event in matching_events(log.state, receiver, since, muted)]
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("up", []),
+        ("up drain down up down up undrain up", []),
+        ("down drain up down up", ["endpoint.down", "endpoint.up"]),
+        ("down drain remove", ["endpoint.down", "endpoint.left"]),
+        ("up drain down remove", []),
+        ("up drain down drain undrain", ["endpoint.down"]),
+        ("up drain down undrain drain up down", ["endpoint.down", "endpoint.up"]),
+        ("down freeze up down up thaw", ["endpoint.down", "endpoint.up"]),
+        ("up freeze down thaw up", ["maintenance.ended", "endpoint.up"]),
+        ("up drain freeze down thaw up", []),
+    ],
+)
+def test_alerts_of_an_endpoint(steps: str, expected: list[str]) -> None:
+    log, muted = Log(PutService(service(A, B))), MutedEvents()
+    log.vote(B, up=True)
+
+    sent = []
+    for step in steps.split():
+        since = log.state.events_next
+        if step in COMMANDS:
+            log.do(COMMANDS[step])
+        else:
+            log.vote(A, up=step == "up")
+        sent += sent_names(log, HOOK, muted, since)
+
+    assert sent == expected
+    assert sent_names(log, HOOK, MutedEvents()) == expected, "a node that has just started decides the same"
+
+
+@pytest.mark.parametrize(
+    ("events", "threshold", "expected"),
+    [
+        ("service.*", 1, "down up"),
+        ("service.fail_open_*", 1, "fail_open_started fail_open_ended"),
+        ("service.*", 2, "fail_open_started down up fail_open_ended"),
+    ],
+)
+def test_people_hear_of_fail_open_only_if_it_is_news(events: str, threshold: int, expected: str) -> None:
+    log = Log(PutService(service(A, B, fail_open=FailOpen(threshold, "endpoints"))))
+    for is_up in (True, False, True):
+        log.vote(A, up=is_up)
+        log.vote(B, up=is_up)
+
+    sent = sent_names(log, Receiver("team", MAIL.channel, Subscription((events,))), MutedEvents())
+
+    assert [name.removeprefix("service.") for name in sent] == expected.split()

@@ -191,13 +191,13 @@ class ProblemMonitor:
         # Empty nodes send nothing, and another cluster has its own problems: this node must not wait for them.
         strangers = {*raft.survey.empty_voters, *raft.survey.other_clusters}
         answers = {name: answer for name, answer in answers.items() if name not in strangers}
-        peers = {name: answer.row.get("alarms") for name, answer in answers.items() if answer.row is not None}
+        rows = {name: answer.row for name, answer in answers.items() if answer.row is not None}
+        peers = {name: row.get("alarms") for name, row in rows.items()}
         # A node that is cut off from the log may still read in the status of another node that it is the leader.
-        leaders = {raft.leader}
-        for name, answer in answers.items():
-            if answer.row is not None and answer.row.get("role") == "leader":
-                leaders.add(name)
-        order = sorted([node, *peers], key=lambda name: (name not in leaders, name))
+        leaders = {raft.leader} | {name for name, row in rows.items() if row.get("role") == "leader"}
+        # Nodes with a quorum come first. So one that is about to step back does not report a lost quorum.
+        has_quorum = {name: row.get("quorum") for name, row in rows.items()} | {node: raft.has_quorum}
+        order = sorted([node, *peers], key=lambda name: (name not in leaders, not has_quorum[name], name))
         is_leader_silent = raft.has_quorum and raft.leader not in order
         reports_only_itself = is_replica or is_leader_silent or raft.halt is not None
         return ClusterView(

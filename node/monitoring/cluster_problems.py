@@ -115,7 +115,7 @@ def find_problems(
         *find_consistency_problems(nodes),
         *find_restore_problems(state),
         *find_replication_problems(nodes),
-        *find_quorum_problems(replica, own),
+        *(_rate_outdated_data(problem, context, replica) for problem in find_quorum_problems(replica, own)),
         *find_site_problems(state),
         *find_memory_problems(context.cluster.memory_use()),
         *member_problems,
@@ -146,6 +146,19 @@ def find_problems(
             [problem for problem in relayed if (problem.code, problem.subject) not in listed]
         )
     return sorted(problems, key=_rank)
+
+
+def _rate_outdated_data(problem: StatusProblem, context: NodeContext, replica: RaftStatus) -> StatusProblem:
+    """Make ``data_outdated`` a warning once this node has stepped back: it then does no more harm than a dead node.
+
+    While it is critical, it names the cause, because a pager gets no other message.
+    """
+    if problem.code != "data_outdated":
+        return problem
+    if context.dns.freshness.is_behind or replica.halt is None:
+        return replace(problem, severity="warning")
+    text = f"{replica.node} has halted and has only old data to answer from. {replica.halt.reason}"
+    return replace(problem, text=text)
 
 
 def _find_zone_problems(

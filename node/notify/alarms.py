@@ -221,14 +221,23 @@ class Alarms:
     def _should_raise(self, problem: SeenProblem, view: ClusterView) -> bool:
         if problem.code in _NOT_SENT or (view.reports_only_itself and problem.subject != self._node):
             return False
-        if problem.code == "node_unreachable" and not view.has_quorum:
-            return False  # this node may be the one that is cut off
+        if self._has_other_cause(problem, view):
+            return False
         alarm = self._alarms.get(problem.key)
         if alarm is None:
             return True
         if alarm.has_ended:  # a node that looked a moment later may have seen the end first
             return self._age(alarm) > _LAG_ROUNDS.get(problem.code, 0)
         return (alarm.severity, problem.severity) == ("warning", "critical")
+
+    def _has_other_cause(self, problem: SeenProblem, view: ClusterView) -> bool:
+        tracked = self._tracker.tracked
+        if problem.code == "node_unreachable":
+            # This node may be the one that is cut off. And after an outage, the nodes return one after the other.
+            return not view.has_quorum or ("no_quorum", "") in tracked
+        if problem.code == "no_quorum":
+            return ("answers_outdated", self._node) in tracked  # the leader raises that, and it is critical
+        return self._tracker.is_consequence(problem.key)
 
     def _raise(self, problem: SeenProblem, view: ClusterView) -> None:
         restored = self._restored.get(problem.key)
@@ -258,6 +267,8 @@ class Alarms:
             or tracker.is_starting
             or alarm.key in tracker.tracked
             or tracker.is_hidden(alarm.key)
+            # A node that has halted or stepped back reports that in place of its lack of a quorum.
+            or (alarm.code == "no_quorum" and not view.has_quorum)
         ):
             return False
         is_successor = view.rank == 0 and view.has_quorum and alarm.node not in view.peers

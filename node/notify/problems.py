@@ -16,6 +16,8 @@ logger = structlog.get_logger()
 ROUND_S = 5.0
 ROUNDS_TO_BEGIN = {"critical": 3, "warning": 5}
 """Rounds in which a problem must be seen before it begins. An election or the restart of a node is over sooner."""
+_ROUNDS_TO_BEGIN_BY_CODE = {"data_outdated": 5}
+"""A node that halts gives old answers for ten seconds before it steps back. That alone must wake nobody."""
 ROUNDS_TO_END = 3
 START_ROUNDS = 6
 """Rounds after the start of a process in which nothing begins or ends: nodes start one after the other."""
@@ -23,7 +25,18 @@ SUBJECTS_MAX = 10
 """Maximum number of problems with one code that are followed one by one."""
 OTHERS = "others"
 """The subject of the single problem that stands for all those beyond ``SUBJECTS_MAX``."""
-_STATUS_UNKNOWN = ("node_unreachable", "node_status_unknown")
+_HIDING = ("node_unreachable", "node_status_unknown", "node_halted")
+"""With one of these, the status of a node lacks the later ones, and may lack any other problem."""
+_OF_FULL_DISK = ("collector_replaced", "statistics_unsaved", "history_not_saved")
+_OF_STEPPING_BACK = ("data_outdated", "node_isolated", "node_lags", "replica_stale", "catch_up_stuck")
+_CONSEQUENCES = {
+    "disk_low": _OF_FULL_DISK,
+    "node_halted": ("disk_low", "log_blocked", "socket_missing", *_OF_FULL_DISK, *_OF_STEPPING_BACK),
+    "node_behind": _OF_STEPPING_BACK,
+}
+"""The warnings that a problem of a node causes on that node."""
+AFTERMATH_ROUNDS = 72
+"""Rounds by which a consequence may outlast its cause. The history of uptime is saved only every five minutes."""
 
 ProblemKey = tuple[str, str]
 """Code and subject."""
@@ -55,6 +68,8 @@ class TrackedProblem:
     """Consecutive rounds without it. A problem that comes and goes keeps its ``rounds_seen``, so it begins only once."""
     rounds_begun: int = 0
     """Rounds in which it was seen since it began, or became critical; 0 before it begins."""
+    explained_until: int = 0
+    """The last round in which it counts as the consequence of another problem."""
 
 
 class ProblemTracker:
@@ -74,6 +89,7 @@ class ProblemTracker:
         present = {problem.key: problem for problem in self._limit(_merge(problems))}
         for key, problem in present.items():
             self._note_seen(self.tracked.setdefault(key, TrackedProblem(problem)), problem)
+        self._mark_consequences(present)
         for key, tracked in list(self.tracked.items()):
             if key in present or not is_complete or (tracked.rounds_begun and self.is_hidden(key)):
                 continue
@@ -84,20 +100,31 @@ class ProblemTracker:
                     logger.info("problem.ended", code=key[0], subject=key[1], text=tracked.problem.text)
 
     def is_hidden(self, key: ProblemKey) -> bool:
-        """Return whether a problem concerns a node whose status is unknown, and so must not count as resolved."""
+        """Return whether a problem concerns a node whose status is incomplete, and so must not count as resolved."""
         code, subject = key
-        return code not in _STATUS_UNKNOWN and any(
-            (cause, subject) in self.tracked for cause in _STATUS_UNKNOWN
-        )
+        causes = _HIDING[: _HIDING.index(code)] if code in _HIDING else _HIDING
+        return any((cause, subject) in self.tracked for cause in causes)
+
+    def is_consequence(self, key: ProblemKey) -> bool:
+        """Return whether a tracked problem needs no alarm, because its cause has one. A critical one always needs it."""
+        tracked = self.tracked[key]
+        return tracked.problem.severity == "warning" and self._rounds <= tracked.explained_until
+
+    def _mark_consequences(self, causes: Iterable[ProblemKey]) -> None:
+        for cause, subject in causes:
+            for code in _CONSEQUENCES.get(cause, ()):
+                if consequence := self.tracked.get((code, subject)):
+                    consequence.explained_until = self._rounds + AFTERMATH_ROUNDS
 
     def _note_seen(self, tracked: TrackedProblem, problem: SeenProblem) -> None:
         if (tracked.problem.severity, problem.severity) == ("warning", "critical"):
             tracked.rounds_begun = 0
         tracked.problem, tracked.rounds_absent = problem, 0
         tracked.rounds_seen += 1
+        rounds_to_begin = _ROUNDS_TO_BEGIN_BY_CODE.get(problem.code, ROUNDS_TO_BEGIN[problem.severity])
         if tracked.rounds_begun:
             tracked.rounds_begun += 1
-        elif not self.is_starting and tracked.rounds_seen >= ROUNDS_TO_BEGIN[problem.severity]:
+        elif not self.is_starting and tracked.rounds_seen >= rounds_to_begin:
             tracked.rounds_begun = 1
             log = logger.error if problem.severity == "critical" else logger.warning
             log("problem.started", code=problem.code, subject=problem.subject, text=problem.text)

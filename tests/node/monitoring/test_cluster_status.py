@@ -14,6 +14,7 @@ from node.state.node_tags import NodeTags
 from node.state.state import ReceiverProgress
 from node.util.faults import Fault, faults
 from node.util.fields import to_data
+from raft.consensus.halt import Halt
 from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
 from tests.support.api.status import codes, decided, peers, read_status
 
@@ -359,3 +360,13 @@ def test_node_that_is_behind_does_not_report_a_lost_quorum(cluster: FakeCluster)
     cluster.replica = replace(cluster.replica, has_quorum=False, leader=None, role="follower")
     status = read_status(cluster.context(dns__freshness__is_behind=True), peers(cluster))
     assert ["data_outdated", "node_behind"] == [problem["code"] for problem in status["problems"]]
+
+
+@pytest.mark.parametrize(("is_behind", "health"), [(True, "degraded"), (False, "critical")])
+def test_halted_node_is_critical_until_it_steps_back(
+    cluster: FakeCluster, is_behind: bool, health: str
+) -> None:
+    cluster.replica = replace(cluster.replica, halt=Halt(1, "The disk is full."))
+    status = read_status(cluster.context(dns__freshness__is_behind=is_behind), peers(cluster))
+    assert status["health"] == health
+    assert is_behind or status["problems"][0]["text"].endswith("The disk is full.")

@@ -11,7 +11,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.notify.alarms import Alarms, ClusterView
-from node.notify.problems import START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
+from node.notify.problems import AFTERMATH_ROUNDS, START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
 from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
 from node.state.notification import Notification, NotificationError
 from node.util.faults import faults
@@ -19,6 +19,8 @@ from node.util.faults import faults
 HOOK = Webhook("https://hooks.example.net/")
 SLOW = SeenProblem("answers_slow", "ns2", "warning", "ns2 is slow")
 NO_QUORUM = SeenProblem("no_quorum", "", "critical", "no quorum")
+HALTED = SeenProblem("node_halted", "ns2", "warning", "ns2 has halted")
+UNSAVED = SeenProblem("statistics_unsaved", "ns2", "warning", "ns2: cannot save the query statistics")
 LONG = 30
 """Rounds in which every node has had its turn."""
 
@@ -357,3 +359,47 @@ def test_a_correction_that_the_nodes_see_one_after_the_other_is_one_end(code: st
     sent += nodes.run(14, problem, seen_by="ns2")  # its next check is due after a minute
     sent += nodes.run(LONG)
     assert 2 == len(sent), sent
+
+
+def test_consequence_is_sent_only_if_it_outlasts_its_cause() -> None:
+    nodes = Nodes()
+    assert nodes.run(LONG, HALTED, UNSAVED) == [("ns1", "problem.started", "node_halted ns2")]
+    assert nodes.run(AFTERMATH_ROUNDS, UNSAVED) == [("ns1", "problem.ended", "node_halted ns2")]
+    assert nodes.run(LONG, UNSAVED) == [("ns1", "problem.started", "statistics_unsaved ns2")]
+
+
+def test_hidden_problem_has_not_ended() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, UNSAVED, SLOW)
+    assert nodes.run(LONG, HALTED, UNSAVED) == [("ns1", "problem.started", "node_halted ns2")]
+    assert [event for _, event, _ in nodes.run(LONG)] == ["problem.ended"] * 3
+
+
+def test_old_answers_of_a_halted_node_are_sent_only_if_they_last() -> None:
+    nodes = Nodes()
+    outdated = SeenProblem("data_outdated", "ns2", "critical", "ns2 has only old data")
+    nodes.run(3, HALTED, outdated)
+    stepped_back = SeenProblem("data_outdated", "ns2", "warning", "ns2 has only old data")
+    assert nodes.run(LONG, HALTED, stepped_back) == [("ns1", "problem.started", "node_halted ns2")]
+    assert nodes.run(LONG, HALTED, outdated) == [("ns1", "problem.started", "data_outdated ns2")]
+
+
+def test_quorum_is_not_back_while_a_halt_hides_its_loss() -> None:
+    nodes = Nodes()
+    nodes.has_quorum = False
+    nodes.run(LONG, NO_QUORUM)
+    assert nodes.run(LONG, HALTED) == [("ns1", "problem.started", "node_halted ns2")]
+
+
+def test_node_that_returns_just_after_the_quorum_is_not_reported() -> None:
+    nodes = Nodes()
+    nodes.has_quorum = False
+    nodes.run(LONG, NO_QUORUM, down("ns4"))
+    nodes.has_quorum = True
+    assert nodes.run(2, down("ns4")) + nodes.run(LONG) == [("ns1", "quorum.restored", "cluster")]
+
+
+def test_node_whose_old_answers_the_leader_reports_adds_no_lost_quorum() -> None:
+    outdated = SeenProblem("answers_outdated", "ns3", "critical", "ns3 answers with old data")
+    sent = Nodes().run(LONG, NO_QUORUM, outdated, seen_by="ns3")
+    assert [subject for _, _, subject in sent] == ["answers_outdated ns3"]

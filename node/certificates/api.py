@@ -6,6 +6,7 @@ from collections.abc import Collection
 from node.certificates.files import BadCertificate, CertificateFiles, read_certificates
 from node.certificates.issuing import hosts_in
 from node.certificates.server import HTTP, Certificate
+from node.util.addresses import is_host_name
 from node.util.faults import Fault, faults
 
 
@@ -15,6 +16,14 @@ class ApiCertificate(Certificate):
     def __init__(self, files: CertificateFiles, purpose: str) -> None:
         super().__init__(files, alpn=HTTP, purpose=purpose)
         self.hosts = _read_hosts(files)
+        self.public: ApiCertificate | None = None
+        """The certificate that browsers get in place of this one."""
+
+    def find_public_host(self) -> str:
+        """Return a name for which clients get the public certificate, or an empty text."""
+        hosts = () if self.public is None else self.public.hosts
+        names = (host for host in hosts if "*" not in host and is_host_name(host))
+        return min((name for name in names if not _covers(self.hosts, name)), default="")
 
     def reload(self, files: CertificateFiles | None = None) -> bool:
         """Load the certificate and its hosts again; return False and keep the old ones if it is invalid."""
@@ -40,6 +49,7 @@ def choose_by_server_name(own: ApiCertificate, public: ApiCertificate) -> None:
         (public if is_public else own).present_to(connection)
 
     own.context.sni_callback = choose
+    own.public = public
 
 
 def report_unused(own: ApiCertificate, public: ApiCertificate) -> None:

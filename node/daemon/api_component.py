@@ -126,6 +126,7 @@ class ApiComponent:
             return
         try:
             self._certificate = ApiCertificate(self._own_files, "the API")
+            self._context.file.find_public_host = self._certificate.find_public_host
             if self._public_files is not None:
                 self._public = ApiCertificate(self._public_files, "the dashboard")
                 choose_by_server_name(self._certificate, self._public)

@@ -108,6 +108,7 @@ class ProblemMonitor:
         answers: Mapping[str, PeerAnswer] = {}
         if has_own_problem or not is_replica:
             answers = await self._peers.ask(PEER_PATH)
+        context.notifier.dashboards = self._find_dashboards(answers)
         is_complete = True
         try:
             find = partial(self._find, context.for_thread(has_pushes=False), answers)
@@ -134,6 +135,24 @@ class ProblemMonitor:
         await self._ask_replicas()
         shared = [*own_problems, *chain.from_iterable(self._of_replicas.values())]
         context.findings.replica_problems = shared[:SHARED_PROBLEMS_MAX]
+
+    def _find_dashboards(self, answers: Mapping[str, PeerAnswer]) -> dict[str, str]:
+        """Return the URLs of the working nodes, or else that of this node. Those with a public certificate come first.
+
+        All nodes use the same order, because a browser is logged in to only one of them.
+        """
+        context, raft = self._context, self._context.cluster.status()
+        public_urls = {
+            name: str(answer.row.get("public_url", ""))
+            for name, answer in answers.items()
+            if answer.row is not None and answer.row.get("state") == "ready" and answer.row.get("quorum")
+        }
+        if not public_urls or (raft.has_quorum and raft.halt is None):
+            public_urls[context.node] = context.public_url()
+
+        api_urls = context.directory.urls() | {context.node: context.api_url}
+        order = sorted(public_urls, key=lambda name: (not public_urls[name], name))
+        return {name: url for name in order if (url := public_urls[name] or api_urls.get(name))}
 
     def _replica_urls(self, names: Collection[str]) -> dict[str, str]:
         return {name: url for name, url in self._context.directory.urls().items() if name in names}

@@ -29,6 +29,8 @@ logger = structlog.get_logger()
 _COOKIE_FLAGS = "Path=/; HttpOnly; SameSite=Strict"
 OWN_PAGE = re.compile(r"/(?![/\\])[\x21-\x7e]{0,2000}")
 """Matches a path on this site. Two leading slashes are refused, because they would name another site."""
+_LINKED_PAGE = re.compile(r"/nodes|/activity\?at=[0-9]{1,20}|/services/[\w.%-]{1,1000}", re.ASCII)
+"""The pages of ``node.notify.links``. Any site can open them with the user's session, so they must change nothing."""
 TICKET_MS = 300_000
 _TICKET = b"login ticket"
 
@@ -72,6 +74,17 @@ def get_ca(context: ApiContext, _request: Request) -> Response:
 def open_login(_context: ApiContext, _request: Request) -> Response:
     """Send a typed or bookmarked address to Home, which shows the form if there is no session."""
     return RedirectResponse("/", 303)
+
+
+@Route("GET", "/open", None, documented=False)
+def open_linked_page(_context: ApiContext, request: Request) -> Response:
+    """Open the page that a notification links to.
+
+    A redirect would still belong to the site of the chat, and the browser would not send the session's cookie.
+    """
+    page = request.query.get("page", "")
+    target = page if _LINKED_PAGE.fullmatch(page) else "/"
+    return Response("Opening the dashboard.", media_type="text/plain", headers={"Refresh": f"0; url={target}"})
 
 
 @Route("POST", "/login", None, render_problem=render_problem_page, documented=False)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
+from urllib.parse import urlsplit
 
 from node.certificates.renewer import RenewalSettings
 from node.cluster.cluster import Cluster
@@ -70,6 +71,8 @@ class FileSettings:
     """Hash of the secret of the link that creates the first account, in lower case; empty without a link."""
     config: Config | None = field(default=None, repr=False)
     """The whole configuration, of which machines that join get a copy."""
+    find_public_host: Callable[[], str] = str
+    """Returns a name in the public certificate that is loaded now; empty without one."""
 
 
 @dataclass(slots=True)
@@ -140,6 +143,11 @@ class NodeContext:
     delegations: DelegationChecks = field(default_factory=DelegationChecks)
     requests: RequestCounts = field(default_factory=RequestCounts)
     replication_history: ReplicationHistory = field(default_factory=ReplicationHistory)
+
+    def public_url(self) -> str:
+        """Return the URL of this node by the name in its public certificate; empty without one."""
+        host = self.file.find_public_host()
+        return f"https://{host}:{urlsplit(self.api_url).port or 443}" if host else ""
 
     # The components make the next four lists from the whole State, so limited clients get empty ones.
 

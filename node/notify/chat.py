@@ -97,7 +97,7 @@ def _send(channel: Chat, notifications: Sequence[Notification]) -> str:
     if len(body) > _BODY_CHARACTERS_MAX:
         body = f"{body[:_BODY_CHARACTERS_MAX]} ...\nFor the rest, see qdns status and qdns event list."
     result = receiver.notify(
-        body=f"{body}\nCluster: {first.cluster}",
+        body=f"{body}\nCluster: {first.cluster}\n{first.link}".rstrip(),
         title=title,
         notify_type=_type(first),
         body_format="text",

@@ -75,9 +75,7 @@ def build_message(channel: Mail, notifications: Sequence[Notification]) -> Email
 
 
 def _paragraph(notification: Notification) -> str:
-    subject = (
-        "" if notification.others else f" {notification.event.subject}"
-    )  # the text of a group has them all
-    return one_line(
-        f"{notification.at}  {notification.name}{subject}: {notification.text}   [{notification.key}]"
-    )
+    # The text of a group has all subjects.
+    subject = "" if notification.others else f" {notification.event.subject}"
+    line = f"{notification.at}  {notification.name}{subject}: {notification.text}   [{notification.key}]"
+    return f"{one_line(line)}\n{notification.link}".rstrip()

@@ -8,12 +8,14 @@ Delivery is at least once: if a node fails before it reports a delivery, another
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 
 import structlog
 
 from node.notify.chat import send_chat
 from node.notify.grouping import group_events
+from node.notify.links import make_link
 from node.notify.mail import send_mail
 from node.notify.muting import MutedEvents
 from node.notify.program import run_script
@@ -81,6 +83,8 @@ class Notifier:
         self._wakes: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._running = False
+        self.dashboards: Mapping[str, str] = {}
+        """The URLs that messages may link to, by node, the best first. The problem monitor keeps them up to date."""
 
     @property
     def settings(self) -> NotifierSettings:
@@ -131,6 +135,17 @@ class Notifier:
             for name, receiver in receivers
         )
 
+    async def send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
+        """Add display names and links, and send one message. Raises ``NotificationError``."""
+        state, reachable = self._state(), {self._node, *self._reachable()}
+        completed = [
+            replace(
+                notification, state=state, link=make_link(self.dashboards, reachable, state, notification.event)
+            )
+            for notification in notifications
+        ]
+        return await self._send(receiver, completed, node)
+
     async def test(self, name: str, text: str) -> str | None:
         """Send a test notification from this node; return the reply, or None for an unknown receiver.
 
@@ -143,7 +158,7 @@ class Notifier:
         event = local_event(
             "notification.test", self._state().index, at_ms, name, f"{name}-{at_ms}", detail=text
         )
-        return await self._send(receiver, (Notification(self._settings.cluster, event),), self._node)
+        return await self.send(receiver, (Notification(self._settings.cluster, event),), self._node)
 
     async def _run_receiver(self, schedule: ReceiverSchedule, wake: asyncio.Event) -> None:
         while True:
@@ -196,7 +211,7 @@ class Notifier:
             return
         notifications = tuple(group_events(self._settings.cluster, step.events))
         try:
-            detail = await self._send(schedule.receiver, notifications, self._node)
+            detail = await self.send(schedule.receiver, notifications, self._node)
         except NotificationError as error:
             await self._handle_failure(schedule, step, error)
             return

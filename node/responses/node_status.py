@@ -145,6 +145,9 @@ class NodeStatus(Struct):
     alarms: Annotated[
         list[dict[str, Any]] | UnsetType, doc("the alarms that the node knows of; only with scope=monitor")
     ] = UNSET
+    public_url: Annotated[
+        str | UnsetType, doc("its URL by the name in its public certificate, if any; only with scope=monitor")
+    ] = UNSET
     delays: Annotated[
         list[tuple[int, int, int]] | UnsetType,
         doc(

@@ -55,6 +55,7 @@ class Watched:
         context = cluster.context(
             cluster__propose=propose, cluster__digest=self._refuse_digest, notifier__settings=SETTINGS, **fields
         )
+        self.context = context
         self.findings = context.findings
         self.monitor = ProblemMonitor(context, self._send)
         self.monitor._peers.ask = self.monitor._replicas.ask = self._ask  # type: ignore[method-assign,assignment]
@@ -200,3 +201,17 @@ def test_internal_error_ends_by_itself() -> None:
     assert 2 == len(own.present())
     now_s += INTERNAL_ERROR_S
     assert [TABLE] == own.present()
+
+
+def test_links_prefer_working_nodes_with_a_public_certificate(cluster: FakeCluster) -> None:
+    watched = Watched(cluster, api_url="https://192.0.2.1:7380")
+    watched.answers["ns2"].row.update(state="halted", public_url="https://two.example.net:7380")
+    watched.answers["ns3"].row.update(public_url="https://three.example.net:7380")
+    watched.run(1)
+    assert list(watched.context.notifier.dashboards.values()) == [
+        "https://three.example.net:7380",
+        "https://192.0.2.1:7380",
+    ]
+
+    watched.context.file.find_public_host = lambda: "one.example.net"
+    assert monitor_row(watched.context).public_url == "https://one.example.net:7380"

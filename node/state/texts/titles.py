@@ -1,0 +1,82 @@
+"""The titles of messages for people."""
+
+from collections.abc import Mapping, Sequence
+
+from node.state.apply.health_evaluation import format_some
+from node.state.endpoints import current_selection, drained_keys
+from node.state.state import Event, ServiceState, State
+from node.state.texts.events import event_text, with_subject
+from node.zone.name import from_text
+
+_OF_FULL_DISK = {
+    "node_halted": "{} has halted because its disk is full",
+    "data_outdated": "{} has only old data to answer from, because its disk is full",
+}
+"""The texts of these problems are so long that a phone would cut off their cause."""
+
+
+def write_title(events: Sequence[Event], state: State | None) -> str:
+    """Return one line about events with a common cause. Without a State, endpoints have no display names."""
+    first = events[0]
+    if first.kind in ("problem.started", "problem.ended") and "detail" in first.data:
+        return _describe_problem(first)
+
+    # A server is mentioned once, even if its services give it different names, or only one gives it a name.
+    services = [find_service(state, event) for event in events]
+    names: dict[str, str] = {}
+    for stored in filter(None, services):
+        names |= {endpoint.key: endpoint.name for endpoint in stored.service.endpoints if endpoint.name}
+
+    subjects, statements = set(), []
+    for event, service in zip(events, services, strict=True):
+        subject, statement = _subject_and_statement(event, service, names)
+        subjects.add(subject)
+        statements.append(statement)
+    return with_subject(format_some(sorted(subjects)), "; ".join(dict.fromkeys(statements)))
+
+
+def _describe_problem(event: Event) -> str:
+    """Return the beginning or end of a problem of the status, without the code that its subject begins with."""
+    code, _, subject = event.subject.partition(" ")
+    text = event.data["detail"]
+    if code in _OF_FULL_DISK and "No space left on device" in text:
+        text = _OF_FULL_DISK[code].format(subject)
+    elif subject not in text:
+        text = f"{subject}: {text}"
+    return f"Resolved: {text}" if event.kind == "problem.ended" else text
+
+
+def find_service(state: State | None, event: Event) -> ServiceState | None:
+    """Return the service that an event is about, if it still exists."""
+    return None if state is None else state.services.get(from_text(event.data.get("service", ".")))
+
+
+def _subject_and_statement(
+    event: Event, stored: ServiceState | None, names: Mapping[str, str]
+) -> tuple[str, str]:
+    text = event_text(event) or event.kind.replace(".", " ").replace("_", " ")
+    if event.kind == "quorum.lost":
+        return event.actor, text  # the text speaks of "this node"
+    if event.data.keys() >= {"service", "endpoint"}:
+        return event.data["service"].removesuffix("."), _describe_endpoint(event, stored, names, text)
+
+    # An outage also ends when its last endpoint is drained, and fail-open may outlast it.
+    if event.kind == "service.up" and stored is not None:
+        if not current_selection(stored).counted:
+            text = "no endpoint is in use any more"
+        elif stored.fail_open:
+            text += ", but failed ones stay published"
+    return event.subject.removesuffix("."), text
+
+
+def _describe_endpoint(event: Event, stored: ServiceState | None, names: Mapping[str, str], text: str) -> str:
+    address, verdict = event.data["endpoint"], event.data.get("after")
+    name = names.get(event.data.get("host", address))
+    label = f"{name} ({address})" if name else address
+    if event.kind != "verdict.changed":
+        return f"{label}: {text}"
+    if verdict == "up" and stored is not None and address in drained_keys(stored):
+        return f"{label} passes its check again, but stays drained"
+
+    cause = event.data.get("evidence")  # a recovery has none
+    return f"{label} is {verdict} ({cause})" if cause else f"{label} is {verdict}"

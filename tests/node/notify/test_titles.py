@@ -1,0 +1,71 @@
+"""Titles and links of messages for people."""
+
+import pytest
+from msgspec.structs import replace
+
+from node.health.fail_open import FailOpen
+from node.health.service import Endpoint
+from node.notify.links import make_link
+from node.notify.mail import build_message
+from node.state.model.command import PutService
+from node.state.model.command_types import EndpointKey, SetOverrides
+from node.state.notification import Notification, local_event
+from node.state.state import newest_events
+from tests.node.notify.world import MAIL
+from tests.node.push.memory_target import WWW, Log, service
+
+A, B = "192.0.2.1", "192.0.2.2"
+
+
+def latest(log: Log, kind: str) -> Notification:
+    event = next(event for event in newest_events(log.state) if event.kind == kind)
+    return Notification("prod", event, state=log.state)
+
+
+@pytest.mark.parametrize(
+    ("kind", "subject", "detail", "title"),
+    [
+        ("problem.started", "disk_low ns3", "ns3: its disk is small", "ns3: its disk is small"),
+        ("problem.ended", "node_halted ns3", "ns3 has halted", "Resolved: ns3 has halted"),
+        ("problem.started", "push_failing knot", "it refuses updates", "knot: it refuses updates"),
+        ("problem.started", "memory_low", "memory is low", "memory is low"),
+    ],
+)
+def test_title_of_a_problem_has_no_code(kind: str, subject: str, detail: str, title: str) -> None:
+    notification = Notification("prod", local_event(kind, 1, 1, subject, "key", detail=detail))
+    assert (notification.title, notification.incident) == (title, f"prod problem.ended {subject}")
+
+
+def test_drain_is_not_called_a_recovery() -> None:
+    log = Log(PutService(replace(service(A), endpoints=(Endpoint(A, name="web1"),))))
+    log.vote(A, up=False)
+    down = latest(log, "verdict.changed")
+    assert down.title == f"www.example.org: web1 ({A}) is down"
+    assert down.data() == Notification("prod", down.event).data()
+
+    log.do(SetOverrides((EndpointKey(WWW, A),), "drain"))
+    log.vote(A, up=True)
+    assert [latest(log, kind).title for kind in ("service.up", "verdict.changed")] == [
+        "www.example.org: no endpoint is in use any more",
+        f"www.example.org: web1 ({A}) passes its check again, but stays drained",
+    ]
+
+
+def test_recovery_says_that_fail_open_continues() -> None:
+    log = Log(PutService(service(A, B, fail_open=FailOpen(2, "endpoints"))))
+    for address, is_up in ((A, False), (B, False), (A, True)):
+        log.vote(address, up=is_up)
+    assert (
+        latest(log, "service.up").title
+        == "www.example.org: an endpoint is up again, but failed ones stay published"
+    )
+
+
+def test_mail_links_to_a_node_that_is_still_reachable() -> None:
+    log = Log(PutService(service(A)))
+    event = latest(log, "service.created").event
+    link = make_link({"ns1": "https://one", "ns2": "https://two"}, {"ns2"}, log.state, event)
+
+    mail = build_message(MAIL.channel, [Notification("prod", event, link=link)])
+
+    assert mail.get_content().splitlines()[-1] == "https://two/open?page=/services/www.example.org"

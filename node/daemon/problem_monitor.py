@@ -25,7 +25,7 @@ from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
 from node.push.pusher import desired_index
 from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
-from node.state.model.command_types import ReportNode
+from node.state.model.command_types import ReportNode, ReportProblem
 from node.state.state import has_publisher
 from node.util.faults import faults
 from node.util.tasks import start_task
@@ -59,7 +59,7 @@ class ProblemMonitor:
             self._tracker,
             lambda: context.notifier.settings,
             send,
-            self._record_node,
+            self._record,
             context.cluster.now_ms,
             None if data_dir is None else data_dir / alarm_file.FILE_NAME,
         )
@@ -128,7 +128,7 @@ class ProblemMonitor:
             for row in (*rows, *relayed)
             if row.severity != "note"
         ]
-        self._tracker.update(problems, is_complete=is_complete)
+        self._tracker.update(problems, is_complete=is_complete, now_ms=context.cluster.now_ms())
         if context.state().seeded:  # the first node of a new cluster may wait long for the second
             self.alarms.update(self._view(answers, is_replica=is_replica))
         own_problems = [row for row in rows if is_replica and row.subject == context.node]
@@ -234,6 +234,8 @@ class ProblemMonitor:
         except BadName:
             return False
 
-    async def _record_node(self, name: str, is_up: bool, text: str) -> bool:
-        outcome = await self._context.cluster.propose(ReportNode(name, is_up, text), actor=self._context.node)
+    async def _record(self, report: ReportNode | ReportProblem) -> bool:
+        if self._context.node in self._context.cluster.status().replica_names:
+            return False  # the leader records the problems of replicas
+        outcome = await self._context.cluster.propose(report, actor=self._context.node)
         return isinstance(outcome, Committed)

@@ -14,7 +14,7 @@ from node.api.http.query_params import read_count
 from node.api.v1.event_rows import event_row
 from node.api.v1.events import entry_row, read_patterns
 from node.dashboard.layout import page, render_page
-from node.dashboard.sentences import ActivityLine, entry_lines
+from node.dashboard.sentences import ActivityLine, entry_lines, is_routine
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State, event_matches
 from node.state.texts.sentences import describe_event
@@ -36,6 +36,7 @@ TOPICS = {
 }
 _TOPICS_OF_NOUNS = {
     "verdict": "health",
+    "problem": "health",
     "zone": "zones",
     "catalog": "zones",
     "import": "zones",
@@ -111,7 +112,7 @@ def _can_undo(state: State, index: int) -> bool:
 
 @page("/activity/events", accepts_zone_scopes=True)
 def get_events(context: ApiContext, request: Request) -> Response:
-    """Show all events, including routine ones such as health votes, newest first."""
+    """Show the events, newest first. Votes and serials appear only if ``kind`` selects them."""
     return _events_page(context, request)
 
 
@@ -126,7 +127,7 @@ def _events_page(context: ApiContext, request: Request) -> Response:
             older = index + 1
             break
         matches = (event for event in events if _mentions(event, words) and event_matches(event, patterns))
-        shown += matches
+        shown += (event for event in matches if kind or not is_routine(state, event))
     return render_page(
         "events.html.j2", context, request, part="activity", tab="events",
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",

@@ -25,6 +25,14 @@ _DETAIL_KINDS = (
     "zone.refreshed",
 )
 """Prefixes of kinds that are routine, or that only accompany another event."""
+_TONES = {
+    "service.down": "bad",
+    "service.up": "ok",
+    "zone.expired": "bad",
+    "node.down": "warn",
+    "node.up": "ok",
+    "problem.ended": "ok",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,14 +77,20 @@ def entry_lines(
     else:
         entry = None
     for cause in filter(is_wanted, causes):
-        if cause.kind == "zone.changed" and entry is None and not find_entry(state.whole.audit, cause.index):
-            continue  # a new serial after a failover, or new signatures
+        if is_routine(state, cause):
+            continue
         text = describe_event(cause) if entry is None else describe_request(entry)
         outage = outages.pop(cause.subject.partition(" ")[0], None)
         if outage is not None and outage is not cause:
             text += f". {describe_event(outage)}"
         at, tone = format_time(cause.at_ms), _tone_of(outage or cause)
         yield ActivityLine(cause.index, at, text, cause.reason, _detail_of(cause), tone)
+
+
+def is_routine(state: State, event: Event) -> bool:
+    """Return whether an event is a vote, or only the new serial after a failover or new signatures."""
+    is_serial = event.kind == "zone.changed" and not find_entry(state.whole.audit, event.index)
+    return is_serial or event.kind == "vote.cast"
 
 
 def event_summaries(entry: AuditEntry) -> list[str]:
@@ -114,4 +128,4 @@ def _tone_of(event: Event) -> str:
         return {"up": "ok", "down": "warn"}.get(event.data.get("after", ""), "")
     if event.kind.endswith("failed"):
         return "warn"
-    return {"service.down": "bad", "service.up": "ok", "zone.expired": "bad"}.get(event.kind, "")
+    return _TONES.get(event.kind, "")

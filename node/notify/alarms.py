@@ -23,6 +23,7 @@ from node.notify.grouping import message_size
 from node.notify.problems import ROUND_S, START_ROUNDS, ProblemKey, ProblemTracker, SeenProblem
 from node.notify.schedule import back_off_s, is_subscribed
 from node.notify.settings import NotifierSettings, Receiver
+from node.state.model.command_types import ReportNode, ReportProblem
 from node.state.notification import Notification, NotificationError
 from node.state.state import Event
 from node.state.texts.events import event_text
@@ -64,8 +65,8 @@ _EVENT_LIST = ""
 """This name stands for ``qdns event list`` among the names of receivers."""
 
 Send = Callable[[Receiver, Sequence[Notification], str], Awaitable[str]]
-RecordNode = Callable[[str, bool, str], Awaitable[bool]]
-"""A function that gets a node, whether it is up, and a text, and returns whether the log has the event now."""
+Record = Callable[[ReportNode | ReportProblem], Awaitable[bool]]
+"""A function that proposes a report, and returns whether the log has the event now."""
 
 
 class Alarm(msgspec.Struct, frozen=True):
@@ -89,6 +90,9 @@ class Alarm(msgspec.Struct, frozen=True):
     end_receivers: frozenset[str] = frozenset()
     """The receivers that existed when the alarm ended. Receivers added later are not told of the end."""
     delivered: frozenset[str] = frozenset()
+    first_seen_ms: int = 0
+    seen_by: str = ""
+    """The node that raised it, which ``text`` may call "this node"."""
 
     @property
     def key(self) -> ProblemKey:
@@ -132,7 +136,7 @@ class Alarms:
         tracker: ProblemTracker,
         settings: Callable[[], NotifierSettings],
         send: Send,
-        record_node: RecordNode,
+        record: Record,
         wall_ms: Callable[[], int],
         path: Path | None = None,
     ) -> None:
@@ -141,7 +145,7 @@ class Alarms:
         self._tracker = tracker
         self._settings = settings
         self._send = send
-        self._record_node = record_node
+        self._record_report = record
         self._wall_ms = wall_ms
         self._round = 0
         self._alarms: dict[ProblemKey, Alarm] = {}
@@ -253,6 +257,8 @@ class Alarms:
             at_ms=self._wall_ms(),
             index=view.index,
             is_service=problem.subject in view.services,
+            first_seen_ms=(restored or self._tracker.tracked[problem.key]).first_seen_ms,
+            seen_by=self._node,
         )
         self._merge(alarm)
 
@@ -276,6 +282,8 @@ class Alarms:
 
     def _end(self, alarm: Alarm, view: ClusterView) -> None:
         end_receivers = frozenset(self._settings().receivers) | (alarm.delivered & {_EVENT_LIST})
+        if alarm.code != "node_unreachable":  # the event list gets only the end of other problems
+            end_receivers |= {_EVENT_LIST}
         ended = replace(
             alarm,
             node=self._node,
@@ -357,7 +365,7 @@ class Alarms:
         for alarm in alarms:
             if not self._is_still_due(alarm, _EVENT_LIST):
                 continue
-            if not await self._record_node(alarm.subject, alarm.has_ended, event_text(alarm_event(alarm))):
+            if not await self._record_report(_report_of(alarm)):
                 return
             self._note_delivered([alarm], _EVENT_LIST)
 
@@ -408,10 +416,17 @@ def _is_for(alarm: Alarm, name: str, receiver: Receiver | None) -> bool:
     if name in alarm.delivered or (alarm.has_ended and name not in alarm.end_receivers):
         return False
     if name == _EVENT_LIST:
-        return alarm.code == "node_unreachable"
+        return alarm.has_ended or alarm.code == "node_unreachable"
     if receiver is None or alarm.key == ("receiver_failing", name):
         return False
     return is_subscribed(receiver.subscription, alarm_event(alarm))
+
+
+def _report_of(alarm: Alarm) -> ReportNode | ReportProblem:
+    if alarm.code == "node_unreachable":
+        return ReportNode(alarm.subject, alarm.has_ended, event_text(alarm_event(alarm)))
+    text = alarm.text if alarm.subject else alarm.text.replace("this node", alarm.seen_by)
+    return ReportProblem(alarm.code, alarm.subject, text, alarm.first_seen_ms, alarm.at_ms)
 
 
 def _read_alarms(shared: object) -> list[Alarm]:

@@ -63,6 +63,7 @@ class TrackedProblem:
     """A problem as it was last seen."""
 
     problem: SeenProblem
+    first_seen_ms: int
     rounds_seen: int = 0
     rounds_absent: int = 0
     """Consecutive rounds without it. A problem that comes and goes keeps its ``rounds_seen``, so it begins only once."""
@@ -83,12 +84,12 @@ class ProblemTracker:
     def is_starting(self) -> bool:
         return self._rounds < START_ROUNDS
 
-    def update(self, problems: Iterable[SeenProblem], *, is_complete: bool = True) -> None:
+    def update(self, problems: Iterable[SeenProblem], *, is_complete: bool = True, now_ms: int = 0) -> None:
         """Take the problems of one round. Unless the list ``is_complete``, no problem ends."""
         self._rounds += 1
         present = {problem.key: problem for problem in self._limit(_merge(problems))}
         for key, problem in present.items():
-            self._note_seen(self.tracked.setdefault(key, TrackedProblem(problem)), problem)
+            self._note_seen(self.tracked.setdefault(key, TrackedProblem(problem, now_ms)), problem)
         self._mark_consequences(present)
         for key, tracked in list(self.tracked.items()):
             if key in present or not is_complete or (tracked.rounds_begun and self.is_hidden(key)):

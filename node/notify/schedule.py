@@ -14,7 +14,7 @@ from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, ReceiverProgress, State
 
 _ABOUT_RECEIVERS = ("notification.failed", "notification.abandoned")
-_SENT_AS_ALARMS = ("node.down", "node.up")
+_SENT_AS_ALARMS = ("node.down", "node.up", "problem.ended")
 """``node.notify.alarms`` sends these events itself."""
 
 

@@ -1,13 +1,14 @@
-"""Apply reports about notifications: how far each receiver is, and which nodes were reported down or back."""
+"""Apply reports about notifications: how far each receiver is, and which problems were reported."""
 
 import msgspec
 
 from node.state.draft import Draft
 from node.state.model.command_base import applies
-from node.state.model.command_types import ReportNode, ReportNotification
+from node.state.model.command_types import ReportNode, ReportNotification, ReportProblem
 from node.state.state import ReceiverProgress, Result
 
 DETAIL_CHARACTERS_MAX = 200
+PROBLEM_CHARACTERS_MAX = 400
 NAME_CHARACTERS_MAX = 64
 RECEIVERS_MAX = 100
 """Maximum number of receivers with progress. A further one replaces the one with the oldest report."""
@@ -29,6 +30,20 @@ def report_node(draft: Draft, command: ReportNode) -> Result:
         return draft.refused("invalid", f"the name of a node must have 1 to {NAME_CHARACTERS_MAX} characters")
     kind = "node.up" if command.is_up else "node.down"
     draft.add_event(kind, command.node, node=command.node, detail=command.detail[:DETAIL_CHARACTERS_MAX])
+    return draft.accepted()
+
+
+@applies(ReportProblem)
+def report_problem(draft: Draft, command: ReportProblem) -> Result:
+    """Add the event ``problem.ended``."""
+    draft.add_event(
+        "problem.ended",
+        command.subject[:PROBLEM_CHARACTERS_MAX] or "cluster",
+        code=command.code[:NAME_CHARACTERS_MAX],
+        detail=command.detail[:PROBLEM_CHARACTERS_MAX],
+        from_ms=str(command.from_ms),
+        until_ms=str(command.until_ms),
+    )
     return draft.accepted()
 
 

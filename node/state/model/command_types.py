@@ -298,6 +298,18 @@ class ReportNode(BaseCommand, frozen=True):
     detail: str = ""
 
 
+class ReportProblem(BaseCommand, frozen=True):
+    """Record as an event that a problem of the status has ended. At its start, the log may not have worked."""
+
+    is_automatic = True
+
+    code: str
+    subject: str
+    detail: str
+    from_ms: int
+    until_ms: int
+
+
 class ReportNotification(BaseCommand, frozen=True):
     """Progress of a notification receiver, reported by ``node``.
 

@@ -5,6 +5,7 @@ It stands beside the event's kind and subject in responses, notifications and lo
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from datetime import UTC, datetime
 
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.hosts import KEEP_MS
@@ -278,6 +279,19 @@ def _time_set_back(values: Values) -> str:
 # --- the cluster ------------------------------------------------------------------------------------
 
 
+def describe_period(values: Values) -> str:
+    """Return when a problem lasted, such as ``2026-11-22 03:10:05 to 03:25:40 UTC``."""
+    start = datetime.fromtimestamp(int(values["from_ms"]) // 1000, UTC)
+    end = datetime.fromtimestamp(int(values["until_ms"]) // 1000, UTC)
+    end_day = "" if end.date() == start.date() else f"{end:%Y-%m-%d} "
+    return f"{start:%Y-%m-%d %H:%M:%S} to {end_day}{end:%H:%M:%S} UTC"
+
+
+def _problem_ended(values: Values) -> str:
+    period = f" ({describe_period(values)})" if "from_ms" in values else ""  # receivers get no period
+    return f"resolved{period}: {values['detail']}"
+
+
 def _failed_on_node(values: Values) -> str:
     return f"{values.get('node', '')}: {values.get('detail', '')}"
 
@@ -436,7 +450,7 @@ TEXTS: dict[str, Template] = {
     "notification.test": _optional("detail"),
     "events.missed": _missed,
     "problem.started": _optional("detail"),
-    "problem.ended": "resolved: {detail}",
+    "problem.ended": _problem_ended,
     "quorum.lost": _optional("detail"),
     "quorum.restored": "the quorum is back; writes and failover work again",
     # Nodes and settings

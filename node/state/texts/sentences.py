@@ -7,7 +7,16 @@ from node.health.endpoint_texts import endpoint_label
 from node.state.all_kinds import KINDS
 from node.state.changes.audit import RRSETS_MAX, RecordPair, read_changes
 from node.state.state import AuditEntry, Event, EventValues
-from node.state.texts.events import BAD_VALUES, Template, Values, event_text, fill, unless_removed, with_subject
+from node.state.texts.events import (
+    BAD_VALUES,
+    Template,
+    Values,
+    describe_period,
+    event_text,
+    fill,
+    unless_removed,
+    with_subject,
+)
 from node.util.text import pluralize
 from node.zone.name import Name, plain
 from node.zone.rrset import RRset, split_records, type_to_text
@@ -41,6 +50,9 @@ _SENTENCES: dict[str, Template] = {
     "dnssec.ds_seen": "DNSSEC of {name}: {text}",
     "dnssec.ds_missing": "DNSSEC of {name}: {text}",
     "dnssec.unsigned": "{name} is no longer signed",
+    "problem.ended": lambda values: (
+        f"Resolved ({describe_period(values)}): {values['detail'].removesuffix('.')}"
+    ),
     "node.added": "{text}",
     "node.role_changed": "{text}",
     "node.address_changed": "{text}",

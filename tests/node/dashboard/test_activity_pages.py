@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from node.dashboard.node_pages import sync_badge
 from node.dashboard.sentences import activity_lines
 from node.responses.node_status import NodeStatus
-from node.state.model.command import ChangeZone, PutZone
-from node.state.model.command_types import PutRRset
+from node.state.model.command import CastVotes, ChangeZone, HealthVote, PutZone
+from node.state.model.command_types import PutRRset, ReportProblem
 from node.state.state import Event
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
@@ -180,3 +180,30 @@ def test_a_change_of_many_names(api: Api, count: int, sentence: str) -> None:
     rrsets = [make_rrset(from_text(f"h{number}", ZONE), A, 60, [bytes(4)]) for number in range(count)]
     api.cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))), actor="alice")
     assert sentence == sentences(api, "/activity")[0]
+
+
+def test_problem_has_a_line_with_its_start(api: Api, cluster: FakeCluster) -> None:
+    cluster.do(ReportProblem("node_halted", "ns3", "ns3 has halted.", 86_399_000, 86_460_000), actor="ns1")
+    assert sentences(api, "/activity?topic=health") == [
+        "Resolved (1970-01-01 23:59:59 to 1970-01-02 00:01:00 UTC): ns3 has halted"
+    ]
+
+
+def test_votes_and_automatic_serials_are_shown_on_request(api: Api, cluster: FakeCluster) -> None:
+    add_record(cluster, "new", "alice")
+    service = cluster.state.services[from_text("www", ZONE)].service
+    for node in ("ns1", "ns2"):
+        cluster.do(CastVotes(node, (HealthVote(service.fqdn, service.endpoints[0].key, up=False),)))
+
+    usual, everything = api.get("/activity/events").text, api.get("/activity/events?kind=*").text
+
+    assert [everything.count(kind) - usual.count(kind) for kind in (">vote.cast<", ">zone.changed<")] == [2, 1]
+    assert "by alice" in usual
+
+
+@pytest.mark.parametrize(
+    ("page", "target"),
+    [("/activity?at=7", "/activity?at=7"), ("//evil.example", "/"), ("/login/oidc?confirm", "/")],
+)
+def test_link_of_a_message_opens_only_harmless_pages(api: Api, page: str, target: str) -> None:
+    assert api.get("/open", params={"page": page}).headers["Refresh"] == f"0; url={target}"

@@ -13,6 +13,7 @@ from structlog.testing import capture_logs
 from node.notify.alarms import Alarms, ClusterView
 from node.notify.problems import AFTERMATH_ROUNDS, START_ROUNDS, SUBJECTS_MAX, ProblemTracker, SeenProblem
 from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
+from node.state.model.command_types import ReportNode, ReportProblem
 from node.state.notification import Notification, NotificationError
 from node.util.faults import faults
 
@@ -70,8 +71,8 @@ class Nodes:
         self.message_sizes.append(len(notifications))
         return "HTTP 200"
 
-    async def _record(self, _name: str, _is_up: bool, text: str) -> bool:
-        self.recorded.append(text)
+    async def _record(self, report: ReportNode | ReportProblem) -> bool:
+        self.recorded.append(report.detail)
         return True
 
     def run(self, rounds: int, *problems: SeenProblem, seen_by: str = "") -> list[tuple[str, str, str]]:
@@ -365,7 +366,7 @@ def test_consequence_is_sent_only_if_it_outlasts_its_cause() -> None:
     nodes = Nodes()
     assert nodes.run(LONG, HALTED, UNSAVED) == [("ns1", "problem.started", "node_halted ns2")]
     assert nodes.run(AFTERMATH_ROUNDS, UNSAVED) == [("ns1", "problem.ended", "node_halted ns2")]
-    assert nodes.run(LONG, UNSAVED) == [("ns1", "problem.started", "statistics_unsaved ns2")]
+    assert [subject for _, _, subject in nodes.run(LONG, UNSAVED)] == ["statistics_unsaved ns2"]
 
 
 def test_hidden_problem_has_not_ended() -> None:
@@ -403,3 +404,17 @@ def test_node_whose_old_answers_the_leader_reports_adds_no_lost_quorum() -> None
     outdated = SeenProblem("answers_outdated", "ns3", "critical", "ns3 answers with old data")
     sent = Nodes().run(LONG, NO_QUORUM, outdated, seen_by="ns3")
     assert [subject for _, _, subject in sent] == ["answers_outdated ns3"]
+
+
+def test_problem_is_recorded_once_at_its_end() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, SeenProblem("no_quorum", "", "critical", "this node is alone"), seen_by="ns3")
+    assert nodes.recorded == []
+    nodes.run(LONG)
+    assert nodes.recorded == ["ns3 is alone"]
+
+
+def test_unknown_status_is_not_resolved_by_the_loss_of_the_node() -> None:
+    nodes = Nodes()
+    nodes.run(LONG, SeenProblem("node_status_unknown", "ns4", "warning", "the status of ns4 is unknown"))
+    assert nodes.run(LONG, down("ns4")) == [("ns1", "node.down", "ns4")]

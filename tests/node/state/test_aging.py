@@ -38,6 +38,7 @@ from node.state.model.command_types import (
     RecordTokenUses,
     ReportNode,
     ReportNotification,
+    ReportProblem,
     ReportPush,
 )
 from node.state.state import Accepted, State
@@ -91,6 +92,7 @@ class AgingCluster:
                 CastVotes(node, (HealthVote(WWW, "192.0.2.1", is_up),), self.state.vote_epochs.get(node, 0))
             )
             self.do(ReportAddresses(node, (report,)))
+        self.do(ReportProblem("node_halted", "ns3", "ns3 has halted", 1_000, 61_000))
         self.do(ReportNode("ns3", is_up))
         assert ("192.0.2.1" in self.state.services[WWW].published) == is_up
 

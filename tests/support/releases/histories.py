@@ -53,6 +53,7 @@ from node.state.model.command_types import (
     NoteDs,
     PutRRset,
     ReportNode,
+    ReportProblem,
     RollKey,
     SetMaintenance,
     SetOverrides,
@@ -452,6 +453,7 @@ def record_limits() -> Recorder:
     """Record what only large entries reach: budgets, postponed host names, and events that are pushed out."""
     log = Recorder()
     log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),), (service("192.0.2.1", "192.0.2.2"),)))
+    log.do(ReportProblem("no_quorum", "", "ns3 has no quorum", 1_000, 61_000))
     log.do(ReportNode("ns3", is_up=False), CastVotes("ns1", (HealthVote(WWW, "192.0.2.1", up=False),)))
     for count in (500, 2_000, 16_000):
         changes = tuple(PutRRset(rrset(f"n{number}", "TXT", str(count))) for number in range(count))

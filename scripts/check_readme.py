@@ -111,7 +111,7 @@ def _link_programs(folder: Path) -> None:
     folder.mkdir()
     listed = subprocess.run(["dpkg", "--listfiles", *PACKAGES], check=True, capture_output=True, text=True)
     programs = {Path(line).name: line for line in listed.stdout.splitlines() if Path(line).parent.name == "bin"}
-    for name, path in (programs | {"cc": "/usr/bin/cc"}).items():
+    for name, path in (programs | {"cc": "/usr/bin/cc", "awk": "/usr/bin/awk"}).items():
         (folder / name).symlink_to(path)
 
 

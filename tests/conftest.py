@@ -77,6 +77,12 @@ def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
         yield
 
 
+@pytest.fixture(name="tmp_path")
+def _short_tmp_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The path of a Unix socket has about 100 bytes, which pytest's own folders exceed with a long user name."""
+    return tmp_path_factory.mktemp(request.node.originalname.removeprefix("test_")[:8])
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _stop_udp_workers(tmp_path_factory: pytest.TempPathFactory):
     """UDP workers survive killed nodes: stop those of these tests."""

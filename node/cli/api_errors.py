@@ -154,6 +154,8 @@ def _refused(problem: Json, *, has_token: bool) -> Exception:
     if code == "not_ready":
         return NotReady(detail)
     hint = _HINTS.get(code) or str(problem.get("hint") or "")
+    if urls := problem.get("other_nodes"):
+        hint = "use another node: " + " or ".join(f"--api {url}" for url in urls)
     hint = hint.replace(ALLOW_EMPTY_PARAMETER, ALLOW_EMPTY_OPTION).replace(ZONE_FIELD, ZONE_OPTION)
     if code in ("unauthorized", "forbidden") and not has_token:
         return NoTokenFailure(detail, EXIT_CODES[code], hint=hint)

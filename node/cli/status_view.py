@@ -10,7 +10,13 @@ from node.cli.output import Column, Printer, age_column, field_column, or_dash, 
 from node.cli.times import age_s, grouped
 from node.health.endpoint_texts import STATES, shown_state, words_of
 from node.responses.node_status import NodeStatus
-from node.responses.problem_summary import cluster_health, describe_services, describe_zones, merge_problems
+from node.responses.problem_summary import (
+    cluster_health,
+    describe_services,
+    describe_zones,
+    merge_problems,
+    reported_leader,
+)
 from node.responses.problems import StatusProblem
 from node.responses.push import TargetRow
 from node.responses.services import ServiceSummary
@@ -209,11 +215,12 @@ def headline(status: ClusterStatus) -> str:
     cluster, nodes = status.cluster, f"{running_text(status.nodes)} running"
     if starting := sum(node.state == "starting" for node in status.nodes):
         nodes += f", {starting} starting"
+    others = " The cluster works without it." if status.behind else ""
     if any(node.name == status.node and node.state == "halted" for node in status.nodes):
         answers = "has only old data" if status.zones else "has no zones to answer from"
-        return f"This node ({status.node}) has halted and {answers}."
+        return f"This node ({status.node}) has halted and {answers}.{others}"
     if any(node.name == status.node and node.state == "behind" for node in status.nodes):
-        return f"This node ({status.node}) is behind the others and answers SERVFAIL."
+        return f"This node ({status.node}) is behind the others and answers SERVFAIL.{others}"
     if not status.quorum:
         return f"Cluster {cluster} has no quorum and refuses changes: {nodes}."
     sentence = f"Cluster {cluster} is {cluster_health(status)}: {nodes}."
@@ -254,7 +261,8 @@ def show(
 
 
 def _show_details(status: ClusterStatus, out: Printer, pids: Mapping[str, int]) -> None:
-    leader = f"Leader {status.leader}" if status.leader else "No leader"
+    leader_name = reported_leader(status.nodes) if status.behind else status.leader
+    leader = f"Leader {leader_name}" if leader_name else "No leader"
     position = f", term {status.term}, commit index {grouped(status.commit_index)}"
     out.line(leader + position if out.format == "wide" else leader)
     out.line()

@@ -126,6 +126,8 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
         merge_problems(status),
         key=lambda problem: (list(_TONES).index(problem.severity), problem.subject not in services),
     ):
+        if status.behind and problem.code == "data_outdated":  # every page has this banner
+            continue
         if problem.code in SERVICE_FAILURES:
             if problem.subject in failing:
                 continue

@@ -407,6 +407,7 @@ def render_page(
         "here": f"{request.path}?{urlencode(query)}" if query else request.path,
         "has_leader": raft.has_quorum and raft.leader is not None,
         "frozen": frozen,
+        "behind": context.behind_reason(),
         "nodes_up": (raft.node in raft.voters) + sum(peer.connected for peer in raft.peers),
         "nodes_total": len(raft.voters),
         "failing_services": count_failing_services(state),

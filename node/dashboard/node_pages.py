@@ -20,11 +20,13 @@ from node.monitoring.cluster_status import node_rows
 from node.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.monitoring.upgrade_status import upgrade_status
 from node.responses.node_status import NodeStatus
+from node.responses.problem_summary import reported_leader
 from node.state.name_servers import node_addresses
 from node.util.join_token import join_command, new_join_token
 
 LEADER_TERMS_SHOWN = 10
 IN_SYNC: Badge = ("In sync", "ok")
+_LEADS_OUT_OF_REACH: Badge = ("Works, but not reachable from here", "warn")
 _STATE_BADGES: dict[str, Badge] = {
     "starting": ("Starting", "warn"),
     "outdated": ("Outdated", "warn"),
@@ -52,12 +54,17 @@ def _nodes_page(
     histories: Mapping[str, PeerAnswer],
 ) -> Response:
     nodes, raft = node_rows(context, answers), context.cluster.status()
-    leader = next((node for node in nodes if node.name == raft.leader), None)
+    leader_name = raft.leader if raft.has_quorum else reported_leader(nodes)
+    leader = next((node for node in nodes if node.name == leader_name), None)
     badges = {node.name: sync_badge(node, leader) for node in nodes}
+    if leader is not None and leader.state == "unreachable" and not raft.has_quorum:
+        badges[leader.name] = _LEADS_OUT_OF_REACH
+    in_sync = sum(badge in (IN_SYNC, _LEADS_OUT_OF_REACH) for badge in badges.values())
+
     lags, leader_terms = merge_histories(context, histories)
     return render_page(
         "nodes.html.j2", context, request, part="nodes", command="qdns node list", nodes=nodes, raft=raft,
-        sync_badges=badges, in_sync=list(badges.values()).count(IN_SYNC),
+        sync_badges=badges, in_sync=in_sync, leader=leader_name,
         upgrade=upgrade_status(context.state().format, nodes),
         lag_series=_lag_series(nodes, lags), step_s=STEP_S, span_min=STEP_S * STEPS // 60,
         leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],

@@ -208,6 +208,7 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
         nodes=[readable_row(state, row) for row in nodes],
         services=list(services.values()),
         frozen=context.dns.freshness.frozen_reason() or UNSET,
+        behind=context.behind_reason() or UNSET,
         pushes=pushes,
         zones=[
             ZoneSummary(

@@ -187,6 +187,18 @@ class NodeContext:
             return self.main_loop.call(self.dns.worker_problem)
         return self.loop_values.worker_problem
 
+    def behind_reason(self) -> str:
+        """Return the sentences that say why the cluster works without this node; empty unless that is known."""
+        status = self.cluster.status()
+        if status.halt is not None and status.hears_of_majority:
+            # The reason has paths of this machine.
+            why = "It has halted." if self.has_zone_view else f"It has halted. {status.halt.reason}"
+        elif self.dns.freshness.is_behind:
+            why = "It is catching up." if status.has_quorum else "It cannot reach the leader."
+        else:
+            return ""
+        return f"{self.node} is behind, but the cluster works without it. {why}"
+
     def for_thread(self, *, has_pushes: bool = True) -> Self:
         """Return a context for long work: it keeps the present State and ``LoopValues``."""
         state = self.state()

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
+from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.status import ClusterStatus, Health
 
@@ -31,6 +32,7 @@ ZONE_CODES = (
 
 They keep their severity in the zones of tenants: the operator's own programs have such limited tokens, too.
 """
+_SIGNS_OF_BEING_BEHIND = ("node_behind", "node_lags", "replica_stale")
 
 
 def health_of(problems: Iterable[StatusProblem]) -> Health:
@@ -81,11 +83,38 @@ def group_services(lost: Mapping[str, frozenset[str]], worse_off: Collection[str
     return list(groups.values())
 
 
+def reported_leader(nodes: Iterable[NodeStatus]) -> str | None:
+    """Return the leader of the nodes that have a quorum. A node that is behind knows of none itself."""
+    following = [node for node in nodes if node.quorum and node.leader]
+    return max(following, key=lambda node: node.term or 0).leader if following else None
+
+
+def _merge_signs_of_being_behind(status: ClusterStatus) -> list[StatusProblem]:
+    """Return the problems, with only one for the fact that the cluster works without the node that was asked."""
+    if not status.behind:
+        return status.problems
+
+    leader = reported_leader(status.nodes)
+    has_halted = any(node.name == status.node and node.state == "halted" for node in status.nodes)
+    urls = [node.api for node in status.nodes if node.state == "ready" and node.api]
+    problems = []
+    for problem in status.problems:
+        # A failed disk breaks many components of its node.
+        is_own_sign = problem.subject == status.node and (has_halted or problem.code in _SIGNS_OF_BEING_BEHIND)
+        is_cut_link = (problem.code, problem.subject) == ("node_unreachable", leader)
+        if problem.code == "data_outdated":
+            advice = f" Ask another node: --api {urls[0]}" if urls else ""
+            problems.append(replace(problem, text=status.behind + advice))
+        elif problem.severity == "critical" or not (is_own_sign or is_cut_link):
+            problems.append(problem)
+    return problems
+
+
 def merge_problems(status: ClusterStatus) -> list[StatusProblem]:
     """Return the problems in their order. One that several nodes have appears once, and names them all."""
     node_names = {node.name for node in status.nodes}
     by_cause: dict[object, dict[str, StatusProblem]] = {}
-    for problem in status.problems:
+    for problem in _merge_signs_of_being_behind(status):
         # What a node reports about a zone or a receiver begins with the name of the node.
         node = problem.subject if problem.subject in node_names else problem.text.partition(": ")[0]
         # Each node has its own paths, times and counts.

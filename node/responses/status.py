@@ -40,3 +40,4 @@ class ClusterStatus(Struct):
     zones: list[ZoneSummary]
     problems: list[StatusProblem]
     frozen: Annotated[str | UnsetType, doc("why and since when the verdicts in `services` are frozen")] = UNSET
+    behind: Annotated[str | UnsetType, doc("why this node is behind, if the cluster works without it")] = UNSET

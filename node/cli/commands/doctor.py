@@ -186,7 +186,9 @@ def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:
     nodes = status.nodes
     leader = status.leader or "none"
     text = f"leader {leader}, {running_text(nodes)} running"
-    if status.quorum and status.leader:
+    if status.behind:
+        yield CheckResult("quorum", "ok", f"a majority works without {status.node}")
+    elif status.quorum and status.leader:
         yield CheckResult("quorum", "ok", text)
     else:
         yield CheckResult("quorum", "critical", text, "qdns status")

@@ -1,0 +1,68 @@
+"""One sick node does not look like a dead cluster."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.cli.api_errors import _refused
+from node.cli.status_view import headline
+from node.cluster.peers import PeerAnswer, Peers
+from node.monitoring.cluster_status import build_status
+from node.responses.problem_summary import merge_problems
+from raft.consensus.halt import Halt
+from raft.proposal import NotCommitted
+from tests.node.api.conftest import Api, FakeCluster, Peer
+from tests.support.api.forms import SERVICE, send
+from tests.support.api.pages import text
+from tests.support.api.status import decided, peers
+from tests.support.api_context import returning
+
+URLS = {"ns2": "http://192.0.2.2:7380", "ns3": "http://192.0.2.3:7380"}
+DISK_FULL = Halt(5, "The disk is full.")
+
+
+def lose_leader(cluster: FakeCluster, **fields: object) -> None:
+    cluster.replica = replace(cluster.replica, role="follower", leader=None, has_quorum=False, **fields)
+    cluster.refusal = NotCommitted("no-leader", "there is no leader")
+
+
+@pytest.mark.parametrize("why", ["It has halted. The disk is full.", "It cannot reach the leader."])
+def test_pages_status_and_refusals_say_the_same(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, why: str
+) -> None:
+    cluster.replica = replace(decided(cluster).replica, leader="ns2")
+    answers = peers(cluster)
+    if "halted" in why:
+        lose_leader(cluster, hears_of_majority=True, halt=DISK_FULL)
+    else:
+        lose_leader(cluster, hears_of_majority=True, peers=(Peer("ns2", connected=False), Peer("ns3")))
+        answers["ns2"] = PeerAnswer(error="timed out")
+    monkeypatch.setattr(Peers, "ask", returning(answers))
+    api = Api(cluster, peer_urls=URLS, dns__freshness__is_behind=True)
+    reason = f"ns1 is behind, but the cluster works without it. {why}"
+
+    home = api.get("/").text.partition('id="freshness"')[2]
+    assert home.count('class="message ') == 1
+    assert reason in text(home)
+    assert f'href="{URLS["ns3"]}/">Open ns3' in home
+    assert "In sync 2 of 3 See the table below Leader ns2" in text(api.get("/nodes").text)
+
+    status = build_status(api.context, answers)
+    assert headline(status).endswith("The cluster works without it.")
+    assert [problem.text for problem in merge_problems(status)] == [reason]
+
+    assert f"Not changed: {reason}" in text(send(api, SERVICE, action="drain", endpoint="192.0.2.10").text)
+    failure = _refused(api.put(f"/v1{SERVICE}/endpoints/192.0.2.10/drain").json(), has_token=True)
+    assert failure.message == f"not changed: {reason}"
+    assert failure.hint == f"use another node: --api {URLS['ns2']} or --api {URLS['ns3']}"
+
+
+def test_halted_node_does_not_guess_that_the_cluster_works(api: Api) -> None:
+    lose_leader(api.cluster, halt=DISK_FULL)
+    home = text(api.get("/").text)
+    assert ("the cluster works" in home, DISK_FULL.reason in home) == (False, True)
+
+
+def test_client_of_some_zones_does_not_learn_why_a_node_has_halted(api: Api) -> None:
+    lose_leader(api.cluster, hears_of_majority=True, halt=DISK_FULL)
+    assert replace(api.context, has_zone_view=True).behind_reason().endswith("It has halted.")

@@ -157,6 +157,7 @@ def render_problem_page(problem: Problem, state: State) -> Response:
             status_code=401,
             sentence=sentence,
             has_users=bool(state.users),
+            needs_token=problem.members.get("quorum") is False,
             oidc=problem.members.get("login"),
         )
     response = render_template(

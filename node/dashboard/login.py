@@ -22,7 +22,7 @@ from node.api.http.routes import Route
 from node.certificates.files import BadCertificate, read_certificates
 from node.dashboard.layout import render_problem_page, render_template, static_file
 from node.state.model.command_types import AddUserToken, PutUser, RevokeUserTokens
-from node.state.state import UserState
+from node.state.state import State, UserState
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 logger = structlog.get_logger()
@@ -87,7 +87,16 @@ def open_linked_page(_context: ApiContext, request: Request) -> Response:
     return Response("Opening the dashboard.", media_type="text/plain", headers={"Refresh": f"0; url={target}"})
 
 
-@Route("POST", "/login", None, render_problem=render_problem_page, documented=False)
+def _render_login_problem(problem: Problem, state: State) -> Response:
+    """Offer the login with a token if the cluster could not store the session of a user."""
+    if problem.status != 503 or problem.code == "busy":
+        return render_problem_page(problem, state)
+    return render_template(
+        "login.html.j2", status_code=503, sentence="", has_users=True, needs_token=True, oidc=None
+    )
+
+
+@Route("POST", "/login", None, render_problem=_render_login_problem, documented=False)
 def log_in(context: ApiContext, request: Request) -> Reply:
     """Start a session of a user or of a token; only the dashboard uses the cookie."""
     try:

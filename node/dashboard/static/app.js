@@ -53,6 +53,7 @@ function replaceRegions(ids, page) {
   const wanted = find("[aria-invalid]") ?? find("[autofocus]");
   if (focused.isConnected && focused.closest("[data-filter]")) return;
   if (wanted) return wanted.focus();
+  find("[data-error]")?.scrollIntoView({ block: "nearest" }); // on a phone, the button may be far below its error
   if (focused.isConnected || document.querySelector("dialog[open]")) return;
   const selector = selectorOf(focused);
   ((selector && find(selector)) ?? byId("main")).focus({ preventScroll: true });

@@ -8,17 +8,21 @@ from node.cli.api_errors import _refused
 from node.cli.status_view import headline
 from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.cluster_status import build_status
+from node.monitoring.context import Token
 from node.responses.problem_summary import merge_problems
+from node.util.passwords import hash_password
 from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted
 from tests.node.api.conftest import Api, FakeCluster, Peer
 from tests.support.api.forms import SERVICE, send
 from tests.support.api.pages import text
 from tests.support.api.status import decided, peers
+from tests.support.api.tokens import ADMIN, bearer, digest_of
 from tests.support.api_context import returning
 
 URLS = {"ns2": "http://192.0.2.2:7380", "ns3": "http://192.0.2.3:7380"}
 DISK_FULL = Halt(5, "The disk is full.")
+TOKENS = (Token("admin", digest_of(ADMIN), ("admin",)),)
 
 
 def lose_leader(cluster: FakeCluster, **fields: object) -> None:
@@ -49,7 +53,9 @@ def test_pages_status_and_refusals_say_the_same(
 
     status = build_status(api.context, answers)
     assert headline(status).endswith("The cluster works without it.")
-    assert [problem.text for problem in merge_problems(status)] == [reason]
+    assert [problem.text.partition(" Ask another node: --api ")[0] for problem in merge_problems(status)] == [
+        reason
+    ]
 
     assert f"Not changed: {reason}" in text(send(api, SERVICE, action="drain", endpoint="192.0.2.10").text)
     failure = _refused(api.put(f"/v1{SERVICE}/endpoints/192.0.2.10/drain").json(), has_token=True)
@@ -66,3 +72,22 @@ def test_halted_node_does_not_guess_that_the_cluster_works(api: Api) -> None:
 def test_client_of_some_zones_does_not_learn_why_a_node_has_halted(api: Api) -> None:
     lose_leader(api.cluster, hears_of_majority=True, halt=DISK_FULL)
     assert replace(api.context, has_zone_view=True).behind_reason().endswith("It has halted.")
+
+
+def test_frozen_votes_are_not_green(cluster: FakeCluster) -> None:
+    page = Api(decided(cluster), dns__freshness__frozen_reason=lambda: "ns1 has no quorum").get(SERVICE).text
+    assert "ns1 was up ns2 was up ns3 was up" in text(page)
+
+
+def test_login_without_a_quorum_offers_the_token(cluster: FakeCluster) -> None:
+    api, password = Api(cluster, tokens=TOKENS), "a long and odd password"
+    user = {"password_hash": hash_password(password), "scopes": ["read"]}
+    api.put("/v1/users/alice", json=user, headers=bearer(ADMIN)).raise_for_status()
+    assert "A token still works" not in api.get("/").text
+
+    lose_leader(cluster)
+    assert "A token still works" in api.get("/").text
+    assert (
+        "A token still works" in api.call("POST", "/login", data={"user": "alice", "password": password}).text
+    )
+    assert api.call("POST", "/login", data={"token": ADMIN}).status_code == 303

@@ -58,7 +58,6 @@ EVENTS_SEARCHED = 20_000
 """Number of the latest events of the cluster in which the History tab looks for those of its service."""
 _STATES = ("down", "degraded", "overridden", "up")
 """The states by which the list is sorted and filtered, worst first."""
-_TONES = ("bad", "warn", "info", "", "ok")
 
 
 def service_path(fqdn: str) -> str:
@@ -244,9 +243,9 @@ def _read_history(answer: PeerAnswer, span: str) -> ProbeHistoryRow | None:
 
 
 def _sort_by_state(endpoints: list[Row]) -> list[Row]:
-    """Return the failed endpoints first. A host name stays in front of its addresses."""
+    """Return the failed endpoints first, drained or not. A host name stays in front of its addresses."""
     by_host: dict[str, list[Row]] = {}
-    for endpoint in sorted(endpoints, key=lambda endpoint: _TONES.index(endpoint["summary"].tone)):
+    for endpoint in sorted(endpoints, key=lambda endpoint: endpoint["row"].verdict != "down"):
         by_host.setdefault(endpoint["row"].host or endpoint["row"].address, []).append(endpoint)
     return [
         endpoint

@@ -38,7 +38,17 @@ function selectorOf(element) {
   return null;
 }
 
+// Rows that changed places would put the button of another server under the thumb.
+function keepRowOrder(page) {
+  const keys = all("[data-row]").map((row) => row.dataset.row);
+  const position = (row) => keys.indexOf(row.dataset.row);
+  const rows = all("[data-row]", page);
+  if (rows.some((row) => position(row) < 0)) return;
+  for (const row of rows.sort((one, other) => position(one) - position(other))) row.parentNode.append(row);
+}
+
 function replaceRegions(ids, page) {
+  keepRowOrder(page);
   const focused = document.activeElement;
   const isComplete = ids.every((id) => byId(id) && page.getElementById(id));
   const replaced = isComplete && !ids.includes("main") ? [...ids, "messages", "command"] : ["main"];
@@ -157,6 +167,7 @@ async function refresh() {
     const html = await response.text();
     if (response.ok && isLivePage() && loads === loadsBefore) {
       const page = parse(html);
+      keepRowOrder(page);
       for (const region of all("[data-live]")) {
         const fresh = page.getElementById(region.id);
         if (fresh && region.isConnected) renew(region, fresh);

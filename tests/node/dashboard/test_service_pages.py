@@ -348,3 +348,12 @@ def test_replaced_endpoint_has_a_page_without_settings(api: Api) -> None:
     api.cluster.do(PutService(replace(stored(api), endpoints=(Endpoint(IpAddress("192.0.2.77")),))))
     page = text(api.get(ENDPOINT).text)
     assert ("until a new address is up" in page, "Remove endpoint" in page) == (True, False)
+
+
+def test_drained_endpoint_keeps_its_place(api: Api) -> None:
+    send(api, SERVICE, action="drain", endpoint="192.0.2.11")
+    assert re.findall(r'data-row="(.*?)"', api.get(SERVICE).text) == [
+        "192.0.2.10",
+        "192.0.2.11",
+        "2001:db8::12",
+    ]

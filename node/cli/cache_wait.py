@@ -53,7 +53,7 @@ def wait_until_unused(
     slept_index, names = 0, ", ".join(servers)
     uses = [read_use(session, server) for server in servers]
     for use in uses:
-        if not use.zones:
+        if use.obstacle == "unknown":
             hint = "check the spelling; the cluster forgets a server a day after its last record has expired"
             raise Failure(f"no record or service is known for {use.server}", ExitCode.NOT_FOUND, hint=hint)
     while True:
@@ -80,7 +80,8 @@ def wait_until_unused(
 
 def _require_unused(uses: Sequence[ServerUse], code: ExitCode) -> None:
     for use in uses:
-        _require_withdrawn(use, code)
+        if use.obstacle == "published":
+            raise _still_published(use, code)
         _require_unneeded(use.server, use.needed_by, code)
 
 
@@ -91,13 +92,11 @@ def _require_unneeded(server: str, needed_by: Mapping[str, str], code: ExitCode)
         raise Failure(f"{server} is still needed", code, facts=facts, hint=hint)
 
 
-def _require_withdrawn(use: ServerUse, code: ExitCode) -> None:
-    if not use.published:
-        return
+def _still_published(use: ServerUse, code: ExitCode) -> Failure:
     facts = [f"{record.name} {record.type} (TTL {record.ttl})" for record in use.published]
     if use.published_count > len(facts):
         facts.append(f"and {use.published_count - len(facts)} more")
-    raise Failure(f"{use.server} is still published", code, facts=facts, hint=_published_hint(use))
+    return Failure(f"{use.server} is still published", code, facts=facts, hint=_published_hint(use))
 
 
 def _published_hint(use: ServerUse) -> str:
@@ -140,7 +139,7 @@ def describe_wait(cached: CacheWait, what: str) -> str:
 
 def describe_withdrawn(session: Session, use: ServerUse) -> str:
     """Say whether a server that is out of DNS is safe to switch off. This may ask all servers. Raises ``Failure``."""
-    if not use.cached.left_s and not use.needed_by:
+    if use.obstacle is None:
         confirm_changes(session, use.index, use.zones)
         if session.unconfirmed:
             names = ", ".join(sorted(session.unconfirmed))

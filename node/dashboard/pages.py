@@ -10,8 +10,10 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_limit
 from node.api.v1.events import explanation_row
 from node.api.v1.search import find_rows
-from node.api.waiting.caches import confirm_if_ended, find_withdrawn_use
+from node.api.waiting.caches import confirm_unused, find_use, find_withdrawn_use
 from node.dashboard.layout import page, render_page, settings_tabs
+from node.health.service import endpoint_key
+from node.responses.caches import ServerUse
 from node.responses.records import SearchMatch
 from node.util.field_types import write_seconds
 
@@ -53,8 +55,21 @@ def _query_page(context: ApiContext, request: Request) -> Response:
 async def get_search(context: ApiContext, request: Request) -> Compute:
     """Find zones, records and endpoints. Before it calls a server safe to switch off, it asks all servers."""
     words = request.query.get("q", "").strip()
-    unconfirmed = await confirm_if_ended(context, request.holder, words)
+    use = await request.run(request, lambda: _find_server(context, request, words))
+    unconfirmed = None
+    if use is not None and use.obstacle is None:
+        unconfirmed = await confirm_unused(context, request.holder, use)
     return Compute(lambda: _search_page(context, request, words, unconfirmed))
+
+
+def _find_server(context: ApiContext, request: Request, words: str) -> ServerUse | None:
+    """Return the use of the server that the link "Safe to switch off?" names, or of one that is out of DNS."""
+    if "switch_off" not in request.query:
+        return find_withdrawn_use(context, words)
+    try:
+        return find_use(context, endpoint_key(words))
+    except ValueError:
+        return None
 
 
 def _search_page(
@@ -70,5 +85,5 @@ def _search_page(
     return render_page(
         "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
         words=words, matches=matches, is_cut=is_cut, error=error, write_seconds=write_seconds,
-        withdrawn=find_withdrawn_use(context, words), unconfirmed=unconfirmed,
+        use=_find_server(context, request, words), unconfirmed=unconfirmed,
     )  # fmt: skip

@@ -1,6 +1,6 @@
 """How long resolvers may keep records that have changed, and whether a server is still in use."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Struct
 
@@ -59,3 +59,14 @@ class ServerUse(Struct):
     unchecked: Annotated[
         str, doc("where the server may be published without the cluster's knowledge; may be empty")
     ]
+
+    @property
+    def obstacle(self) -> Literal["published", "needed", "unknown", "cached"] | None:
+        """The first reason not to switch the server off. Without one, all name servers still have to confirm."""
+        if self.published:
+            return "published"
+        if self.needed_by:
+            return "needed"
+        if not self.zones:
+            return "unknown"
+        return "cached" if self.cached.left_s else None

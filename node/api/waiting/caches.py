@@ -29,6 +29,7 @@ from node.util.capacity import Holder
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import AAAA, ANY, A, type_to_text
 from raft.consensus.clocks import AGREEMENT_S, OFFSET_S_MAX
+from raft.proposal import Committed
 
 RECORDS_MAX = 20
 """Records in a response."""
@@ -130,17 +131,17 @@ def find_withdrawn_use(context: ApiContext, words: str) -> ServerUse | None:
     return use if use.zones and not use.published else None
 
 
-async def confirm_if_ended(context: ApiContext, holder: Holder, words: str) -> dict[str, str] | None:
-    """Confirm the changes of a server that a search names, once its former records have ended.
+async def confirm_unused(context: ApiContext, holder: Holder, use: ServerUse) -> dict[str, str] | None:
+    """Catch up with the leader, and confirm the changes of a server. Read its use again afterwards.
 
     Returns ``Confirmation.unconfirmed``, or None if it asked nobody.
     """
     if context.confirmations.take(holder):  # the search has its results also without a confirmation
         return None
     try:
-        use = await asyncio.to_thread(find_withdrawn_use, context, words)
-        if use is None or use.cached.left_s or use.needed_by:
-            return None
+        outcome = await context.main_loop.run(context.cluster.read_index(LATE_S))
+        if not isinstance(outcome, Committed):
+            return {"the leader": outcome.detail}
         return (await confirm(context, holder.name, set(map(from_text, use.zones)))).unconfirmed
     finally:
         context.confirmations.release(holder)

@@ -42,7 +42,7 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
         session.warnings.append(
             f"{server} keeps its own record, so clients that use this name still go to {use.own_addresses[0]}"
         )
-    if use.cached.left_s:
+    if use.obstacle == "cached":
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT
     if use.unchecked:

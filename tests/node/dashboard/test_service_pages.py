@@ -17,6 +17,7 @@ from node.state.model.command import ChangeZone, PutService
 from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
+from raft.proposal import NotCommitted
 from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
 from tests.node.state.conftest import rrset
 from tests.support.api.forms import SERVICE, fields, send
@@ -291,7 +292,7 @@ def test_drained_endpoint_is_cached_and_then_safe(api: Api, monkeypatch: pytest.
     api.cluster.do(SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"))
     assert all("cached until" in text(api.get(path).text) for path in (SERVICE, ENDPOINT, search))
     api.cluster.now_ms += 60_000
-    assert f'<a href="{search}">Safe to switch off?' in api.get(SERVICE).text
+    assert f'<a href="{search}&amp;switch_off=1">Safe to switch off?' in api.get(SERVICE).text
     monkeypatch.setattr(Peers, "ask", ask)
     monkeypatch.setattr(all_servers, "WAIT_S", 0.0)
     assert "Not confirmed by push target knot" in text(api.get(search).text)
@@ -317,7 +318,7 @@ def test_endpoint_is_cached_as_long_as_the_replaced_record(api: Api, key: str, t
     for is_cached in (True, False):
         api.cluster.now_ms += 1_000_000
         page = text(api.get(f"/services/new.example.org/endpoints/{key}").text)
-        assert (is_cached, not is_cached) == ("cached until" in page, "Safe to switch off?" in page)
+        assert (is_cached, True) == ("cached until" in page, "Safe to switch off?" in page)
 
 
 def test_uptime_from_each_node(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -357,3 +358,16 @@ def test_drained_endpoint_keeps_its_place(api: Api) -> None:
         "192.0.2.11",
         "2001:db8::12",
     ]
+
+
+def test_safe_to_switch_off_says_no_and_not_yet(api: Api) -> None:
+    def answer() -> str:
+        return text(api.get("/search?q=192.0.2.10&switch_off=1").text)
+
+    assert "No, keep 192.0.2.10 running. It is still published at www.example.org." in answer()
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10")
+    assert "Not yet: 192.0.2.10 is cached until" in answer()
+
+    api.cluster.now_ms += 60_000
+    api.cluster.refusal = NotCommitted("no-leader", "there is no leader")
+    assert "Not yet: some servers may still answer with 192.0.2.10. Not confirmed by the leader." in answer()

@@ -400,7 +400,9 @@ def render_page(
     state, links = context.state(), node_links(context, request)
     raft, frozen = context.cluster.status(), context.dns.freshness.frozen_reason()
     query = {
-        key: value for key, value in request.query.items() if key not in ("done", "test", _MESSAGE, _WARNINGS)
+        key: value
+        for key, value in request.query.items()
+        if key not in ("done", "drained", "test", _MESSAGE, _WARNINGS)
     }
     frame: dict[str, Any] = {
         "query": query,

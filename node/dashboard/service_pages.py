@@ -22,6 +22,7 @@ from node.api.v1.service_tests import plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
 from node.api.waiting.caches import measure_endpoint
 from node.cluster.peers import PeerAnswer
+from node.dashboard.drain_everywhere import find_drain_offer, propose_drain_everywhere
 from node.dashboard.layout import form, page, redirect_after, render_page, url_part
 from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.sentences import activity_lines
@@ -216,6 +217,7 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
             span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(row, histories),
             measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test, pushes=pushes,
             voters=sorted(member.name for member in state.members),
+            drain_offer=find_drain_offer(state, request.identity, stored, request.query.get("drained", "")),
         )  # fmt: skip
 
     return Compute(show)
@@ -381,7 +383,14 @@ def get_history(context: ApiContext, request: Request) -> Response:
 
 def propose_override(context: ApiContext, request: Request, address: str, next_path: str) -> Reply:
     """Drain, force, fail over, maintain, or end one of these, as the form's ``action`` says. Raises ``Problem``."""
-    fqdn = plain(find_service(context.state(), request.values["fqdn"]).service.fqdn)
+    state, action = context.state(), request.form.get("action")
+    stored = find_service(state, request.values["fqdn"])
+    if action in ("drain", "drain-everywhere"):
+        next_path += f"?drained={url_part(address)}"
+    if action == "drain-everywhere":
+        return propose_drain_everywhere(state, request, stored, address, next_path)
+
+    fqdn = plain(stored.service.fqdn)
     handler, body, message = _read_action(request.form, fqdn, address)
     content = b"" if body is None else json.dumps(body).encode()
     reply = handler(context, replace(request, values={"fqdn": fqdn, "address": address}, body=content))

@@ -191,7 +191,7 @@ def _matching_keys(stored: ServiceState, pattern: str) -> Iterator[str]:
             yield endpoint.key
 
 
-def _without_covered(state: State, keys: Sequence[EndpointKey]) -> list[EndpointKey]:
+def without_covered(state: State, keys: Sequence[EndpointKey]) -> list[EndpointKey]:
     """Leave out the addresses of host names that follow another of these endpoints.
 
     Else ``*/192.0.2.1`` would drain a server in a pool and in each service that uses the pool, and it would stay drained
@@ -288,7 +288,7 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
     if body.action == "release":
         return _overrides_proposal(context, ClearOverrides(keys), keys)
     sites = _named_sites(context.state(), keys, body.endpoints) if body.action == "drain" else ()
-    return _set_overrides(context, _without_covered(context.state(), keys), _KINDS[body.action], body, sites)
+    return _set_overrides(context, without_covered(context.state(), keys), _KINDS[body.action], body, sites)
 
 
 def _named_sites(state: State, keys: Sequence[EndpointKey], patterns: list[str]) -> tuple[str, ...]:

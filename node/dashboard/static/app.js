@@ -6,7 +6,7 @@ const SETTLE_MS = 150;
 const TYPING_MS = 120;
 const LOST_MS = 5000;
 const THEMES = ["", "dark", "light"];
-const MESSAGE_PARAMETERS = ["done", "focus", "message", "test", "warnings"];
+const MESSAGE_PARAMETERS = ["done", "drained", "focus", "message", "test", "warnings"];
 
 const byId = (id) => document.getElementById(id);
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];

@@ -3,13 +3,17 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from node.api.server import ApiServer
 from node.health.check import Check
+from node.monitoring.context import Token
 from node.probe.result import ProbeResult
+from node.state.model.command import PutService
 from node.zone.name import from_text
 from tests.node.api.conftest import SEED, WWW, Api, FakeCluster
 from tests.support.api.forms import SERVICE
+from tests.support.api.tokens import ADMIN, digest_of
 from tests.support.api_context import returning
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
 
@@ -17,6 +21,7 @@ pytestmark = BROWSER_MARKS
 PHONE, DESKTOP = {"width": 390, "height": 750}, {"width": 1440, "height": 900}
 SHOP = from_text("shop.example.org")
 FAILED = "192.0.2.11"
+TOKENS = (Token("admin", digest_of(ADMIN), ("admin",)),)
 
 
 @pytest.fixture(name="cluster")
@@ -181,3 +186,32 @@ def test_accessibility(cluster: FakeCluster) -> None:
             assert [] == page_defects(page)
 
     run_in_thread(cluster, work)
+
+
+def test_drain_a_flapping_server_everywhere_in_three_taps(cluster: FakeCluster) -> None:
+    for fqdn in (SHOP, from_text("api.example.org")):
+        cluster.do(PutService(replace(cluster.state.services[WWW].service, fqdn=fqdn)))
+    errors: list[str] = []
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, errors, viewport=PHONE, has_touch=True) as page:
+            page.request.post("/login", form={"token": ADMIN})
+            page.goto(SERVICE)  # the first tap, on the link of the alert
+            addresses = page.locator("#endpoints th a")
+            order = addresses.all_inner_texts()
+            cluster.vote(FAILED, True)
+
+            drain = page.get_by_role("button", name=f"Drain {FAILED}")
+            assert is_on_first_screen(page, drain)
+            drain.tap()
+            page.get_by_text("It is still in 2 other services: api.example.org, shop.example.org.").wait_for()
+            assert (addresses.all_inner_texts(), page_defects(page)) == (order, [])
+
+            everywhere = page.get_by_role("button", name=f"Drain {FAILED} everywhere")
+            assert is_on_first_screen(page, everywhere)
+            everywhere.tap()
+            page.get_by_text(f"{FAILED} drained in 2 more services.").wait_for()
+
+    run_in_thread(cluster, work, tokens=TOKENS)
+    kinds = [dict(stored.overrides)[FAILED].kind for stored in cluster.state.services.values()]
+    assert (kinds, errors) == (["drain"] * 3, [])

@@ -371,3 +371,26 @@ def test_safe_to_switch_off_says_no_and_not_yet(api: Api) -> None:
     api.cluster.now_ms += 60_000
     api.cluster.refusal = NotCommitted("no-leader", "there is no leader")
     assert "Not yet: some servers may still answer with 192.0.2.10. Not confirmed by the leader." in answer()
+
+
+def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api) -> None:
+    address, old = "192.0.2.10", from_text("old.example.org")
+    for fqdn in (NEW, old):
+        api.cluster.do(PutService(replace(stored(api), fqdn=fqdn)))
+    api.cluster.do(SetOverrides((EndpointKey(old, address),), "drain"))
+
+    drained = send(api, SERVICE, action="drain", endpoint=address, reason="CHG-7", **{"for": "1m"})
+    offer = api.get(drained.headers["location"]).text
+    assert f"It is still in 1 other service: new.example.org. Drain {address} everywhere" in text(offer)
+    assert 'name="reason" value="CHG-7"' in offer
+
+    send(api, SERVICE, action="drain-everywhere", endpoint=address)
+    ends_ms = [dict(api.cluster.state.services[fqdn].overrides)[address].until_ms for fqdn in (NEW, old)]
+    assert ends_ms == [api.cluster.now_ms + 60_000, 0]
+
+
+def test_drain_everywhere_asks_before_it_empties_a_service(api: Api) -> None:
+    api.cluster.do(PutService(replace(stored(api), fqdn=NEW, endpoints=stored(api).endpoints[:1])))
+    send(api, SERVICE, action="drain", endpoint="192.0.2.10")
+    assert "Apply anyway" in send(api, SERVICE, action="drain-everywhere", endpoint="192.0.2.10").text
+    assert api.cluster.state.services[NEW].overrides == ()

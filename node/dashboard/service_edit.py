@@ -62,6 +62,14 @@ def _read_settings(sent: Mapping[str, str], present: Service | None) -> dict[str
     if not CHECK_TYPES[sent["kind"]].is_probed:  # the form hides these fields
         for field in probe_fields():
             written.pop(field.name, None)
+
+    had_fallback = present is not None and bool(present.fallback)
+    if written.get("when_down") == "fallback" and not written.get("fallback"):
+        if not had_fallback:
+            raise invalid_body([("/fallback", "enter an IP address or a host name")])
+        written["when_down"] = "auto"
+    elif had_fallback and written.get("when_down") != "fallback":
+        written.pop("fallback", None)
     return written
 
 

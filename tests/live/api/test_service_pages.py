@@ -147,7 +147,7 @@ def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
     def work(server: ApiServer) -> None:
         with page_of(server, []) as page:
             page.goto(f"{SERVICE}/settings")
-            assert 5 == page.locator("form#settings :is(input, select):visible").count()
+            assert 7 == page.locator("form#settings :is(input, select):visible").count()
             for path in ("settings", "endpoints/192.0.2.1"):
                 page.goto(f"{SERVICE}/{path}")
                 page.get_by_role("button", name="Save").last.click()

@@ -214,3 +214,9 @@ def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
     cluster.now_ms += 60_000
     expected = f"{NAME}: no majority yet for 10.0.0.1; until then, they stay out of DNS (ns1: it is forbidden)"
     assert [*before, expected] == problems(cluster)
+
+
+def test_fallback_can_be_cleared(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    results = run_commands(f"service set {NAME} --fallback 192.0.2.9", f"service set {NAME} --fallback=")
+    service = cluster.state.services[FQDN].service
+    assert ([result.code for result in results], service.when_down, service.fallback) == ([0, 0], "auto", ())

@@ -394,3 +394,21 @@ def test_drain_everywhere_asks_before_it_empties_a_service(api: Api) -> None:
     send(api, SERVICE, action="drain", endpoint="192.0.2.10")
     assert "Apply anyway" in send(api, SERVICE, action="drain-everywhere", endpoint="192.0.2.10").text
     assert api.cluster.state.services[NEW].overrides == ()
+
+
+@pytest.mark.parametrize(
+    ("sent", "when_down"),
+    [
+        ({"when_down": "fallback", "fallback": ""}, "auto"),
+        ({"when_down": "auto"}, "auto"),
+        ({"when_down": "nodata"}, "nodata"),
+    ],
+)
+def test_fallback_is_set_and_cleared(api: Api, sent: dict[str, str], when_down: str) -> None:
+    assert "What should it answer if all are down?" in api.get("/new-service").text
+    assert send(api, "/new-service", **FORM, when_down="fallback", fallback="").status_code == 422
+    send(api, "/new-service", **FORM, when_down="fallback", fallback="192.0.2.9")
+    assert stored(api, NEW).fallback_keys == ("192.0.2.9",)
+
+    send(api, "/services/new.example.org/settings", kind="http", **sent)
+    assert (stored(api, NEW).when_down, stored(api, NEW).fallback) == (when_down, ())

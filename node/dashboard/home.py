@@ -20,11 +20,10 @@ from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.probe.history import uptime_percent
 from node.responses.field_types import Row
-from node.responses.problem_summary import SERVICE_FAILURES, group_services, merge_problems
+from node.responses.problem_summary import SERVICE_FAILURES, merge_problems
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, ServiceSummary
 from node.responses.status import ClusterStatus
-from node.state.apply.health_evaluation import format_some
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import ZoneView
 from node.stats.reader import TrafficQuestion
@@ -120,15 +119,17 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
     services = {service.fqdn: service for service in status.services}
     zones = {zone.zone for zone in status.zones}
     failing = set()
-    affected = _group_by_failure(status)
     # Among problems of one severity, those of services come first: users notice them.
     for problem in sorted(
         merge_problems(status),
-        key=lambda problem: (list(_TONES).index(problem.severity), problem.subject not in services),
+        key=lambda problem: (
+            list(_TONES).index(problem.severity),
+            problem.subject not in services and problem.code not in SERVICE_FAILURES,
+        ),
     ):
         if status.behind and problem.code == "data_outdated":  # every page has this banner
             continue
-        if problem.code in SERVICE_FAILURES:
+        if problem.code in SERVICE_FAILURES and problem.subject:
             if problem.subject in failing:
                 continue
             failing.add(problem.subject)
@@ -137,10 +138,6 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
         button, path = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
-        if title and len(fqdns := affected.get(problem.subject, [])) > 1:
-            failing.update(fqdns)
-            text = f"{len(fqdns)} services now point to their other endpoints: {format_some(fqdns)}."
-            button, path = "Open services", "/services?state=failing"
         yield ProblemBanner(
             _TONES[problem.severity], title, text, cause, problem.since_at, join(problem.next), button, path
         )
@@ -148,19 +145,6 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
 
 def _failed_endpoints(service: ServiceSummary) -> list[EndpointRow]:
     return [row for row in service.counted_endpoints if row.verdict == "down" and not row.override]
-
-
-def _group_by_failure(status: ClusterStatus) -> dict[str, list[str]]:
-    """Map each service with a failure to the services that share its banner, including itself."""
-    failures = [problem for problem in status.problems if problem.code in SERVICE_FAILURES]
-    worse_off = {problem.subject for problem in failures if problem.code != "endpoint_down"}
-    failing = {problem.subject for problem in failures}
-    lost = {
-        service.fqdn: frozenset(row.address for row in _failed_endpoints(service))
-        for service in status.services
-        if service.fqdn in failing
-    }
-    return {fqdn: fqdns for fqdns in group_services(lost, worse_off) for fqdn in fqdns}
 
 
 def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[str, str, str]:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
+from node.responses.shared_failures import merge_shared_failures
 from node.responses.status import ClusterStatus, Health
 
 SERVICE_FAILURES = (
@@ -111,7 +112,7 @@ def _merge_signs_of_being_behind(status: ClusterStatus) -> list[StatusProblem]:
 
 
 def merge_problems(status: ClusterStatus) -> list[StatusProblem]:
-    """Return the problems in their order. One that several nodes have appears once, and names them all."""
+    """Return the problems in their order. One that several nodes or services have appears once."""
     node_names = {node.name for node in status.nodes}
     by_cause: dict[object, dict[str, StatusProblem]] = {}
     for problem in _merge_signs_of_being_behind(status):
@@ -130,4 +131,4 @@ def merge_problems(status: ClusterStatus) -> list[StatusProblem]:
         if others:
             problem = replace(problem, text=f"{problem.text.removesuffix('.')} (also on {', '.join(others)})")
         merged.append(problem)
-    return merged
+    return merge_shared_failures(merged, status.services)

@@ -1,13 +1,16 @@
 """People read one line for one cause, which blames the right thing."""
 
+from msgspec.structs import replace
+
 from node.cli.status_view import headline, parts
 from node.monitoring.cluster_status import build_status
 from node.responses.problem_summary import merge_problems
-from node.state.model.command import PutZone
+from node.state.model.command import PutService, PutZone
 from node.util.faults import FAULTS_MAX, Fault, faults
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, Api, FakeCluster
+from tests.node.api.conftest import SETTINGS, WWW, Api, FakeCluster
 from tests.support.api.dnssec import sign
+from tests.support.api.pages import text
 from tests.support.api.status import decided, peers
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
@@ -94,3 +97,21 @@ def test_signatures_that_the_cluster_fails_to_renew_blame_the_cluster(cluster: F
     cluster.now_ms += 40 * 86_400_000
     status = build_status(cluster.context(), peers(cluster))
     assert headline(status).startswith(f"Cluster {status.cluster} is critical")
+
+
+def test_a_server_behind_50_services_is_named_once(cluster: FakeCluster) -> None:
+    www = decided(cluster).state.services[WWW].service
+    for number in range(50):
+        fqdn = from_text(f"s{number:02}.example.org")
+        cluster.do(PutService(replace(www, fqdn=fqdn, endpoints=www.endpoints[: 1 if number < 2 else 2])))
+        cluster.vote("192.0.2.10", False, fqdn=fqdn, evidence="timeout")
+    cluster.vote("2001:db8::12", False)
+
+    problems = merge_problems(build_status(cluster.context(), peers(cluster)))
+    shared, single = (problem for problem in problems if problem.severity != "note")
+    assert (shared.severity, single.subject) == ("critical", "www.example.org")
+    assert shared.text.partition(" is down ")[2] == (
+        "(timeout). 2 services are down: s00.example.org, s01.example.org. 48 services now point to their other "
+        "endpoints: s02.example.org, s03.example.org, s04.example.org and 45 more"
+    )
+    assert text(Api(cluster).get("/").text).count(shared.text) == 1

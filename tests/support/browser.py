@@ -27,11 +27,12 @@ sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is miss
 
 
 @contextmanager
-def page_of(server: ApiServer, errors: list[str], **options: Any) -> Iterator[Any]:
-    """Open a page in a new browser; console errors are added to ``errors``."""
+def page_of(server: ApiServer | str, errors: list[str], **options: Any) -> Iterator[Any]:
+    """Open a page in a new browser, for a server or its address; console errors are added to ``errors``."""
+    address = server if isinstance(server, str) else server.addresses[0]
     with sync_api.sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        context = browser.new_context(base_url=f"http://{server.addresses[0]}", **options)
+        context = browser.new_context(base_url=f"http://{address}", **options)
         page = context.new_page()
         page.on("console", lambda each: errors.append(each.text) if each.type in ("error", "warning") else None)
         page.on("pageerror", lambda error: errors.append(str(error)))

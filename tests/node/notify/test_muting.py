@@ -38,6 +38,7 @@ def sent_names(log: Log, receiver: Receiver, muted: MutedEvents, since: int = 0)
         ("up drain down undrain drain up down", ["endpoint.down", "endpoint.up"]),
         ("down freeze up down up thaw", ["endpoint.down", "endpoint.up"]),
         ("up freeze down thaw up", ["maintenance.ended", "endpoint.up"]),
+        ("up freeze down thaw freeze up thaw", ["maintenance.ended", "endpoint.up"]),
         ("up drain freeze down thaw up", []),
     ],
 )

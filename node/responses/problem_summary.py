@@ -84,9 +84,14 @@ def group_services(lost: Mapping[str, frozenset[str]], worse_off: Collection[str
     return list(groups.values())
 
 
+def _without_replicas(nodes: Iterable[NodeStatus]) -> list[NodeStatus]:
+    """Return the trusted nodes. A replica may claim any leader or URL, and must get no tokens."""
+    return [node for node in nodes if node.member_role != "replica"]
+
+
 def reported_leader(nodes: Iterable[NodeStatus]) -> str | None:
     """Return the leader of the nodes that have a quorum. A node that is behind knows of none itself."""
-    following = [node for node in nodes if node.quorum and node.leader]
+    following = [node for node in _without_replicas(nodes) if node.quorum and node.leader]
     return max(following, key=lambda node: node.term or 0).leader if following else None
 
 
@@ -97,7 +102,7 @@ def _merge_signs_of_being_behind(status: ClusterStatus) -> list[StatusProblem]:
 
     leader = reported_leader(status.nodes)
     has_halted = any(node.name == status.node and node.state == "halted" for node in status.nodes)
-    urls = [node.api for node in status.nodes if node.state == "ready" and node.api]
+    urls = [node.api for node in _without_replicas(status.nodes) if node.state == "ready" and node.api]
     problems = []
     for problem in status.problems:
         # A failed disk breaks many components of its node.

@@ -3,13 +3,14 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from node.cli.api_errors import _refused
 from node.cli.status_view import headline
 from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.cluster_status import build_status
 from node.monitoring.context import Token
-from node.responses.problem_summary import merge_problems
+from node.responses.problem_summary import merge_problems, reported_leader
 from node.util.passwords import hash_password
 from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted
@@ -91,3 +92,15 @@ def test_login_without_a_quorum_offers_the_token(cluster: FakeCluster) -> None:
         "A token still works" in api.call("POST", "/login", data={"user": "alice", "password": password}).text
     )
     assert api.call("POST", "/login", data={"token": ADMIN}).status_code == 303
+
+
+def test_replica_names_neither_the_leader_nor_the_node_to_ask(cluster: FakeCluster) -> None:
+    cluster.replica = replace(decided(cluster).replica, leader="ns2")
+    answers = peers(cluster)
+    lose_leader(cluster, hears_of_majority=True, halt=DISK_FULL)
+    status = build_status(Api(cluster, peer_urls=URLS, dns__freshness__is_behind=True).context, answers)
+    claims = {"api": "https://evil.example", "leader": "edge", "term": 1000}
+    status.nodes.insert(0, structs.replace(status.nodes[1], name="edge", member_role="replica", **claims))
+
+    mentions = [problem.text for problem in merge_problems(status) if "evil" in problem.text]
+    assert (reported_leader(status.nodes), mentions) == ("ns2", [])

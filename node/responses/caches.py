@@ -57,7 +57,7 @@ class ServerUse(Struct):
         ),
     ]
     unchecked: Annotated[
-        str, doc("where the server may be published without the cluster's knowledge; may be empty")
+        str, doc("where the server may be published although this response does not show it; may be empty")
     ]
 
     @property

@@ -35,7 +35,6 @@ RECORDS_MAX = 20
 """Records in a response."""
 MARGIN_MS = 1_000
 """Resolvers count whole seconds, and servers get a change a moment after the time of its entry."""
-_UNCHECKED = "The other records of the push targets, and their secondaries, were not checked."
 LATE_S = 3.0
 """A confirmation that takes longer has waited for a server that was behind."""
 
@@ -111,8 +110,18 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         {host: plain(fqdn) for fqdn, keys in services for host in keys & hosts},
         {plain(fqdn): reason for fqdn, keys in services if (reason := why_needed(state.services[fqdn], keys))},
         exposure.twins,
-        _UNCHECKED if state.whole.targets else "",
+        _describe_unchecked(context),
     )
+
+
+def _describe_unchecked(context: ApiContext) -> str:
+    """Return where else a server may be published; empty if nowhere."""
+    sentences = []
+    if context.has_zone_view:  # whether other zones exist or use the server must not show
+        sentences.append("Only your zones were checked; others may still use it.")
+    if context.state().whole.targets:
+        sentences.append("The other records of the push targets, and their secondaries, were not checked.")
+    return " ".join(sentences)
 
 
 def find_withdrawn_use(context: ApiContext, words: str) -> ServerUse | None:

@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from node.api.waiting import all_servers
+from node.api.waiting import all_servers, caches
 from node.cluster.peers import PeerAnswer, Peers
 from node.health.check import Check
 from node.health.flap_damping import FlapLimit
@@ -24,9 +24,11 @@ from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.api_context import returning
 from tests.support.state.hosts import record, unchecked
 
 NEW = from_text("new.example.org")
+FOREIGN = from_text("www.other.example")
 SETTINGS, ENDPOINT = f"{SERVICE}/settings", f"{SERVICE}/endpoints/192.0.2.10"
 FORM = {"fqdn": "new.example.org", "address_0": "192.0.2.7", "address_1": "192.0.2.8", "kind": "http"}
 
@@ -412,3 +414,45 @@ def test_fallback_is_set_and_cleared(api: Api, sent: dict[str, str], when_down: 
 
     send(api, "/services/new.example.org/settings", kind="http", **sent)
     assert (stored(api, NEW).when_down, stored(api, NEW).fallback) == (when_down, ())
+
+
+def share_server_with_other_zone(api: Api, *scopes: str) -> dict[str, str]:
+    """Put the endpoints of www into a service of another zone; return the headers of a token with these scopes."""
+    api.cluster.do(TARGET.delete("knot"))
+    api.put("/v1/zones/other.example", json={"nameservers": ["ns.example.net"]}).raise_for_status()
+    api.cluster.do(PutService(replace(stored(api), fqdn=FOREIGN, zone=from_text("other.example"))))
+
+    api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).raise_for_status()
+    api.put("/v1/tokens/ci", json=body(*scopes), headers=bearer(ADMIN)).raise_for_status()
+    return bearer(SECRET)
+
+
+@pytest.mark.parametrize("more_scopes", [(), ("read",)])
+def test_operator_of_one_zone_drains_only_there(api: Api, more_scopes: tuple[str, ...]) -> None:
+    api.cluster.do(PutService(replace(stored(api), fqdn=NEW)))
+    headers = share_server_with_other_zone(api, "endpoints:operate zone=example.org", *more_scopes)
+    form = fields(api.get(SERVICE, headers=headers), endpoint="192.0.2.10")
+
+    drained = api.call("POST", SERVICE, data=form | {"action": "drain"}, headers=headers)
+    offer = api.get(drained.headers["location"], headers=headers).text
+    assert "Drain 192.0.2.10 where you may" in text(offer)
+    assert ("other.example" in offer) == ("read" in more_scopes)
+
+    api.call("POST", SERVICE, data=form | {"action": "drain-everywhere"}, headers=headers)
+    assert [len(api.cluster.state.services[fqdn].overrides) for fqdn in (NEW, FOREIGN)] == [1, 0]
+
+
+def test_operator_of_one_zone_is_not_told_that_a_server_is_safe(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Peers, "ask", returning({name: PeerAnswer({"name": name}) for name in ("ns2", "ns3")}))
+    monkeypatch.setattr(caches, "LATE_S", 600.0)
+    headers = share_server_with_other_zone(api, "endpoints:operate zone=example.org")
+    api.cluster.do(SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"))
+    api.cluster.now_ms += 60_000
+    search = "/search?q=192.0.2.10&switch_off=1"
+
+    page = api.get(search, headers=headers).text
+    assert "Your zones no longer need 192.0.2.10. Only your zones were checked" in text(page)
+    assert "other.example" not in page
+    assert "still published at www.other.example" in text(api.get(search, headers=bearer(ADMIN)).text)

@@ -20,7 +20,16 @@ static int check_output(struct mmsghdr *messages);
 
 enum { TABLES_MAX = 16, ADDRESS_AT = 3, PACKET_AT = 19, STREAM_BYTES = 12 * 1024, ROWS = 2, NOW_S = 1900000000 };
 enum { SINGLE, SOCKET, OVER_TCP, OVER_TLS, ENTRY_POINTS };
-enum { IPV6 = 1, SUBNET = 2, COOKIES = 4, REQUIRED_COOKIES = 8, LIMITED = 16, SLIP = 32, NETWORKS = 64, FORWARDS = 128 };
+enum {
+    IPV6 = 1,
+    SUBNET = 2,
+    COOKIES = 4,
+    REQUIRED_COOKIES = 8,
+    LIMITED = 16,
+    SLIP = 32,
+    NETWORKS = 64,
+    FORWARDS = 128
+};
 
 static struct reader readers[TABLES_MAX];
 static int tables;
@@ -34,7 +43,9 @@ int fuzz_responses, fuzz_samples_wraps, fuzz_dnstap_wraps; /* for the test of th
 
 static void require(bool condition, const char *problem)
 {
-    if (!condition) fprintf(stderr, "%s\n", problem), abort();
+    if (!condition) {
+        fprintf(stderr, "%s\n", problem), abort();
+    }
 }
 
 /* Return the end of a name, whose pointers must lead backwards. */
@@ -43,7 +54,9 @@ static int skip_name(const uint8_t *message, int bytes, int at)
     int end = 0, length = 0;
     for (;;) {
         require(at < bytes, "a name is cut off");
-        if (!message[at]) return end ? end : at + 1;
+        if (!message[at]) {
+            return end ? end : at + 1;
+        }
         if (message[at] < 64) {
             length += 1 + message[at];
             at += 1 + message[at];
@@ -53,7 +66,9 @@ static int skip_name(const uint8_t *message, int bytes, int at)
         require(message[at] >= 0xC0 && at + 1 < bytes, "a pointer is broken");
         int target = (message[at] & 63) << 8 | message[at + 1];
         require(target >= HEADER_BYTES && target < at, "a pointer does not lead backwards");
-        if (!end) end = at + 2;
+        if (!end) {
+            end = at + 2;
+        }
         at = target;
     }
 }
@@ -63,7 +78,9 @@ static void check_response(const uint8_t *message, int bytes)
 {
     require(bytes > HEADER_BYTES && bytes <= PACKET_BYTES_MAX && message[2] & 0x80, "this is no response");
     int at = skip_name(message, bytes, HEADER_BYTES) + 4, records = 0;
-    for (int i = 6; i < HEADER_BYTES; i += 2) records += message[i] << 8 | message[i + 1];
+    for (int i = 6; i < HEADER_BYTES; i += 2) {
+        records += message[i] << 8 | message[i + 1];
+    }
     for (; records; records--) {
         at = skip_name(message, bytes, at) + 10;
         require(at <= bytes, "a record is cut off");
@@ -94,12 +111,16 @@ static void load_table(struct reader *r, FILE *file)
     require(fread(&bytes, sizeof bytes, 1, file) == 1, "a table has no size");
     uint8_t *table = malloc(bytes);
     require(fread(table, bytes, 1, file) == 1, "a table is cut off");
-    while (fread(padding, sizeof padding, 1, file) == 1) ASAN_POISON_MEMORY_REGION(table + padding[0], padding[1]);
+    while (fread(padding, sizeof padding, 1, file) == 1) {
+        ASAN_POISON_MEMORY_REGION(table + padding[0], padding[1]);
+    }
     *r = (struct reader){.table = table, .line = line, .rows = ROWS, .ipv4_prefix = 23, .ipv6_prefix = 56};
     r->modulus = (1ull << 55) - 55;
     r->multiplier = 0x9E3779B97F4A7C15u;
     r->exempt = r->forward = networks;
-    for (uint32_t places; (places = native_refresh(r)); r->zones_mask = places - 1) r->zones = calloc(places, 4);
+    for (uint32_t places; (places = native_refresh(r)); r->zones_mask = places - 1) {
+        r->zones = calloc(places, 4);
+    }
     require(r->constants, "a table is not ready");
 }
 
@@ -111,7 +132,9 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
         char path[4096];
         snprintf(path, sizeof path, "%s/%d", getenv("QDNS_FUZZ_TABLES"), tables);
         FILE *file = fopen(path, "rb");
-        if (!file) break;
+        if (!file) {
+            break;
+        }
         load_table(&readers[tables], file);
         fclose(file);
     }
@@ -123,7 +146,9 @@ static void answer_single(struct reader *r, const uint8_t *address, int width)
 {
     uint8_t out[PACKET_BYTES_MAX];
     int bytes = native_answer(r, input, (int)input_bytes, address, width, out);
-    if (bytes > 0) check_response(out, bytes);
+    if (bytes > 0) {
+        check_response(out, bytes);
+    }
 }
 
 /* As a UDP worker does: the response overwrites the query. */
@@ -138,12 +163,15 @@ static void answer_socket(struct reader *r, const uint8_t *address, int width)
     memcpy(&ipv6.sin6_addr, address, 16);
     struct iovec vector = {packet, sizeof packet};
     replies->msg_hdr = (struct msghdr){.msg_name = &ipv6, .msg_iov = &vector, .msg_control = control};
-    if (width == 4) replies->msg_hdr.msg_name = &ipv4;
+    if (width == 4) {
+        replies->msg_hdr.msg_name = &ipv4;
+    }
     *received = *replies;
     static struct backlog backlog;
     memset(&backlog, address[15] & 1 ? 0x7F : 0, sizeof backlog); /* full or empty */
     backlog.generation = 1;
-    struct batch batch = {.received = received, .replies = replies, .backlog = &backlog, .forgets_interface = width == 4};
+    struct batch batch = {
+        .received = received, .replies = replies, .backlog = &backlog, .forgets_interface = width == 4};
     native_serve(r, &batch, 1);
 }
 
@@ -160,7 +188,9 @@ static void answer_stream(struct reader *r, const uint8_t *address, int width)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
 {
-    if (bytes < PACKET_AT) return 0;
+    if (bytes < PACKET_AT) {
+        return 0;
+    }
     struct reader *r = &readers[data[0] % tables];
     int entry_point = data[1] % ENTRY_POINTS, policy = data[2], width = policy & IPV6 ? 16 : 4;
     bool is_stream = entry_point >= OVER_TCP;
@@ -170,7 +200,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     r->options.uses_subnet = (policy & SUBNET) != 0;
     r->options.requires_cookies = (policy & REQUIRED_COOKIES) != 0;
     r->options.transport = UDP;
-    if (is_stream) r->options.transport = entry_point == OVER_TCP ? TCP : TLS;
+    if (is_stream) {
+        r->options.transport = entry_point == OVER_TCP ? TCP : TLS;
+    }
     r->accounts = policy & LIMITED && !is_stream ? accounts : NULL;
     r->limit = policy & REQUIRED_COOKIES ? UINT64_MAX : 0; /* no value between: an input must repeat its result */
     r->slip = (policy & SLIP) != 0;
@@ -186,9 +218,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t bytes)
     r->capture = (struct capture){.memory = capture_memory};
     input = data + PACKET_AT;
     input_bytes = bytes - PACKET_AT;
-    if (is_stream) answer_stream(r, data + ADDRESS_AT, width);
-    else if (entry_point == SOCKET) answer_socket(r, data + ADDRESS_AT, width);
-    else answer_single(r, data + ADDRESS_AT, width);
+    if (is_stream) {
+        answer_stream(r, data + ADDRESS_AT, width);
+    } else if (entry_point == SOCKET) {
+        answer_socket(r, data + ADDRESS_AT, width);
+    } else {
+        answer_single(r, data + ADDRESS_AT, width);
+    }
     fuzz_samples_wraps += words->samples.head > SAMPLES_BYTES;
     fuzz_dnstap_wraps += words->dnstap.head > DNSTAP_BYTES;
     return 0;

@@ -18,18 +18,21 @@ __attribute__((constructor)) static void begin(void)
     void *mapped = file < 0 ? MAP_FAILED : mmap(NULL, sizeof *ahead_s, PROT_READ, MAP_SHARED, file, 0);
 
     real_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
-    if (mapped == MAP_FAILED)
+    if (mapped == MAP_FAILED) {
         abort();
+    }
     ahead_s = mapped;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now)
 {
-    if (!real_gettime)
+    if (!real_gettime) {
         begin();
+    }
     int result = real_gettime(clock, now);
-    if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
+    if (result == 0 && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
         now->tv_sec += *ahead_s;
+    }
     return result;
 }
 
@@ -38,8 +41,9 @@ time_t time(time_t *seconds)
     struct timespec now;
 
     clock_gettime(CLOCK_REALTIME, &now);
-    if (seconds)
+    if (seconds) {
         *seconds = now.tv_sec;
+    }
     return now.tv_sec;
 }
 

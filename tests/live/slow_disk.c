@@ -12,8 +12,9 @@ int fdatasync(int descriptor)
     unsigned milliseconds = 0;
 
     if (file) {
-        if (fscanf(file, "%u", &milliseconds) != 1)
+        if (fscanf(file, "%u", &milliseconds) != 1) {
             milliseconds = 0;
+        }
         fclose(file);
     }
     usleep(1000 * milliseconds);

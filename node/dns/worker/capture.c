@@ -45,16 +45,25 @@ struct capture_memory {
 #define LOAD_RELAXED(place) __atomic_load_n(&(place), __ATOMIC_RELAXED)
 #define STORE(place, value) __atomic_store_n(&(place), value, __ATOMIC_RELEASE)
 
-size_t native_capture_size(uint32_t lines) { return sizeof(struct capture_memory) + lines * sizeof(struct line); }
+size_t native_capture_size(uint32_t lines)
+{
+    return sizeof(struct capture_memory) + lines * sizeof(struct line);
+}
 
 static inline uint64_t hash_name(const uint8_t *name, int bytes)
 {
     const uint64_t multiplier = 0x9E3779B97F4A7C15u;
     uint64_t state = 0, word = 0;
     for (int at = 0; at < bytes; at += 8) {
-        if (at + 8 <= bytes) memcpy(&word, name + at, 8);
-        else if (at) memcpy(&word, name + bytes - 8, 8), word >>= 8 * (at + 8 - bytes); /* the rest, without a loop */
-        else for (int i = bytes; i--;) word = word << 8 | name[i];
+        if (at + 8 <= bytes) {
+            memcpy(&word, name + at, 8);
+        } else if (at) {
+            memcpy(&word, name + bytes - 8, 8), word >>= 8 * (at + 8 - bytes); /* the rest, without a loop */
+        } else {
+            for (int i = bytes; i--;) {
+                word = word << 8 | name[i];
+            }
+        }
         state = (state ^ word) * multiplier;
         state ^= state >> 32;
     }
@@ -64,15 +73,23 @@ static inline uint64_t hash_name(const uint8_t *name, int bytes)
 /* Return the row of a zone, which may be a new one; the first row if there is no space. */
 static struct zone_row *find_row(struct line *line, struct line_words *words, const struct zone *zone)
 {
-    if (!zone) return line->rows;
+    if (!zone) {
+        return line->rows;
+    }
     uint64_t first = hash_name(zone->apex, zone->apex_bytes) >> (64 - INDEX_BITS);
     for (uint64_t probe = 0; probe < PROBES_MAX; probe++) {
         uint16_t *place = line->index + (first + probe) % (1 << INDEX_BITS), number = LOAD_RELAXED(*place);
         struct zone_row *row = line->rows + number;
-        if (number && row->name_bytes == zone->apex_bytes && !memcmp(row->name, zone->apex, zone->apex_bytes)) return row;
-        if (number) continue;
+        if (number && row->name_bytes == zone->apex_bytes && !memcmp(row->name, zone->apex, zone->apex_bytes)) {
+            return row;
+        }
+        if (number) {
+            continue;
+        }
         uint64_t zones = LOAD(words->zones);
-        if (zones >= ZONES_MAX - 1) break;
+        if (zones >= ZONES_MAX - 1) {
+            break;
+        }
         row = line->rows + zones + 1;
         row->name_bytes = zone->apex_bytes;
         memcpy(row->name, zone->apex, zone->apex_bytes);
@@ -93,15 +110,21 @@ static uint32_t weigh(struct capture *capture, uint32_t now_s)
     capture->queries++;
     capture->random = capture->random * 6364136223846793005u + 1442695040888963407u; /* Knuth's MMIX generator */
     uint32_t weight = capture->interval;
-    if ((capture->random >> 32) * weight >> 32) return 0;
-    if (++capture->samples % SAMPLES_PER_S == 0 && weight < INTERVAL_MAX) capture->interval *= 2;
+    if ((capture->random >> 32) * weight >> 32) {
+        return 0;
+    }
+    if (++capture->samples % SAMPLES_PER_S == 0 && weight < INTERVAL_MAX) {
+        capture->interval *= 2;
+    }
     return weight;
 }
 
 /* Return whether a ring has space for this many bytes; if not, count a dropped record. */
 static bool has_space(struct ring *ring, uint64_t ring_bytes, uint64_t bytes)
 {
-    if (LOAD(ring->head) - LOAD(ring->tail) <= ring_bytes - bytes) return true;
+    if (LOAD(ring->head) - LOAD(ring->tail) <= ring_bytes - bytes) {
+        return true;
+    }
     STORE(ring->dropped, ring->dropped + 1);
     return false;
 }
@@ -138,10 +161,14 @@ static void put_sample(const struct capture *capture, const struct answered_quer
     const struct question *q = answered->question;
     struct ring *ring = &capture->memory->words[capture->line].samples;
     uint8_t *data = capture->memory->lines[capture->line].samples;
-    if (!has_space(ring, SAMPLES_BYTES, sizeof(struct ring_record) + (size_t)q->bytes)) return;
+    if (!has_space(ring, SAMPLES_BYTES, sizeof(struct ring_record) + (size_t)q->bytes)) {
+        return;
+    }
     struct ring_record record = new_record(capture, answered);
     struct client client = {0};
-    if (answered->classes) find_class(answered->classes, q, &client);
+    if (answered->classes) {
+        find_class(answered->classes, q, &client);
+    }
     record.first_bytes = (uint16_t)q->bytes, record.weight = weight, record.client_class = client.number;
     uint64_t position = put(data, SAMPLES_BYTES, ring->head, &record, sizeof record);
     STORE(ring->head, put(data, SAMPLES_BYTES, position, q->name, record.first_bytes));
@@ -151,18 +178,26 @@ static void put_sample(const struct capture *capture, const struct answered_quer
 bool capture_query(struct capture *capture, const struct answered_query *answered, uint32_t now_s)
 {
     struct capture_memory *memory = capture->memory;
-    if (!memory || LOAD_RELAXED(memory->is_paused)) return false;
+    if (!memory || LOAD_RELAXED(memory->is_paused)) {
+        return false;
+    }
     struct line *line = memory->lines + capture->line;
     struct line_words *words = memory->words + capture->line;
     uint64_t *count = find_row(line, words, answered->zone)->counts + answered->rcode;
     STORE(*count, *count + 1);
     STORE(words->answers, words->answers + 1);
     uint32_t weight = weigh(capture, now_s);
-    if (weight) put_sample(capture, answered, weight);
+    if (weight) {
+        put_sample(capture, answered, weight);
+    }
     uint64_t dnstap_interval = LOAD_RELAXED(memory->dnstap_interval);
-    if (!dnstap_interval || ++capture->since_dnstap < dnstap_interval) return false;
+    if (!dnstap_interval || ++capture->since_dnstap < dnstap_interval) {
+        return false;
+    }
     capture->since_dnstap = 0;
-    if (!has_space(&words->dnstap, DNSTAP_BYTES, sizeof(struct ring_record) + 2 * PACKET_BYTES_MAX)) return false;
+    if (!has_space(&words->dnstap, DNSTAP_BYTES, sizeof(struct ring_record) + 2 * PACKET_BYTES_MAX)) {
+        return false;
+    }
     capture->pending = new_record(capture, answered);
     capture->pending.first_bytes = (uint16_t)answered->packet_bytes;
     put(line->dnstap, DNSTAP_BYTES, words->dnstap.head + sizeof capture->pending, answered->packet,

@@ -46,7 +46,10 @@ struct search {
 
 /* --- SHA-1 (RFC 3174) ----------------------------------------------------------------------------------------- */
 
-static uint32_t rotate(uint32_t value, int bits) { return value << bits | value >> (32 - bits); }
+static uint32_t rotate(uint32_t value, int bits)
+{
+    return value << bits | value >> (32 - bits);
+}
 
 static void add_block(uint32_t state[5], const uint8_t *block)
 {
@@ -55,11 +58,13 @@ static void add_block(uint32_t state[5], const uint8_t *block)
         memcpy(w + i, block + 4 * i, 4);
         w[i] = __builtin_bswap32(w[i]);
     }
-    for (int i = 16; i < 80; i++) w[i] = rotate(w[i - 3] ^ w[i - 8] ^ w[i - 14] ^ w[i - 16], 1);
-#define ROUNDS(from, function, constant)                                              \
-    for (int i = from; i < from + 20; i++) {                                          \
-        uint32_t next = rotate(a, 5) + (function) + e + (constant) + w[i];            \
-        e = d, d = c, c = rotate(b, 30), b = a, a = next;                             \
+    for (int i = 16; i < 80; i++) {
+        w[i] = rotate(w[i - 3] ^ w[i - 8] ^ w[i - 14] ^ w[i - 16], 1);
+    }
+#define ROUNDS(from, function, constant)                                                                               \
+    for (int i = from; i < from + 20; i++) {                                                                           \
+        uint32_t next = rotate(a, 5) + (function) + e + (constant) + w[i];                                             \
+        e = d, d = c, c = rotate(b, 30), b = a, a = next;                                                              \
     }
     ROUNDS(0, (b & c) | (~b & d), 0x5A827999u)
     ROUNDS(20, b ^ c ^ d, 0x6ED9EBA1u)
@@ -77,7 +82,9 @@ static void sha1(uint8_t *data, int bytes, uint8_t *hash)
     memset(data + bytes, 0, (size_t)(end - bytes));
     data[bytes] = 0x80;
     write16(data + end - 2, (uint32_t)bytes * 8);
-    for (int at = 0; at < end; at += HASH_BLOCK) add_block(state, data + at);
+    for (int at = 0; at < end; at += HASH_BLOCK) {
+        add_block(state, data + at);
+    }
     for (int i = 0; i < 5; i++) {
         uint32_t word = __builtin_bswap32(state[i]);
         memcpy(hash + 4 * i, &word, 4);
@@ -91,11 +98,15 @@ static void make_key(const struct zone *zone, const uint8_t *name, int bytes, st
     uint8_t starts[NAME_BYTES_MAX / 2], *out = key->bytes;
     int labels = 0;
     memset(out, 0, 8); /* the prefix of a short key */
-    for (int at = 0; at < bytes - zone->apex_bytes; at += 1 + name[at]) starts[labels++] = (uint8_t)at;
+    for (int at = 0; at < bytes - zone->apex_bytes; at += 1 + name[at]) {
+        starts[labels++] = (uint8_t)at;
+    }
     while (labels--) {
         const uint8_t *label = name + starts[labels];
         for (int i = 1; i <= *label; i++) {
-            if (label[i] < 2) *out++ = 1;
+            if (label[i] < 2) {
+                *out++ = 1;
+            }
             *out++ = (uint8_t)(label[i] + (label[i] < 2));
         }
         *out++ = 0;
@@ -116,7 +127,9 @@ static void make_hashed_key(const struct zone *zone, const uint8_t *name, int by
     memcpy(data, name, (size_t)bytes);
     memcpy(data + bytes, zone->apex + zone->apex_bytes, zone->salt_bytes);
     bytes += zone->salt_bytes;
-    for (int i = 0; i < bytes; i++) slot = slot * 31 + data[i];
+    for (int i = 0; i < bytes; i++) {
+        slot = slot * 31 + data[i];
+    }
     place = known + slot % 1024;
     key->length = HASHED_KEY_BYTES;
     if (place->bytes == bytes && place->iterations == zone->iterations && !memcmp(place->name, data, (size_t)bytes)) {
@@ -138,15 +151,20 @@ static void make_hashed_key(const struct zone *zone, const uint8_t *name, int by
         uint64_t bits;
         memcpy(&bits, hash + 5 * i, 8);
         bits = __builtin_bswap64(bits);
-        for (int j = 0; j < 8; j++) key->bytes[8 * i + j] = (uint8_t)"0123456789abcdefghijklmnopqrstuv"[bits >> (59 - 5 * j) & 31];
+        for (int j = 0; j < 8; j++) {
+            key->bytes[8 * i + j] = (uint8_t) "0123456789abcdefghijklmnopqrstuv"[bits >> (59 - 5 * j) & 31];
+        }
     }
     key->bytes[HASHED_KEY_BYTES - 1] = 0;
-    if (is_short) memcpy(place->key, key->bytes, HASHED_KEY_BYTES);
+    if (is_short) {
+        memcpy(place->key, key->bytes, HASHED_KEY_BYTES);
+    }
 }
 
 static int compare(const struct key *key, const struct proof *proof)
 {
-    int order = memcmp(key->bytes, proof->key, (size_t)(key->length < proof->key_bytes ? key->length : proof->key_bytes));
+    int order =
+        memcmp(key->bytes, proof->key, (size_t)(key->length < proof->key_bytes ? key->length : proof->key_bytes));
     return order ? order : key->length - proof->key_bytes;
 }
 
@@ -174,18 +192,26 @@ static const struct proof *find(const struct search *s, const uint8_t *name, int
                 const void *entry = entry_of(s, branch, middle);
                 is_later = compare(&key, is_leaf ? entry : entry_of(s, entry, 0)) < 0;
             }
-            if (is_later) end = middle;
-            else first = middle + 1;
+            if (is_later) {
+                end = middle;
+            } else {
+                first = middle + 1;
+            }
         }
         const void *found = entry_of(s, branch, (first ? first : branch->count) - 1);
-        if (is_leaf) return *is_match = !compare(&key, found), found;
+        if (is_leaf) {
+            return *is_match = !compare(&key, found), found;
+        }
         branch = found;
     }
 }
 
 /* --- proving -------------------------------------------------------------------------------------------------- */
 
-static size_t rdata_bytes(const struct packed_record *record) { return (size_t)(record->size[0] << 8 | record->size[1]); }
+static size_t rdata_bytes(const struct packed_record *record)
+{
+    return (size_t)(record->size[0] << 8 | record->size[1]);
+}
 
 /* Add a record unless it is there; return false if the main process must answer. */
 static bool add(const struct search *s, const struct proof *proof)
@@ -195,13 +221,23 @@ static bool add(const struct search *s, const struct proof *proof)
     const uint8_t *from_ttl = packed->records + offsetof(struct packed_record, ttl);
     size_t bytes = 6 + rdata_bytes((const void *)packed->records);
     int shared = 0, labels = 0;
-    if (proofs->present && memmem(proofs->present, (size_t)proofs->present_bytes, from_ttl, bytes)) return true;
-    for (int i = 0; i < proofs->count; i++)
-        if (proofs->each[i].proof == proof) return true;
-    for (int i = 0; i < proof->key_bytes && i < s->asked.length && proof->key[i] == s->asked.bytes[i]; i++)
-        if (!proof->key[i]) shared = i + 1, labels++;
+    if (proofs->present && memmem(proofs->present, (size_t)proofs->present_bytes, from_ttl, bytes)) {
+        return true;
+    }
+    for (int i = 0; i < proofs->count; i++) {
+        if (proofs->each[i].proof == proof) {
+            return true;
+        }
+    }
+    for (int i = 0; i < proof->key_bytes && i < s->asked.length && proof->key[i] == s->asked.bytes[i]; i++) {
+        if (!proof->key[i]) {
+            shared = i + 1, labels++;
+        }
+    }
     int own = proof->key_bytes - shared;
-    if (memchr(proof->key + shared, 1, (size_t)own)) return false; /* a byte 0 or 1 in a label is very rare */
+    if (memchr(proof->key + shared, 1, (size_t)own)) {
+        return false; /* a byte 0 or 1 in a label is very rare */
+    }
     proofs->each[proofs->count].proof = proof;
     proofs->each[proofs->count].own_bytes = own;
     proofs->each[proofs->count++].shared_at = HEADER_BYTES + s->q->starts[s->apex - labels];
@@ -225,13 +261,18 @@ static const struct proof *find_provable(const struct search *s, int *label)
 {
     bool is_match;
     const struct proof *proof = find_label(s, *label, &is_match);
-    if (is_match) return proof;
+    if (is_match) {
+        return proof;
+    }
     int absent = *label, present = s->apex;
     while (present - absent > 1) {
         int middle = (absent + present) / 2;
         find_label(s, middle, &is_match);
-        if (is_match) present = middle;
-        else absent = middle;
+        if (is_match) {
+            present = middle;
+        } else {
+            absent = middle;
+        }
     }
     proof = find_label(s, *label = present, &is_match);
     return is_match ? proof : NULL;
@@ -249,26 +290,39 @@ bool prove(const uint8_t *table, uint64_t root, const struct question *q, const 
     uint8_t wildcard[NAME_BYTES_MAX + 2] = {1, '*'};
     int provable = encloser, absent = 0; /* labels: the closest encloser with a record; a name that does not exist */
     bool is_match;
-    if (!root) return false;
+    if (!root) {
+        return false;
+    }
     s.table = table, s.root = (const void *)(table + root), s.q = q, s.zone = zone, s.proofs = proofs, s.apex = 0;
-    while (q->bytes - q->starts[s.apex] > zone->apex_bytes) s.apex++;
+    while (q->bytes - q->starts[s.apex] > zone->apex_bytes) {
+        s.apex++;
+    }
     make_key(zone, q->name, q->bytes, &s.asked);
     if (zone->is_hashed) {
         const struct proof *proof = find_provable(&s, &provable);
-        if (!proof) return false;
-        if (denied != EXPANSION && !add(&s, proof)) return false;
+        if (!proof) {
+            return false;
+        }
+        if (denied != EXPANSION && !add(&s, proof)) {
+            return false;
+        }
         absent = provable - 1; /* -1: the name has a record */
     }
     int above = denied == NXDOMAIN ? provable : encloser, bytes = q->bytes - q->starts[above];
     if (encloser && denied != EXPANSION && bytes + 2 <= NAME_BYTES_MAX) {
         memcpy(wildcard + 2, q->name + q->starts[above], (size_t)bytes);
         const struct proof *proof = find(&s, wildcard, bytes + 2, &is_match);
-        if ((is_match || denied == NXDOMAIN || !zone->is_hashed) && !add(&s, proof)) return false;
+        if ((is_match || denied == NXDOMAIN || !zone->is_hashed) && !add(&s, proof)) {
+            return false;
+        }
     }
     return absent < 0 || add(&s, find_label(&s, absent, &is_match));
 }
 
-/* Write records behind a message of this length; return its new length. The first points to `first_at`, others to `owner_at`. */
+/*
+ * Write records behind a message of this length; return its new length. The first points to `first_at`, others to
+ * `owner_at`.
+ */
 int write_records(const struct packed_records *packed, const struct zone *zone, int first_at, int owner_at,
                   uint8_t *message, int length)
 {

@@ -27,7 +27,16 @@ enum { HAS_SLOTS = 64, STICKY = 128 };
 enum { COUNT_SHORT = 128, COUNT_ANSWER, COUNT_OVERSIZED, COUNT_UNSENT };
 enum { COUNT_SHED = 133, COUNT_BATCHES = 135, COUNT_LIMITED, COUNT_CUT, COUNT_NATIVE, TIMES, TIME_BUCKETS = 24 };
 enum { BATCH = 64, OPT_FLAGS_BYTE = 7 };
-enum { TYPE_OPT = 41, TYPE_DS = 43, TYPE_RRSIG = 46, TYPE_NSEC = 47, TYPE_NSEC3 = 50, TYPE_ANY = 255, TYPES = 258, TURNS = 4096 };
+enum {
+    TYPE_OPT = 41,
+    TYPE_DS = 43,
+    TYPE_RRSIG = 46,
+    TYPE_NSEC = 47,
+    TYPE_NSEC3 = 50,
+    TYPE_ANY = 255,
+    TYPES = 258,
+    TURNS = 4096
+};
 enum { TYPE_SVCB = 64, TYPE_HTTPS = 65 };
 enum { FORWARD = -1, DROP = 0 };
 enum verdict { VERDICT_SEND, VERDICT_CUT, VERDICT_DROP };
@@ -63,7 +72,7 @@ struct batch {
     const struct mmsghdr *replies;
     struct backlog *backlog;
     int32_t fd, forgets_interface, left_count;
-    uint8_t left[BATCH]; /* numbers of the messages that the main process must answer */
+    uint8_t left[BATCH];     /* numbers of the messages that the main process must answer */
     uint32_t tickets[BATCH]; /* by the number of the message */
 };
 
@@ -75,7 +84,7 @@ struct reader {
     uint32_t *zones; /* offsets in the list by the hash of the apex, open addressing; 0: none */
     uint64_t zones_word, noticed;
     const struct constants *constants; /* NULL: the table is not ready */
-    uint64_t *accounts; /* NULL: no rate limit */
+    uint64_t *accounts;                /* NULL: no rate limit */
     const struct network *exempt, *forward;
     struct option_policy options;
     uint64_t modulus, multiplier, limit;
@@ -100,7 +109,7 @@ struct answer {
     const struct zone *zone;
     const struct packed_records *signatures; /* of a record with one RRset; they follow its body */
     bool is_signed;
-    uint64_t chain; /* offset of the root of the zone's NSEC or NSEC3 records */
+    uint64_t chain;   /* offset of the root of the zone's NSEC or NSEC3 records */
     bool needs_proof; /* of `denied`, with the closest encloser at this label */
     enum denied denied;
     int encloser;
@@ -116,14 +125,18 @@ static uint64_t word_of(const struct reader *r, uint64_t number)
 /* Keep the writer from reusing the blocks that are in the table now; table/heap.py explains epochs. */
 static void enter_epoch(const struct reader *r)
 {
-    if (r->epoch) __atomic_store_n(r->epoch, word_of(r, WORD_EPOCH), __ATOMIC_RELEASE);
+    if (r->epoch) {
+        __atomic_store_n(r->epoch, word_of(r, WORD_EPOCH), __ATOMIC_RELEASE);
+    }
     /* With the fence in `Heap.advance`: either the writer sees our epoch, or we see all that it has replaced. */
     __atomic_thread_fence(__ATOMIC_SEQ_CST);
 }
 
 static void leave_epoch(const struct reader *r)
 {
-    if (r->epoch) __atomic_store_n(r->epoch, UINT64_MAX, __ATOMIC_RELEASE); /* layout.IDLE */
+    if (r->epoch) {
+        __atomic_store_n(r->epoch, UINT64_MAX, __ATOMIC_RELEASE); /* layout.IDLE */
+    }
 }
 
 static void count(struct reader *r, int place, uint64_t more)
@@ -141,7 +154,9 @@ static inline uint32_t hash_of(const struct reader *r, uint32_t number, const ui
         memcpy(&word, name, 8);
         sum += (uint128_t)word * *power++;
     }
-    while (bytes--) last = last << 8 | name[bytes];
+    while (bytes--) {
+        last = last << 8 | name[bytes];
+    }
     uint64_t rest = (uint64_t)((sum + (uint128_t)last * *power) % r->hash_modulus);
     return (uint32_t)((rest ^ rest >> 29) * r->hash_multiplier >> 32);
 }
@@ -151,9 +166,14 @@ static inline uint32_t hash_of(const struct reader *r, uint32_t number, const ui
 static bool ends_with(const struct question *q, const uint8_t *suffix, int bytes)
 {
     int start = q->bytes - bytes;
-    if (start < 0 || memcmp(q->name + start, suffix, (size_t)bytes)) return false;
-    for (int label = 0; label <= q->labels; label++)
-        if (q->starts[label] == start) return true;
+    if (start < 0 || memcmp(q->name + start, suffix, (size_t)bytes)) {
+        return false;
+    }
+    for (int label = 0; label <= q->labels; label++) {
+        if (q->starts[label] == start) {
+            return true;
+        }
+    }
     return false;
 }
 
@@ -163,14 +183,20 @@ static inline bool read_name_and_type(const uint8_t *packet, int bytes, struct q
     const uint8_t *name = packet + HEADER_BYTES;
     int at = 0;
     for (q->labels = 0;; q->labels++) { /* the root does not count */
-        if (at >= NAME_BYTES_MAX || HEADER_BYTES + at + 5 > bytes || name[at] > 63) return false;
+        if (at >= NAME_BYTES_MAX || HEADER_BYTES + at + 5 > bytes || name[at] > 63) {
+            return false;
+        }
         q->starts[q->labels] = (uint8_t)at;
-        if (!name[at]) break;
+        if (!name[at]) {
+            break;
+        }
         at += 1 + name[at];
     }
     q->bytes = at + 1;
     q->end = HEADER_BYTES + q->bytes + 4;
-    for (int i = 0; i < q->bytes; i++) q->name[i] = name[i] >= 'A' && name[i] <= 'Z' ? name[i] | 32 : name[i];
+    for (int i = 0; i < q->bytes; i++) {
+        q->name[i] = name[i] >= 'A' && name[i] <= 'Z' ? name[i] | 32 : name[i];
+    }
     q->type = (uint16_t)(packet[q->end - 4] << 8 | packet[q->end - 3]);
     return true;
 }
@@ -180,18 +206,30 @@ static bool read_question(const struct reader *r, const uint8_t *packet, int byt
 {
     static const uint8_t plain[8] = {0, 1}, with_opt[8] = {0, 1, 0, 0, 0, 0, 0, 1};
     q->has_opt = !memcmp(packet + 4, with_opt, 8);
-    if (!q->has_opt && memcmp(packet + 4, plain, 8)) return false;
-    if (!read_name_and_type(packet, bytes, q) || packet[q->end - 2] || packet[q->end - 1] != 1) return false;
+    if (!q->has_opt && memcmp(packet + 4, plain, 8)) {
+        return false;
+    }
+    if (!read_name_and_type(packet, bytes, q) || packet[q->end - 2] || packet[q->end - 1] != 1) {
+        return false;
+    }
     q->wants_dnssec = false;
     q->limit_bytes = 512;
     q->options = (struct options){0};
-    if (!q->has_opt) return q->end == bytes;
+    if (!q->has_opt) {
+        return q->end == bytes;
+    }
     const uint8_t *opt = packet + q->end;
     int size = bytes - q->end - OPT_BYTES;
-    if (size < 0 || opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[6] || (opt[9] << 8 | opt[10]) != size) return false;
+    if (size < 0 || opt[0] || opt[1] || opt[2] != TYPE_OPT || opt[6] || (opt[9] << 8 | opt[10]) != size) {
+        return false;
+    }
     int asked = opt[3] << 8 | opt[4];
-    if (asked > r->constants->payload_bytes) asked = r->constants->payload_bytes;
-    if (asked > q->limit_bytes) q->limit_bytes = asked;
+    if (asked > r->constants->payload_bytes) {
+        asked = r->constants->payload_bytes;
+    }
+    if (asked > q->limit_bytes) {
+        q->limit_bytes = asked;
+    }
     q->wants_dnssec = opt[OPT_FLAGS_BYTE] & 0x80;
     return !size || read_options(&r->options, opt + OPT_BYTES, size, q);
 }
@@ -205,9 +243,13 @@ static const struct node *find(const struct reader *r, const struct zone *zone, 
     uint64_t slots = word_of(r, WORD_SLOTS), word;
     uint64_t mask = (1ull << (slots >> 56)) - 1, base = (slots & 0xFFFFFFFFFFFFFFull) >> 3;
     for (uint64_t at = hash & mask; (word = word_of(r, base + at)); at = (at + 1) & mask) {
-        if (word >> 32 != hash || !(uint32_t)word) continue;
+        if (word >> 32 != hash || !(uint32_t)word) {
+            continue;
+        }
         const struct node *node = (const struct node *)(r->table + ((word & 0xFFFFFFFFu) << 4));
-        if (node->zone == zone->number && node->name_bytes == length && !memcmp(node->name, name, length)) return node;
+        if (node->zone == zone->number && node->name_bytes == length && !memcmp(node->name, name, length)) {
+            return node;
+        }
     }
     return NULL;
 }
@@ -216,7 +258,9 @@ static const struct node *find(const struct reader *r, const struct zone *zone, 
 static inline const struct node *for_client(const struct reader *r, const struct question *q, const struct node *node,
                                             uint16_t type, struct answer *answer)
 {
-    if (!node || !(node->name[node->name_bytes] & NODE_CLASSES)) return node;
+    if (!node || !(node->name[node->name_bytes] & NODE_CLASSES)) {
+        return node;
+    }
     const uint8_t *stack = r->table + word_of(r, WORD_CLASSES) + 4;
     uint32_t offset = find_variant(stack, node->name + node->name_bytes, q, type, &answer->client);
     return offset ? (const struct node *)((const uint8_t *)node + offset) : NULL;
@@ -229,10 +273,14 @@ static const struct zone *zone_of(const struct reader *r, const struct question 
     for (; label <= q->labels; label++) {
         int bytes = q->bytes - q->starts[label];
         const uint8_t *name = q->name + q->starts[label];
-        if (!r->is_apex_length[bytes]) continue;
+        if (!r->is_apex_length[bytes]) {
+            continue;
+        }
         for (uint32_t at = hash_of(r, 0, name, bytes) & r->zones_mask; r->zones[at]; at = (at + 1) & r->zones_mask) {
             const struct zone *zone = (const struct zone *)(list + r->zones[at]);
-            if (zone->apex_bytes == bytes && !memcmp(zone->apex, name, (size_t)bytes)) return zone;
+            if (zone->apex_bytes == bytes && !memcmp(zone->apex, name, (size_t)bytes)) {
+                return zone;
+            }
         }
     }
     return NULL;
@@ -258,10 +306,15 @@ static void use(const struct question *q, const struct record *record, struct an
     }
     const uint8_t *at = avoided_labels(record);
     if (q->wants_dnssec && record->options & (HAS_SIGNED | HAS_SIGNATURES)) {
-        while (*at) at += 1 + *at;
+        while (*at) {
+            at += 1 + *at;
+        }
         answer->is_signed = record->options & HAS_SIGNED;
-        if (answer->is_signed) record = (const struct record *)(at + 1);
-        else answer->signatures = (const struct packed_records *)(at + 1);
+        if (answer->is_signed) {
+            record = (const struct record *)(at + 1);
+        } else {
+            answer->signatures = (const struct packed_records *)(at + 1);
+        }
     }
     answer->record = record;
     answer->flags = record->flags;
@@ -282,14 +335,19 @@ static bool from_template(const struct question *q, const uint8_t *at, int templ
         at = (const uint8_t *)record + record->bytes;
     }
     answer->shift = q->bytes - most;
-    if (best) use(q, best, answer);
+    if (best) {
+        use(q, best, answer);
+    }
     return best;
 }
 
 /* Answer that the name or its type does not exist; `encloser` is the label of the closest encloser. */
-static bool deny(const struct question *q, const struct zone *zone, int encloser, enum denied denied, struct answer *answer)
+static bool deny(const struct question *q, const struct zone *zone, int encloser, enum denied denied,
+                 struct answer *answer)
 {
-    if (!from_template(q, zone->apex + zone->apex_bytes + zone->salt_bytes, zone->templates, answer)) return false;
+    if (!from_template(q, zone->apex + zone->apex_bytes + zone->salt_bytes, zone->templates, answer)) {
+        return false;
+    }
     answer->flags = zone->flags[denied];
     answer->source = zone->apex;
     answer->source_bytes = zone->apex_bytes;
@@ -300,35 +358,55 @@ static bool deny(const struct question *q, const struct zone *zone, int encloser
 /* Return whether compression would change the answer for the label below the encloser. */
 static bool is_avoided(const struct record *record, const uint8_t *label)
 {
-    for (const uint8_t *at = avoided_labels(record); *at; at += 1 + *at)
-        if (*at == *label && !memcmp(at + 1, label + 1, *at)) return true;
+    for (const uint8_t *at = avoided_labels(record); *at; at += 1 + *at) {
+        if (*at == *label && !memcmp(at + 1, label + 1, *at)) {
+            return true;
+        }
+    }
     return false;
 }
 
 /* Use a node's answer for the type; `encloser` is the label of the closest encloser if a wildcard answers, else 0. */
-static bool take(const struct question *q, const struct zone *zone, const struct node *node,
-                 int encloser, bool are_leases_valid, struct answer *answer)
+static bool take(const struct question *q, const struct zone *zone, const struct node *node, int encloser,
+                 bool are_leases_valid, struct answer *answer)
 {
     const uint8_t *head = node->name + node->name_bytes, *at = head + 4;
     const struct record *record = NULL, *other = NULL;
     for (int number = 0; number < head[2] && !record; number++) {
         const struct record *each = (const struct record *)at;
-        if (each->type == q->type || (number == head[1] && q->type == TYPE_ANY)) record = each;
-        if (!each->type) other = each; /* the default for other types */
+        if (each->type == q->type || (number == head[1] && q->type == TYPE_ANY)) {
+            record = each;
+        }
+        if (!each->type) {
+            other = each; /* the default for other types */
+        }
         at += each->bytes;
     }
-    if (!record && q->type == TYPE_ANY && head[2]) return false;
-    if (!record && !other) return deny(q, zone, encloser, NODATA, answer);
-    if (!record && q->type == TYPE_DS) return false; /* of an alias: another zone may have it */
+    if (!record && q->type == TYPE_ANY && head[2]) {
+        return false;
+    }
+    if (!record && !other) {
+        return deny(q, zone, encloser, NODATA, answer);
+    }
+    if (!record && q->type == TYPE_DS) {
+        return false; /* of an alias: another zone may have it */
+    }
     use(q, record ? record : other, answer);
-    if (encloser && is_avoided(answer->record, q->name + q->starts[encloser - 1])) return false;
+    if (encloser && is_avoided(answer->record, q->name + q->starts[encloser - 1])) {
+        return false;
+    }
     answer->shift = q->bytes - node->name_bytes;
     answer->source = encloser ? node->name : q->name;
     answer->source_bytes = encloser ? node->name_bytes : q->bytes;
-    if (head[0] & NODE_LEASED && !are_leases_valid) return false;
-    if (!encloser || !answer->is_signed) return true;
-    if (answer->record->counts[1]) /* perhaps the same proof */
+    if (head[0] & NODE_LEASED && !are_leases_valid) {
+        return false;
+    }
+    if (!encloser || !answer->is_signed) {
+        return true;
+    }
+    if (answer->record->counts[1]) { /* perhaps the same proof */
         answer->proofs.present = body_of(answer->record), answer->proofs.present_bytes = answer->record->body_bytes;
+    }
     answer->needs_proof = true, answer->denied = EXPANSION, answer->encloser = encloser;
     return true;
 }
@@ -336,8 +414,12 @@ static bool take(const struct question *q, const struct zone *zone, const struct
 static bool refer(const struct question *q, const struct node *cut, struct answer *answer)
 {
     const uint8_t *head = cut->name + cut->name_bytes, *at = head + 4;
-    if (head[0] & NODE_LEASED) return false;
-    for (int entries = head[2]; entries; entries--) at += read16(at + 2);
+    if (head[0] & NODE_LEASED) {
+        return false;
+    }
+    for (int entries = head[2]; entries; entries--) {
+        at += read16(at + 2);
+    }
     answer->client.matters = false;
     answer->source = cut->name;
     answer->source_bytes = cut->name_bytes;
@@ -350,12 +432,20 @@ static bool expand(const struct reader *r, const struct question *q, const struc
 {
     uint8_t wildcard[NAME_BYTES_MAX + 2] = {1, '*'};
     int bytes = q->bytes - q->starts[encloser];
-    if (q->type == TYPE_DS && zone_of(r, q, 0) != zone) return false; /* a zone of ours without a delegation */
-    if (bytes + 2 > NAME_BYTES_MAX) return deny(q, zone, encloser, NXDOMAIN, answer);
+    if (q->type == TYPE_DS && zone_of(r, q, 0) != zone) {
+        return false; /* a zone of ours without a delegation */
+    }
+    if (bytes + 2 > NAME_BYTES_MAX) {
+        return deny(q, zone, encloser, NXDOMAIN, answer);
+    }
     memcpy(wildcard + 2, q->name + q->starts[encloser], (size_t)bytes);
     const struct node *node = for_client(r, q, find(r, zone, wildcard, bytes + 2), q->type, answer);
-    if (!node) return deny(q, zone, encloser, NXDOMAIN, answer);
-    if (node->name[node->name_bytes]) return false;
+    if (!node) {
+        return deny(q, zone, encloser, NXDOMAIN, answer);
+    }
+    if (node->name[node->name_bytes]) {
+        return false;
+    }
     return take(q, zone, node, encloser, are_leases_valid, answer);
 }
 
@@ -368,20 +458,37 @@ static bool search(const struct reader *r, const struct question *q, const struc
     int encloser = -1, label = 0;
     for (; q->bytes - q->starts[label] > zone->apex_bytes; label++) {
         const struct node *node = find(r, zone, q->name + q->starts[label], q->bytes - q->starts[label]);
-        if (!node) continue;
+        if (!node) {
+            continue;
+        }
         node = for_client(r, q, node, label ? 0 : q->type, answer);
         is_in_other_class |= !node;
-        if (!node) continue;
-        if (encloser < 0) encloser = label, found = node;
+        if (!node) {
+            continue;
+        }
+        if (encloser < 0) {
+            encloser = label, found = node;
+        }
         uint8_t flags = node->name[node->name_bytes];
-        if (flags & NODE_CUT && (label || q->type != TYPE_DS)) stop = node, is_cut = true;
-        else if (flags & NODE_DNAME && label) stop = node, is_cut = false;
+        if (flags & NODE_CUT && (label || q->type != TYPE_DS)) {
+            stop = node, is_cut = true;
+        } else if (flags & NODE_DNAME && label) {
+            stop = node, is_cut = false;
+        }
     }
-    if (stop) return is_cut && refer(q, stop, answer);
-    if (label == 0) found = for_client(r, q, find(r, zone, q->name, q->bytes), q->type, answer), encloser = 0;
-    if (encloser == 0) return found && take(q, zone, found, 0, are_leases_valid, answer);
+    if (stop) {
+        return is_cut && refer(q, stop, answer);
+    }
+    if (label == 0) {
+        found = for_client(r, q, find(r, zone, q->name, q->bytes), q->type, answer), encloser = 0;
+    }
+    if (encloser == 0) {
+        return found && take(q, zone, found, 0, are_leases_valid, answer);
+    }
     /* For the target ".", a wildcard's answer has the addresses of the queried name. Here they must be left out. */
-    if (is_in_other_class && (q->type == TYPE_SVCB || q->type == TYPE_HTTPS)) return false;
+    if (is_in_other_class && (q->type == TYPE_SVCB || q->type == TYPE_HTTPS)) {
+        return false;
+    }
     return expand(r, q, zone, encloser < 0 ? label : encloser, are_leases_valid, answer);
 }
 
@@ -396,8 +503,12 @@ static bool is_within(const uint8_t *address, int bytes, const struct network *n
 {
     for (; how_many; how_many--, networks++) {
         int whole = networks->bits / 8, rest = networks->bits % 8;
-        if (networks->length != bytes || memcmp(address, networks->bytes, (size_t)whole)) continue;
-        if (!rest || (address[whole] ^ networks->bytes[whole]) >> (8 - rest) == 0) return true;
+        if (networks->length != bytes || memcmp(address, networks->bytes, (size_t)whole)) {
+            continue;
+        }
+        if (!rest || (address[whole] ^ networks->bytes[whole]) >> (8 - rest) == 0) {
+            return true;
+        }
     }
     return false;
 }
@@ -405,14 +516,24 @@ static bool is_within(const uint8_t *address, int bytes, const struct network *n
 /* Return the counters of a response's account, one for each process; NULL if the client has no rate limit. */
 static uint64_t *find_account(const struct reader *r, const uint8_t *address, int bytes, const struct answer *answer)
 {
-    if (!r->accounts || is_within(address, bytes, r->exempt, r->exempt_count)) return NULL;
+    if (!r->accounts || is_within(address, bytes, r->exempt, r->exempt_count)) {
+        return NULL;
+    }
     int prefix = bytes == 4 ? r->ipv4_prefix : r->ipv6_prefix;
     uint64_t hash = 0; /* the bytes as one number, modulo a secret one; the highest bits select the slot */
-    for (int i = 0; i < bytes; i++)
-        hash = (hash << 8 | (i < prefix / 8 ? address[i] : i > prefix / 8 ? 0 : address[i] & 0xFF00 >> prefix % 8 & 255)) % r->modulus;
+    for (int i = 0; i < bytes; i++) {
+        hash = (hash << 8 | (i < prefix / 8   ? address[i]
+                             : i > prefix / 8 ? 0
+                                              : address[i] & 0xFF00 >> prefix % 8 & 255)) %
+               r->modulus;
+    }
     hash = (hash << 8 | (answer->flags & 15)) % r->modulus;
-    for (int i = 0; i < answer->source_bytes; i++) hash = (hash << 8 | answer->source[i]) % r->modulus;
-    if (answer->client.matters) hash = (hash << 8 | answer->client.number) % r->modulus;
+    for (int i = 0; i < answer->source_bytes; i++) {
+        hash = (hash << 8 | answer->source[i]) % r->modulus;
+    }
+    if (answer->client.matters) {
+        hash = (hash << 8 | answer->client.number) % r->modulus;
+    }
     return r->accounts + (hash * r->multiplier >> 48) * r->rows;
 }
 
@@ -422,7 +543,9 @@ static bool is_exhausted(const struct reader *r, const uint64_t *account, uint64
     uint64_t total = 0;
     for (uint32_t row = 0; row < r->rows; row++) {
         uint64_t word = __atomic_load_n(account + row, __ATOMIC_RELAXED);
-        if (word >> 32 == second) total += (uint32_t)word;
+        if (word >> 32 == second) {
+            total += (uint32_t)word;
+        }
     }
     return total >= r->limit;
 }
@@ -433,7 +556,9 @@ static enum verdict charge(const struct reader *r, uint64_t *account, uint64_t s
     uint64_t own = __atomic_load_n(account + r->row, __ATOMIC_RELAXED);
     uint64_t mine = own >> 32 == second ? (uint32_t)own + (uint64_t)((uint32_t)own < UINT32_MAX) : 1;
     __atomic_store_n(account + r->row, second << 32 | mine, __ATOMIC_RELAXED);
-    if (!is_limited) return VERDICT_SEND;
+    if (!is_limited) {
+        return VERDICT_SEND;
+    }
     return r->slip && mine % r->slip == 0 ? VERDICT_CUT : VERDICT_DROP;
 }
 
@@ -453,13 +578,18 @@ static void copy_body(struct reader *r, const struct answer *answer, uint8_t *ou
         write16(out + record->serial_at, answer->serial >> 16);
         write16(out + record->serial_at + 2, answer->serial);
     }
-    if (answer->soa_signature)
-        memcpy(out + record->serial_at + SIGNATURE_AFTER_SERIAL, answer->soa_signature + 2, read16(answer->soa_signature));
-    if (record->turned < 2) return;
+    if (answer->soa_signature) {
+        memcpy(out + record->serial_at + SIGNATURE_AFTER_SERIAL, answer->soa_signature + 2,
+               read16(answer->soa_signature));
+    }
+    if (record->turned < 2) {
+        return;
+    }
     unsigned first = r->turns[((uintptr_t)record >> 4) % TURNS]++ % record->turned;
-    for (unsigned i = 0; i < record->turned; i++)
+    for (unsigned i = 0; i < record->turned; i++) {
         memcpy(out + record->turn_at + record->stride * i,
                body + record->turn_at + record->stride * ((first + i) % record->turned), record->stride - 12u);
+    }
 }
 
 /* Put the proofs before the additional records of the body at `start`; return the new length of the message. */
@@ -470,7 +600,9 @@ static int insert_proofs(const struct answer *answer, uint8_t *message, int star
     for (int i = 0; i < (additional_bytes ? record->pointers : 0); i++) {
         uint8_t *pointer = message + start + read16((const uint8_t *)(record + 1) + 2 * i);
         int word = pointer[0] << 8 | pointer[1];
-        if ((word & 0x3FFF) >= additional_at) write16(pointer, (uint32_t)(word + answer->proofs.bytes));
+        if ((word & 0x3FFF) >= additional_at) {
+            write16(pointer, (uint32_t)(word + answer->proofs.bytes));
+        }
     }
     memmove(message + additional_at + answer->proofs.bytes, message + additional_at, (size_t)additional_bytes);
     return write_proofs(&answer->proofs, answer->zone, message, additional_at) + additional_bytes;
@@ -482,7 +614,9 @@ static bool read_serial(const struct reader *r, struct answer *answer)
     const struct record *record = answer->record;
     uint64_t word = record->cell ? word_of(r, record->cell) : 0;
     answer->serial = (uint32_t)word;
-    if (!(record->options & SOA_SIGNED) || !record->body_bytes) return true;
+    if (!(record->options & SOA_SIGNED) || !record->body_bytes) {
+        return true;
+    }
     const uint8_t *size = body_of(record) + record->serial_at + SIGNATURE_AFTER_SERIAL - 2;
     answer->soa_signature = r->table + (word >> 32 << 4) + 4;
     return word >> 32 && read16(answer->soa_signature) == (size[0] << 8 | size[1]);
@@ -492,21 +626,32 @@ static bool read_serial(const struct reader *r, struct answer *answer)
 static bool resolve(const struct reader *r, const struct question *q, uint64_t now_ms, struct answer *answer)
 {
     /* types that are not prepared */
-    if (!q->type || q->type == TYPE_OPT || (q->type >= 128 && q->type < 255)) return false;
-    if (q->type == TYPE_RRSIG || q->type == TYPE_NSEC || q->type == TYPE_NSEC3) return false;
+    if (!q->type || q->type == TYPE_OPT || (q->type >= 128 && q->type < 255)) {
+        return false;
+    }
+    if (q->type == TYPE_RRSIG || q->type == TYPE_NSEC || q->type == TYPE_NSEC3) {
+        return false;
+    }
     const struct zone *zone = zone_of(r, q, 0), *parent;
-    if (q->type == TYPE_DS && zone && zone->apex_bytes == q->bytes && (parent = zone_of(r, q, 1)))
+    if (q->type == TYPE_DS && zone && zone->apex_bytes == q->bytes && (parent = zone_of(r, q, 1))) {
         zone = parent; /* RFC 4035 section 3.1.4.1 */
+    }
     memset(answer, 0, sizeof *answer);
     if (zone) {
-        if (!zone->is_served) return false;
+        if (!zone->is_served) {
+            return false;
+        }
         answer->zone = zone;
         answer->chain = word_of(r, zone->cell + 1);
         /* before the names: a time that was extended meanwhile does not hold for a block that was replaced */
         bool are_leases_valid = word_of(r, WORD_LEASES) > now_ms;
-        if (!search(r, q, zone, are_leases_valid, answer) || !read_serial(r, answer)) return false;
+        if (!search(r, q, zone, are_leases_valid, answer) || !read_serial(r, answer)) {
+            return false;
+        }
         /* proofs fit the names if the chain is still the same; it is 0 while names change */
-        if (answer->is_signed && word_of(r, zone->cell + 1) != answer->chain) return false;
+        if (answer->is_signed && word_of(r, zone->cell + 1) != answer->chain) {
+            return false;
+        }
         /* if the zone was rebuilt meanwhile, its names under the old number are being deleted */
         return word_of(r, WORD_ZONES) == r->zones_word;
     }
@@ -523,9 +668,15 @@ static bool record_query(struct reader *r, const struct question *q, const struc
     uint64_t classes = word_of(r, WORD_CLASSES);
     int rcode = answer->flags & 15;
     struct answered_query answered = {
-        .question = q, .zone = answer->zone, .packet = packet, .packet_bytes = bytes,
-        .address = address, .address_bytes = address_bytes, .classes = classes ? r->table + classes + 4 : NULL,
-        .transport = r->options.transport, .rcode = (uint8_t)(rcode < 7 ? rcode : 7),
+        .question = q,
+        .zone = answer->zone,
+        .packet = packet,
+        .packet_bytes = bytes,
+        .address = address,
+        .address_bytes = address_bytes,
+        .classes = classes ? r->table + classes + 4 : NULL,
+        .transport = r->options.transport,
+        .rcode = (uint8_t)(rcode < 7 ? rcode : 7),
     };
     return capture_query(&r->capture, &answered, r->options.now_s);
 }
@@ -536,39 +687,61 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
 {
     struct question q;
     struct answer answer;
-    if (bytes >= PACKET_BYTES_MAX) return count(r, COUNT_OVERSIZED, 1), DROP;
-    if (bytes < HEADER_BYTES) return count(r, COUNT_SHORT, 1), DROP;
-    if (packet[2] & 0x80) return count(r, COUNT_ANSWER, 1), DROP;
-    if (is_ipv4_mapped(address, address_bytes)) address += 12, address_bytes = 4;
+    if (bytes >= PACKET_BYTES_MAX) {
+        return count(r, COUNT_OVERSIZED, 1), DROP;
+    }
+    if (bytes < HEADER_BYTES) {
+        return count(r, COUNT_SHORT, 1), DROP;
+    }
+    if (packet[2] & 0x80) {
+        return count(r, COUNT_ANSWER, 1), DROP;
+    }
+    if (is_ipv4_mapped(address, address_bytes)) {
+        address += 12, address_bytes = 4;
+    }
     q.address = address, q.width = address_bytes;
-    if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) return FORWARD;
-    if (!resolve(r, &q, now_ms, &answer)) return FORWARD;
+    if (packet[2] & 0x78 || !r->constants || !read_question(r, packet, bytes, &q)) {
+        return FORWARD;
+    }
+    if (!resolve(r, &q, now_ms, &answer)) {
+        return FORWARD;
+    }
     /* A response above the rate has no records, so it needs neither hashes for proofs nor the main process. */
     uint64_t *account = q.options.is_trusted ? NULL : find_account(r, address, address_bytes, &answer);
     bool is_limited = account && is_exhausted(r, account, now_ms / 1000);
     if (answer.needs_proof && !is_limited &&
-        !prove(r->table, answer.chain, &q, answer.zone, answer.encloser, answer.denied, &answer.proofs))
+        !prove(r->table, answer.chain, &q, answer.zone, answer.encloser, answer.denied, &answer.proofs)) {
         return FORWARD;
+    }
     bool is_stream = r->options.transport != UDP;
-    if (is_stream) q.limit_bytes = PACKET_BYTES_MAX;
+    if (is_stream) {
+        q.limit_bytes = PACKET_BYTES_MAX;
+    }
     const struct record *record = answer.record;
     const struct constants *constants = r->constants;
     const uint8_t *opt = constants->opts + (record ? 0 : constants->opt_bytes);
     int opt_bytes = !q.has_opt ? 0 : record ? constants->opt_bytes : constants->refusal_opt_bytes;
     int signature_bytes = record && answer.signatures ? answer.signatures->bytes : 0;
-    int room = q.limit_bytes - opt_bytes - options_bytes_max(&q.options) - q.end - answer.proofs.bytes - signature_bytes;
+    int room =
+        q.limit_bytes - opt_bytes - options_bytes_max(&q.options) - q.end - answer.proofs.bytes - signature_bytes;
     bool is_cut = record && record->required_bytes && record->required_bytes > room; /* 0: not prepared */
-    if (is_cut && is_stream) return FORWARD;
+    if (is_cut && is_stream) {
+        return FORWARD;
+    }
     bool is_whole = !record || (record->total_bytes <= room && record->body_bytes == record->total_bytes);
     bool is_prepared = !record || record->required_bytes; /* else its account is not known */
-    if (!is_cut && !is_whole && !(is_limited && is_prepared)) return FORWARD;
+    if (!is_cut && !is_whole && !(is_limited && is_prepared)) {
+        return FORWARD;
+    }
     int rcode = answer.flags & 15;
     count(r, r->type_places[q.type < TYPES ? q.type : 0] * 8 + (rcode < 7 ? rcode : 7), 1);
     count(r, COUNT_NATIVE, 1);
     bool is_tapped = record_query(r, &q, &answer, packet, bytes, address, address_bytes);
     enum verdict verdict = account ? charge(r, account, now_ms / 1000, is_limited) : VERDICT_SEND;
     if (verdict == VERDICT_DROP) {
-        if (is_tapped) capture_response(&r->capture, out, 0);
+        if (is_tapped) {
+            capture_response(&r->capture, out, 0);
+        }
         return count(r, COUNT_LIMITED, 1), DROP;
     }
     uint32_t flags = answer.flags | (is_cut ? 0x0200u : 0);
@@ -581,13 +754,19 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
         opt = constants->opts;
         opt_bytes = q.has_opt ? constants->opt_bytes : 0;
     }
-    if (is_within(address, address_bytes, r->forward, r->forward_count)) flags |= 0x0080;
+    if (is_within(address, address_bytes, r->forward, r->forward_count)) {
+        flags |= 0x0080;
+    }
     flags |= (packet[2] & 1u) << 8 | (packet[3] & 0x10u);
-    if (out != packet) memcpy(out, packet, (size_t)q.end);
+    if (out != packet) {
+        memcpy(out, packet, (size_t)q.end);
+    }
     uint32_t counts[4] = {1, 0, 0, q.has_opt};
     int length = q.end;
     if (record && !is_cut) {
-        for (int i = 0; i < 3; i++) counts[i + 1] += record->counts[i];
+        for (int i = 0; i < 3; i++) {
+            counts[i + 1] += record->counts[i];
+        }
         counts[2] += answer.proofs.records;
         copy_body(r, &answer, out + length);
         length += record->body_bytes;
@@ -595,13 +774,21 @@ static int respond(struct reader *r, const uint8_t *packet, int bytes, const uin
             counts[1] += answer.signatures->count;
             length = write_records(answer.signatures, answer.zone, HEADER_BYTES, HEADER_BYTES, out, length);
         }
-        if (answer.proofs.bytes) length = insert_proofs(&answer, out, q.end, length);
+        if (answer.proofs.bytes) {
+            length = insert_proofs(&answer, out, q.end, length);
+        }
     }
     write16(out + 2, flags);
-    for (int i = 0; i < 4; i++) write16(out + 4 + 2 * i, counts[i]);
+    for (int i = 0; i < 4; i++) {
+        write16(out + 4 + 2 * i, counts[i]);
+    }
     int end = q.has_opt ? write_opt(&q.options, &answer.client, opt, opt_bytes, out, length) : length;
-    if (q.wants_dnssec) out[length + OPT_FLAGS_BYTE] |= 0x80;
-    if (is_tapped) capture_response(&r->capture, out, end);
+    if (q.wants_dnssec) {
+        out[length + OPT_FLAGS_BYTE] |= 0x80;
+    }
+    if (is_tapped) {
+        capture_response(&r->capture, out, end);
+    }
     return end;
 }
 
@@ -617,23 +804,36 @@ static uint64_t now_ns(void)
 static uint32_t refresh(struct reader *r);
 
 /* Return whether the list of zones or the constants changed since `refresh`. */
-static bool is_outdated(const struct reader *r) { return word_of(r, WORD_NOTICES) != r->noticed; }
+static bool is_outdated(const struct reader *r)
+{
+    return word_of(r, WORD_NOTICES) != r->noticed;
+}
 
-/* Give a datagram a ticket for the main process and return FORWARD, or shed it: return DROP or the size of a response. */
-static int forward_or_shed(struct reader *r, struct backlog *backlog, uint8_t *packet, int bytes, const uint8_t *address,
-                           int address_bytes, uint64_t second, uint32_t *ticket)
+/*
+ * Give a datagram a ticket for the main process and return FORWARD, or shed it: return DROP or the size of a response.
+ */
+static int forward_or_shed(struct reader *r, struct backlog *backlog, uint8_t *packet, int bytes,
+                           const uint8_t *address, int address_bytes, uint64_t second, uint32_t *ticket)
 {
     struct question q;
-    if (is_ipv4_mapped(address, address_bytes)) address += 12, address_bytes = 4;
+    if (is_ipv4_mapped(address, address_bytes)) {
+        address += 12, address_bytes = 4;
+    }
     bool has_question = !packet[4] && packet[5] == 1 && read_name_and_type(packet, bytes, &q);
     const struct zone *zone = has_question && r->constants ? zone_of(r, &q, 0) : NULL;
     *ticket = admit(backlog, packet, bytes, has_question ? &q : NULL, zone ? zone->number : 0, address, address_bytes);
-    if (*ticket) return FORWARD;
+    if (*ticket) {
+        return FORWARD;
+    }
     count(r, COUNT_SHED, 1);
-    if (!has_question || packet[2] & 0x78) return DROP;
+    if (!has_question || packet[2] & 0x78) {
+        return DROP;
+    }
     static const struct answer without_source; /* all truncated responses to a network share one rate limit */
     uint64_t *account = find_account(r, address, address_bytes, &without_source);
-    if (account && charge(r, account, second, is_exhausted(r, account, second)) == VERDICT_DROP) return DROP;
+    if (account && charge(r, account, second, is_exhausted(r, account, second)) == VERDICT_DROP) {
+        return DROP;
+    }
     return write_shed_response(packet, bytes, &q);
 }
 
@@ -650,30 +850,47 @@ static int serve(struct reader *r, struct batch *batch)
         received[i].msg_hdr.msg_flags = 0;
     }
     int messages = recvmmsg(batch->fd, received, BATCH, MSG_DONTWAIT, NULL);
-    if (messages <= 0) return 0;
+    if (messages <= 0) {
+        return 0;
+    }
     uint64_t began = now_ns();
-    if (is_outdated(r)) refresh(r); /* after receiving: a query that follows a change must get the new answer */
+    if (is_outdated(r)) {
+        refresh(r); /* after receiving: a query that follows a change must get the new answer */
+    }
     for (int i = 0; i < messages; i++) {
         const struct msghdr *reply = &replies[i].msg_hdr;
         const struct sockaddr_in *ipv4 = reply->msg_name;
         const struct sockaddr_in6 *ipv6 = reply->msg_name;
-        const uint8_t *address = ipv4->sin_family == AF_INET ? (const uint8_t *)&ipv4->sin_addr : ipv6->sin6_addr.s6_addr;
+        const uint8_t *address =
+            ipv4->sin_family == AF_INET ? (const uint8_t *)&ipv4->sin_addr : ipv6->sin6_addr.s6_addr;
         uint8_t *packet = reply->msg_iov->iov_base;
         int size = (int)received[i].msg_len, width = ipv4->sin_family == AF_INET ? 4 : 16;
         r->capture.port = ipv4->sin_port; /* IPv6 has it at the same place */
         int bytes = respond(r, packet, size, address, width, began / 1000000, packet);
-        if (bytes == FORWARD)
-            bytes = forward_or_shed(r, batch->backlog, packet, size, address, width, began / 1000000000, batch->tickets + i);
-        if (bytes == FORWARD) batch->left[batch->left_count++] = (uint8_t)i;
-        if (bytes <= 0) continue;
-        if (batch->forgets_interface) ((struct in_pktinfo *)CMSG_DATA((struct cmsghdr *)reply->msg_control))->ipi_ifindex = 0;
+        if (bytes == FORWARD) {
+            bytes = forward_or_shed(r, batch->backlog, packet, size, address, width, began / 1000000000,
+                                    batch->tickets + i);
+        }
+        if (bytes == FORWARD) {
+            batch->left[batch->left_count++] = (uint8_t)i;
+        }
+        if (bytes <= 0) {
+            continue;
+        }
+        if (batch->forgets_interface) {
+            ((struct in_pktinfo *)CMSG_DATA((struct cmsghdr *)reply->msg_control))->ipi_ifindex = 0;
+        }
         reply->msg_iov->iov_len = (size_t)bytes;
         sent[answers++].msg_hdr = *reply;
     }
     while (done < answers) {
         int taken = sendmmsg(batch->fd, sent + done, (unsigned)(answers - done), MSG_DONTWAIT);
-        if (taken <= 0 && errno == EINTR) continue;
-        if (taken <= 0) count(r, COUNT_UNSENT, 1), taken = 1; /* drop a response that the kernel rejects */
+        if (taken <= 0 && errno == EINTR) {
+            continue;
+        }
+        if (taken <= 0) {
+            count(r, COUNT_UNSENT, 1), taken = 1; /* drop a response that the kernel rejects */
+        }
         done += taken;
     }
     count(r, COUNT_BATCHES, 1);
@@ -685,11 +902,20 @@ static int serve(struct reader *r, struct batch *batch)
 
 /* --- interface for native.py ------------------------------------------------------------------------------------- */
 
-int native_format(void) { return TABLE_FORMAT; }
+int native_format(void)
+{
+    return TABLE_FORMAT;
+}
 
-size_t native_size(void) { return sizeof(struct reader); }
+size_t native_size(void)
+{
+    return sizeof(struct reader);
+}
 
-const char *native_source(void) { return SOURCE; }
+const char *native_source(void)
+{
+    return SOURCE;
+}
 
 /*
  * Read the constants and the list of zones again. Return 0, or the number of places that `zones` needs, a power of two.
@@ -701,20 +927,29 @@ static uint32_t refresh(struct reader *r)
     uint64_t constants = word_of(r, WORD_CONSTANTS);
     r->zones_word = word_of(r, WORD_ZONES);
     r->constants = NULL;
-    if (!constants || !r->zones_word) return 0;
+    if (!constants || !r->zones_word) {
+        return 0;
+    }
     const uint8_t *list = r->table + r->zones_word, *at = list + 8;
     uint32_t zones = (uint32_t)(word_of(r, r->zones_word / 8) >> 32), places = 2; /* the number grows in place */
-    while (places <= 2 * zones) places *= 2;
-    if (r->zones_mask + 1 < places) return places;
+    while (places <= 2 * zones) {
+        places *= 2;
+    }
+    if (r->zones_mask + 1 < places) {
+        return places;
+    }
     r->hash_modulus = word_of(r, WORD_HASH_MODULUS), r->hash_multiplier = word_of(r, WORD_HASH_MULTIPLIER);
-    for (uint64_t i = 0, power = 1; i < sizeof r->hash_powers / sizeof *r->hash_powers; i++)
+    for (uint64_t i = 0, power = 1; i < sizeof r->hash_powers / sizeof *r->hash_powers; i++) {
         r->hash_powers[i] = power = (uint64_t)(((uint128_t)power << 64) % r->hash_modulus);
+    }
     memset(r->zones, 0, ((size_t)r->zones_mask + 1) * sizeof *r->zones);
     memset(r->is_apex_length, 0, sizeof r->is_apex_length);
     for (; zones; zones--) {
         const struct zone *zone = (const struct zone *)at;
         uint32_t place = hash_of(r, 0, zone->apex, zone->apex_bytes) & r->zones_mask;
-        while (r->zones[place]) place = (place + 1) & r->zones_mask;
+        while (r->zones[place]) {
+            place = (place + 1) & r->zones_mask;
+        }
         r->zones[place] = (uint32_t)(at - list);
         r->is_apex_length[zone->apex_bytes] = 1;
         at = zone->apex + zone->apex_bytes + zone->salt_bytes;
@@ -724,7 +959,9 @@ static uint32_t refresh(struct reader *r)
         }
     }
     const struct constants *found = (const struct constants *)(r->table + constants);
-    if (found->payload_bytes <= PACKET_BYTES_MAX) r->constants = found;
+    if (found->payload_bytes <= PACKET_BYTES_MAX) {
+        r->constants = found;
+    }
     return 0;
 }
 
@@ -737,7 +974,8 @@ uint32_t native_refresh(struct reader *r)
 }
 
 /* Answer one packet without a socket. Return the size of the answer, DROP or FORWARD. The caller refreshes. */
-int native_answer(struct reader *r, const uint8_t *packet, int bytes, const uint8_t *address, int address_bytes, uint8_t *out)
+int native_answer(struct reader *r, const uint8_t *packet, int bytes, const uint8_t *address, int address_bytes,
+                  uint8_t *out)
 {
     enter_epoch(r);
     int length = respond(r, packet, bytes, address, address_bytes, now_ns() / 1000000, out);
@@ -762,9 +1000,9 @@ int native_serve(struct reader *r, struct batch *batch, int batches)
 }
 
 /*
- * Answer the usual queries at the start of a TCP stream, where each message follows its size (RFC 1035 section 4.2.2). Stop
- * at the first other or incomplete message, and before `out` is full. Return how many bytes were answered and set `written`,
- * or return -1 if `native_refresh` must be called first.
+ * Answer the usual queries at the start of a TCP stream, where each message follows its size (RFC 1035 section 4.2.2).
+ * Stop at the first other or incomplete message, and before `out` is full. Return how many bytes were answered and set
+ * `written`, or return -1 if `native_refresh` must be called first.
  */
 int native_answer_stream(struct reader *r, const uint8_t *in, int bytes, const uint8_t *address, int address_bytes,
                          uint8_t *out, int out_bytes, int *written)
@@ -773,13 +1011,19 @@ int native_answer_stream(struct reader *r, const uint8_t *in, int bytes, const u
     int at = 0;
     *written = 0;
     enter_epoch(r);
-    if (is_outdated(r)) return leave_epoch(r), -1;
+    if (is_outdated(r)) {
+        return leave_epoch(r), -1;
+    }
     while (bytes - at >= 2 + HEADER_BYTES && out_bytes - *written >= 2 + PACKET_BYTES_MAX) {
         const uint8_t *query = in + at + 2;
         int size = in[at] << 8 | in[at + 1];
-        if (size < HEADER_BYTES || size >= PACKET_BYTES_MAX || size > bytes - at - 2 || query[2] & 0x80) break;
+        if (size < HEADER_BYTES || size >= PACKET_BYTES_MAX || size > bytes - at - 2 || query[2] & 0x80) {
+            break;
+        }
         int length = respond(r, query, size, address, address_bytes, now_ms, out + *written + 2);
-        if (length <= 0) break;
+        if (length <= 0) {
+            break;
+        }
         write16(out + *written, (uint32_t)length);
         *written += 2 + length;
         at += 2 + size;

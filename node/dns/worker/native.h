@@ -29,7 +29,7 @@ enum transport { UDP, TCP, TLS };
 /* How EDNS options are answered, set by native.py. */
 struct option_policy {
     const uint8_t (*secrets)[16]; /* of cookies; the first one makes new ones */
-    const uint8_t *nsid; /* the whole option; NULL: the main process answers */
+    const uint8_t *nsid;          /* the whole option; NULL: the main process answers */
     uint32_t secret_count, now_s;
     uint16_t idle_tenths; /* the idle timeout of connections */
     uint8_t transport, uses_subnet, requires_cookies;
@@ -37,7 +37,7 @@ struct option_policy {
 
 /* The EDNS options of a response. */
 struct options {
-    uint8_t *scope; /* in `data`, if a client subnet decides about the class */
+    uint8_t *scope;      /* in `data`, if a client subnet decides about the class */
     const uint8_t *nsid; /* the option that comes before `data`, if the client wants it */
     int bytes;
     bool is_trusted, is_padded; /* the query has a valid cookie, or padding */
@@ -143,10 +143,19 @@ int write_opt(const struct options *options, const struct client *client, const 
               uint8_t *message, int length);
 #pragma GCC visibility pop
 
-static inline uint16_t read16(const uint8_t *at) { return (uint16_t)(at[0] | at[1] << 8); }
+static inline uint16_t read16(const uint8_t *at)
+{
+    return (uint16_t)(at[0] | at[1] << 8);
+}
 
-static inline uint32_t read32(const uint8_t *at) { return read16(at) | (uint32_t)read16(at + 2) << 16; }
+static inline uint32_t read32(const uint8_t *at)
+{
+    return read16(at) | (uint32_t)read16(at + 2) << 16;
+}
 
-static inline void write16(uint8_t *at, uint32_t value) { at[0] = (uint8_t)(value >> 8), at[1] = (uint8_t)value; }
+static inline void write16(uint8_t *at, uint32_t value)
+{
+    at[0] = (uint8_t)(value >> 8), at[1] = (uint8_t)value;
+}
 
 #endif

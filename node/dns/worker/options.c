@@ -14,7 +14,10 @@ enum { AGE_S_MAX = 3600, AHEAD_S_MAX = 300, RENEWED_AFTER_S = 1800 };
 
 /* --- cookies (RFC 7873, RFC 9018) ----------------------------------------------------------------------------- */
 
-static uint64_t rotate(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
+static uint64_t rotate(uint64_t word, int bits)
+{
+    return word << bits | word >> (64 - bits);
+}
 
 static void sip_rounds(uint64_t v[4], int rounds)
 {
@@ -61,7 +64,9 @@ static bool renew_cookie(const struct option_policy *policy, const uint8_t *offe
         uint32_t secrets = age_s < -AHEAD_S_MAX || age_s > AGE_S_MAX ? 0 : policy->secret_count;
         for (uint32_t number = 0; number < secrets && !is_valid; number++) {
             is_valid = hash == cookie_hash(policy->secrets[number], offered, address, width);
-            if (is_valid && !number && age_s <= RENEWED_AFTER_S) return memcpy(cookie, offered, COOKIE_BYTES), true;
+            if (is_valid && !number && age_s <= RENEWED_AFTER_S) {
+                return memcpy(cookie, offered, COOKIE_BYTES), true;
+            }
         }
     }
     time_s = __builtin_bswap32(policy->now_s);
@@ -85,14 +90,22 @@ static uint8_t *add_option(struct options *options, uint32_t code, int bytes)
     return at + OPTION_HEAD_BYTES;
 }
 
-/* Repeat a client subnet in the response, and let it decide about the client's class; return false if it is malformed. */
+/*
+ * Repeat a client subnet in the response, and let it decide about the client's class; return false if it is malformed.
+ */
 static bool use_subnet(const uint8_t *subnet, int bytes, struct question *q)
 {
-    if (bytes < 4 || subnet[0] || (subnet[1] != 1 && subnet[1] != 2) || subnet[3]) return false;
+    if (bytes < 4 || subnet[0] || (subnet[1] != 1 && subnet[1] != 2) || subnet[3]) {
+        return false;
+    }
     int width = subnet[1] == 1 ? 4 : 16, bits = subnet[2];
-    if (bits > 8 * width || bytes != 4 + (bits + 7) / 8 || (bits % 8 && subnet[bytes - 1] & 0xFF >> bits % 8)) return false;
+    if (bits > 8 * width || bytes != 4 + (bits + 7) / 8 || (bits % 8 && subnet[bytes - 1] & 0xFF >> bits % 8)) {
+        return false;
+    }
     uint8_t *copy = memcpy(add_option(&q->options, CLIENT_SUBNET, bytes), subnet, (size_t)bytes);
-    if (!bits) return true; /* the client asks for privacy */
+    if (!bits) {
+        return true; /* the client asks for privacy */
+    }
     memcpy(q->options.subnet_address, subnet + 4, (size_t)bytes - 4);
     q->options.resolver = q->address, q->options.resolver_width = q->width;
     q->address = q->options.subnet_address, q->width = width;
@@ -107,29 +120,51 @@ bool read_options(const struct option_policy *policy, const uint8_t *at, int byt
     int cookie_bytes = 0, subnet_bytes = 0;
     bool keeps_alive = false;
     struct options *options = &q->options;
-    if (bytes > QUERY_OPTIONS_BYTES_MAX) return false;
+    if (bytes > QUERY_OPTIONS_BYTES_MAX) {
+        return false;
+    }
     while (bytes) {
-        if (bytes < OPTION_HEAD_BYTES) return false;
+        if (bytes < OPTION_HEAD_BYTES) {
+            return false;
+        }
         int code = at[0] << 8 | at[1], size = at[2] << 8 | at[3];
         at += OPTION_HEAD_BYTES, bytes -= OPTION_HEAD_BYTES;
-        if (size > bytes || (code == COOKIE && cookie) || (code == CLIENT_SUBNET && subnet)) return false;
-        if (code == NSID && !policy->nsid) return false;
-        if (code == NSID) options->nsid = policy->nsid;
-        if (code == COOKIE && policy->secret_count) cookie = at, cookie_bytes = size;
-        if (code == CLIENT_SUBNET && policy->uses_subnet) subnet = at, subnet_bytes = size;
+        if (size > bytes || (code == COOKIE && cookie) || (code == CLIENT_SUBNET && subnet)) {
+            return false;
+        }
+        if (code == NSID && !policy->nsid) {
+            return false;
+        }
+        if (code == NSID) {
+            options->nsid = policy->nsid;
+        }
+        if (code == COOKIE && policy->secret_count) {
+            cookie = at, cookie_bytes = size;
+        }
+        if (code == CLIENT_SUBNET && policy->uses_subnet) {
+            subnet = at, subnet_bytes = size;
+        }
         keeps_alive |= code == KEEPALIVE && policy->transport != UDP;
         options->is_padded |= code == PADDING && policy->transport == TLS;
         at += size, bytes -= size;
     }
     if (cookie) {
-        if (cookie_bytes != CLIENT_COOKIE_BYTES && (cookie_bytes < COOKIE_BYTES_MIN || cookie_bytes > COOKIE_BYTES_MAX))
+        if (cookie_bytes != CLIENT_COOKIE_BYTES &&
+            (cookie_bytes < COOKIE_BYTES_MIN || cookie_bytes > COOKIE_BYTES_MAX)) {
             return false;
+        }
         uint8_t *renewed = add_option(options, COOKIE, COOKIE_BYTES);
         options->is_trusted = renew_cookie(policy, cookie, cookie_bytes, q->address, q->width, renewed);
-        if (policy->requires_cookies && policy->transport == UDP && !options->is_trusted) return false;
+        if (policy->requires_cookies && policy->transport == UDP && !options->is_trusted) {
+            return false;
+        }
     }
-    if (subnet && !use_subnet(subnet, subnet_bytes, q)) return false;
-    if (keeps_alive) write16(add_option(options, KEEPALIVE, 2), policy->idle_tenths);
+    if (subnet && !use_subnet(subnet, subnet_bytes, q)) {
+        return false;
+    }
+    if (keeps_alive) {
+        write16(add_option(options, KEEPALIVE, 2), policy->idle_tenths);
+    }
     return true;
 }
 
@@ -144,15 +179,21 @@ int options_bytes_max(const struct options *options)
     return nsid_bytes(options) + options->bytes + (options->is_padded ? OPTION_HEAD_BYTES + PADDING_BLOCK_BYTES : 0);
 }
 
-/* End a message with an OPT record: `opt` with these options before its own, and padding (RFC 8467). Return its length. */
+/*
+ * End a message with an OPT record: `opt` with these options before its own, and padding (RFC 8467). Return its length.
+ */
 int write_opt(const struct options *options, const struct client *client, const uint8_t *opt, int opt_bytes,
               uint8_t *message, int length)
 {
     int start = length + OPT_BYTES;
     int scope = client->matters ? client->scope : 0;
-    if (options->scope) *options->scope = (uint8_t)(scope > client->sticky_scope ? scope : client->sticky_scope);
+    if (options->scope) {
+        *options->scope = (uint8_t)(scope > client->sticky_scope ? scope : client->sticky_scope);
+    }
     memcpy(message + length, opt, OPT_BYTES);
-    if (options->nsid) memcpy(message + start, options->nsid, (size_t)nsid_bytes(options));
+    if (options->nsid) {
+        memcpy(message + start, options->nsid, (size_t)nsid_bytes(options));
+    }
     length += nsid_bytes(options);
     memcpy(message + length + OPT_BYTES, options->data, (size_t)options->bytes);
     memcpy(message + length + OPT_BYTES + options->bytes, opt + OPT_BYTES, (size_t)opt_bytes - OPT_BYTES);

@@ -20,8 +20,10 @@ static void *answer_queries(void *reader)
     while (!__atomic_load_n(&is_ending, __ATOMIC_RELAXED)) {
         for (int at = 0, bytes, written; at < queries_bytes; at += bytes) {
             bytes = 2 + (queries[at] << 8 | queries[at + 1]);
-            while (native_answer_stream(reader, queries + at, bytes, (uint8_t[]){127, 0, 0, 1}, 4, out, sizeof out, &written) < 0)
+            while (native_answer_stream(reader, queries + at, bytes, (uint8_t[]){127, 0, 0, 1}, 4, out, sizeof out,
+                                        &written) < 0) {
                 native_refresh(reader);
+            }
         }
         __atomic_fetch_add(&rounds, 1, __ATOMIC_RELAXED);
         usleep(100);
@@ -39,7 +41,9 @@ void start_reader(struct reader *reader, const uint8_t *stream, int bytes)
 void await_round(void)
 {
     int before = __atomic_load_n(&rounds, __ATOMIC_RELAXED);
-    while (__atomic_load_n(&rounds, __ATOMIC_RELAXED) < before + 2) usleep(50);
+    while (__atomic_load_n(&rounds, __ATOMIC_RELAXED) < before + 2) {
+        usleep(50);
+    }
 }
 
 void stop_reader(void)

@@ -1,19 +1,23 @@
 """Real nodes in network namespaces."""
 
 import contextlib
+import math
 import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 import dns.message
 import dns.query
+import dns.rcode
 import dns.rdatatype
 import requests
 
+from node.util.behind import BEHIND_S
 from tests.support.links import Link, Links
 from tests.support.netns import Lab
 from tests.support.repository import ROOT
@@ -22,6 +26,8 @@ from tests.support.servers import TSIG_SECRET
 from tests.support.wait import wait_until
 
 API_TOKEN = "qdns_test_0123456789abcdef0123456789abcdef"
+_LAST_PING_AGE_S_MAX = 3.0
+"""Workers count from the last ping of their main process. It sends two a second, but a busy machine delays them."""
 START_S = 60.0
 """So long a start may take on a machine with much else to do."""
 RAFT_PORT = 7300
@@ -104,6 +110,7 @@ class Nodes:
         self.session = requests.Session()
         self.session.trust_env = False
         self.session.headers["Authorization"] = f"Bearer {API_TOKEN}"
+        self._killed_at_s: dict[int, float] = {}
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._write(
             endpoints, targets, {"interval": "1s", "timeout": "500ms", "recheck": "250ms", "fall": 2, **health}
@@ -170,9 +177,18 @@ class Nodes:
         """Kill some nodes, or all."""
         chosen = [number for number in numbers or self.numbers if number in self._processes]
         for number in chosen:
+            self._killed_at_s[number] = time.monotonic()
             self._processes[number].kill()
         for number in chosen:
             self._processes.pop(number).wait(10)
+
+    def may_be_behind(self, number: int) -> bool:
+        """Return whether a node was killed so long ago that its workers may answer SERVFAIL.
+
+        Call this after the response has arrived, so that a slow test cannot take it for an early one.
+        """
+        killed_at_s = self._killed_at_s.get(number, math.inf)
+        return time.monotonic() - killed_at_s >= BEHIND_S - _LAST_PING_AGE_S_MAX
 
     def pid(self, number: int) -> int:
         return self._processes[number].pid
@@ -259,6 +275,15 @@ class Nodes:
         """Return the rdatas of a DNS response, or None without a response."""
         return ask(self.lab.address(number), DNS_PORT, name, type_)
 
+    def answer_or_error(self, number: int, name: str) -> set[str] | None:
+        """Like ``answer``, but return the response code of an error, such as ``{"SERVFAIL"}``."""
+        response = _query(self.lab.address(number), DNS_PORT, name, "A")
+        if response is None:
+            return None
+        if response.rcode() != dns.rcode.NOERROR:
+            return {dns.rcode.to_text(response.rcode())}
+        return _rdatas(response, "A")
+
     def everywhere(self, expected: set[str], *numbers: int, name: str = "www.example.org") -> bool:
         """Return whether all these nodes answer with these rdatas."""
         return all(self.answer(number, name) == expected for number in numbers or self.numbers)
@@ -266,13 +291,21 @@ class Nodes:
 
 def ask(address: str, port: int, name: str, type_: str = "A") -> set[str] | None:
     """Return the rdatas of a DNS response over UDP, or None without a response."""
+    response = _query(address, port, name, type_)
+    return None if response is None else _rdatas(response, type_)
+
+
+def _query(address: str, port: int, name: str, type_: str) -> dns.message.Message | None:
     query = dns.message.make_query(name, type_)
     try:
-        answer = dns.query.udp(query, address, timeout=3, port=port)
+        return dns.query.udp(query, address, timeout=3, port=port)
     except (OSError, dns.exception.DNSException):
         return None
+
+
+def _rdatas(response: dns.message.Message, type_: str) -> set[str]:
     wanted = dns.rdatatype.from_text(type_)
-    return {rdata.to_text() for rrset in answer.answer if rrset.rdtype == wanted for rdata in rrset}
+    return {rdata.to_text() for rrset in response.answer if rrset.rdtype == wanted for rdata in rrset}
 
 
 def encryption_table(folder: Path) -> str:

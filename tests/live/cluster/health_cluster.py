@@ -165,7 +165,7 @@ class HealthCluster:
 
 
 class AnswerRecorder:
-    """Queries every node and keeps every different answer. The node ``killed`` may be behind, and give no records."""
+    """Queries every node and keeps every different answer, except SERVFAIL from the node ``killed`` once it is behind."""
 
     def __init__(self, cluster: HealthCluster, killed: int | None = None) -> None:
         self._cluster = cluster
@@ -187,8 +187,9 @@ class AnswerRecorder:
         while not self._ended.wait(0.05):
             for number in self._cluster.nodes.numbers:
                 for fqdn in PORTS:
-                    answer = self._cluster.nodes.answer(number, fqdn)
-                    if answer is not None and (answer or number != self._killed):
+                    answer = self._cluster.nodes.answer_or_error(number, fqdn)
+                    may_be_behind = number == self._killed and self._cluster.nodes.may_be_behind(number)
+                    if answer is not None and not (may_be_behind and answer == {"SERVFAIL"}):
                         self.seen[fqdn].add(frozenset(answer))
 
 

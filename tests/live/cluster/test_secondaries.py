@@ -143,8 +143,18 @@ def test_wait_for_all_servers(cluster: ClusterWithSecondaries) -> None:
         assert {"192.0.2.1"} == ask(secondary.address, secondary.port, "waited.example.org"), secondary.program
     assert 3 == len(write("192.0.2.1")["confirmed"]["secondaries"])
     nodes.kill(follower)  # its UDP workers go on, after ten seconds with SERVFAIL
-    assert "still answers DNS queries" in write("192.0.2.2")["unconfirmed"][f"ns{follower}"]
-    assert nodes.answer(follower, "waited.example.org") in ({"192.0.2.1"}, set())
+    first_answer = nodes.answer_or_error(follower, "waited.example.org")
+    assert first_answer == {"192.0.2.1"} or (first_answer == {"SERVFAIL"} and nodes.may_be_behind(follower))
+
+    reason = write("192.0.2.2")["unconfirmed"][f"ns{follower}"]
+    answer = nodes.answer_or_error(follower, "waited.example.org")
+    if answer == {"SERVFAIL"}:
+        assert nodes.may_be_behind(follower)
+        assert "still answers DNS queries" in reason
+    else:
+        assert answer == {"192.0.2.1"}
+        assert "still answers DNS queries with serial" in reason
+
     nodes.start(follower)
     nodes.wait_ready(follower)
 

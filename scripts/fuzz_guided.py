@@ -9,7 +9,7 @@ import random
 import shutil
 import struct
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import product
 from pathlib import Path
 from unittest.mock import patch
@@ -154,30 +154,42 @@ def _valid_cookie(address: str, age_s: int) -> bytes:
     return outcome.packet[-24:]
 
 
-def fuzz(minutes: float, seed: int) -> int:
-    """Build the target, run it, and print the coverage. Return the exit code; a failing input stays in ``WORK``."""
-    if not all(map(shutil.which, _TOOLS)):
-        raise SystemExit(f"this needs {', '.join(_TOOLS)}; on Debian: apt install clang llvm libclang-rt-dev")
-    tables, corpus, program = WORK / "tables", WORK / "corpus", WORK / "reader"
+def run_fuzzer(folder: Path, compiler_options: Sequence[str], fuzzer_options: Sequence[str]) -> bool:
+    """Build the target in a folder, run it, and return whether all inputs passed. A failing input stays there."""
+    tables, corpus, program = folder / "tables", folder / "corpus", folder / "reader"
     corpus.mkdir(parents=True, exist_ok=True)
     for number, data in enumerate(make_seeds(write_tables(tables))):
         (corpus / f"seed-{number}").write_bytes(data)
-    options = (*SANITIZED, "-fsanitize=fuzzer", "-fprofile-instr-generate", "-fcoverage-mapping")
+
+    # Some kernels may load a position-independent program where the AddressSanitizer of clang 14 has its heap.
+    options = (*SANITIZED, "-fsanitize=fuzzer", "-no-pie", *compiler_options)
     subprocess.run(["clang", *options, *TARGET, *OTHER_SOURCES, "-o", program], check=True)
+
     environment = {
         **os.environ,
         "QDNS_FUZZ_TABLES": str(tables),
-        "LLVM_PROFILE_FILE": str(WORK / "profile.raw"),
+        "LLVM_PROFILE_FILE": str(folder / "profile.raw"),
     }
-    limits = (f"-max_total_time={max(1, round(minutes * 60))}", "-max_len=4400", "-timeout=10", f"-seed={seed}")
-    output = (f"-artifact_prefix={WORK}/", "-print_final_stats=1", "-verbosity=0")
+    output = (f"-artifact_prefix={folder}/", "-print_final_stats=1", "-verbosity=0")
     done = subprocess.run(
-        [program, corpus, "-use_value_profile=1", *limits, *output], env=environment, check=False
+        [program, corpus, "-max_len=4400", *output, *fuzzer_options], env=environment, check=False
     )
     if done.returncode:
         print(f"to repeat the failure: QDNS_FUZZ_TABLES={tables} {program} FILE")
+    return done.returncode == 0
+
+
+def fuzz(minutes: float, seed: int) -> int:
+    """Fuzz in ``WORK`` for some time, and print the coverage. Return the exit code."""
+    if not all(map(shutil.which, _TOOLS)):
+        raise SystemExit(f"this needs {', '.join(_TOOLS)}; on Debian: apt install clang llvm libclang-rt-dev")
+
+    coverage = ("-fprofile-instr-generate", "-fcoverage-mapping")
+    limits = (f"-max_total_time={max(1, round(minutes * 60))}", "-timeout=10")
+    if not run_fuzzer(WORK, coverage, (*limits, f"-seed={seed}", "-use_value_profile=1")):
         return 1
+
     profile = WORK / "profile"
     subprocess.run(["llvm-profdata", "merge", WORK / "profile.raw", "-o", profile], check=True)
-    subprocess.run(["llvm-cov", "report", program, f"-instr-profile={profile}", FOLDER], check=True)
+    subprocess.run(["llvm-cov", "report", WORK / "reader", f"-instr-profile={profile}", FOLDER], check=True)
     return 0

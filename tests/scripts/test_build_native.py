@@ -1,6 +1,7 @@
 """The compiled DNS reader is optional."""
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -86,3 +87,16 @@ for counter in ("fuzz_responses", "fuzz_samples_wraps", "fuzz_dnstap_wraps"):
     # A wrong copy at the end of a ring is found only by inputs whose records go around it.
     assert samples_wraps > len(seeds) / 10
     assert dnstap_wraps > len(seeds) / 10
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(
+    not build_native.is_supported() or not shutil.which("clang"),
+    reason="libFuzzer needs clang and libclang-rt-dev",
+)
+def test_guided_fuzzer_finds_no_defect(tmp_path: Path) -> None:
+    """A count, unlike a time, gives a busy machine as many inputs as an idle one."""
+    # Traced comparisons and the depth of the stack depend on addresses, which differ from run to run.
+    compiler_options = ("-fno-sanitize-coverage=trace-cmp,stack-depth",)
+    fuzzer_options = ("-seed=1", "-runs=1500000", "-reload=0", "-timeout=60")
+    assert fuzz_guided.run_fuzzer(tmp_path, compiler_options, fuzzer_options)

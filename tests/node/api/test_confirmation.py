@@ -3,13 +3,17 @@
 from typing import Any
 from unittest.mock import patch
 
+import pyotp
 import pytest
 
+from node.api.auth.authentication import new_user_token
+from node.api.auth.confirmation import COOKIE_S, confirmation_cookie
+from node.api.auth.totp import seal_secret
 from node.api.context import ATTEMPTS_MAX
 from node.cluster.write_rates import WriteRates
 from node.probe.permissions import CheckPermissions
 from node.state.apply import tokens
-from node.state.model.command_types import ApiToken, PutUser
+from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from node.state.name_servers import source_zone
 from node.zone.name import plain
 from raft.proposal import Unknown
@@ -216,3 +220,53 @@ def test_first_zone_needs_no_confirmation_but_secondaries_do(api: Api) -> None:
     assert 200 == api.put("/v1/zones/first.example", json={}, headers=headers).status_code
     assert "first.example" == plain(source_zone(api.cluster.state))
     assert 403 == api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}, headers=headers).status_code
+
+
+def add_session(api: Api, user: str = "alice") -> dict[str, str]:
+    """Return the headers of a new session, without the slow check of a password."""
+    secret, session = new_user_token(user, "1a", (), 0)
+    api.cluster.do(AddUserToken(user, session))
+    return bearer(secret)
+
+
+def test_only_deleting_the_last_credential_needs_confirmation(api: Api) -> None:
+    headers = add_session(api)
+    assert api.call("DELETE", "/v1/tokens/admin", headers=headers).status_code == 200
+    assert "needs confirmation" in api.call("DELETE", "/v1/users/alice", headers=headers).text
+
+
+def test_new_user_needs_confirmation(api: Api) -> None:
+    refused = api.put("/v1/users/thief", json={"scopes": ["admin"]}, headers=add_session(api))
+    assert "needs confirmation" in refused.text
+
+
+@pytest.mark.parametrize(
+    "check", [{"url": "https://{}:443/", "credentials": "monitor"}, {"exec": "ask-database"}]
+)
+def test_check_with_secrets_needs_confirmation_even_if_this_node_permits_it(api: Api, check: object) -> None:
+    api = Api(api.cluster, prober__permissions__refusal=lambda *_, **__: None)
+    body = {"healthcheck": check, "endpoints": ["192.0.2.66"]}
+    refused = api.put("/v1/services/thief.example.org", json=body, headers=add_session(api))
+    assert "needs confirmation" in refused.text
+
+
+def test_confirmation_needs_the_second_factor(api: Api) -> None:
+    secret = "A" * 32
+    api.cluster.do(PutUser("alice", totp=seal_secret(api.context, "alice", secret)))
+    headers = add_session(api) | {"Qdns-Confirmation": PASSWORD}
+    assert api.put("/v1/tokens/ci", json=TOKEN, headers=headers).status_code == 403
+
+    headers["Qdns-Confirmation-Code"] = pyotp.TOTP(secret).at(api.cluster.now_ms // 1000)
+    assert api.put("/v1/tokens/ci", json=TOKEN, headers=headers).status_code == 200
+
+
+@pytest.mark.parametrize(
+    ("owner", "age_s", "status"), [("bob", COOKIE_S - 1, 200), ("bob", COOKIE_S, 403), ("alice", 0, 403)]
+)
+def test_single_sign_on_confirms_one_user_for_a_while(api: Api, owner: str, age_s: int, status: int) -> None:
+    api.cluster.do(PutUser("bob", ("admin",), subject="https://id.example.net bob"))
+    cookie = confirmation_cookie(api.context, api.cluster.state.users[owner], is_https=False)
+    headers = add_session(api, "bob") | {"Cookie": cookie.partition(";")[0]}
+
+    api.cluster.now_ms += 1000 * age_s
+    assert api.put("/v1/tokens/ci", json=TOKEN, headers=headers).status_code == status

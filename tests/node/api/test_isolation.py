@@ -15,7 +15,7 @@ from node.state.apply.quotas import with_usage
 from node.state.apply.secondary_zones import followed_members
 from node.state.changes import audit_log
 from node.state.draft import Draft
-from node.state.model.class_types import ChangeClassRRset
+from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import ChangeZone, Command, PutZone, RequestId, StageImport
 from node.state.model.command_types import LeaseRequest, PutRRset, Target
 from node.state.model.secondary_types import SecondaryZone
@@ -26,6 +26,7 @@ from node.zone.name import Name, from_text, plain
 from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
 from node.zone.zone import Replacement, Zone
 from tests.node.api.conftest import SETTINGS, Api, FakeCluster
+from tests.support.state.hosts import ORG, HostCluster, record
 from tests.support.tenant_requests import (
     FOLLOWED_CATALOG,
     OTHER_ZONES,
@@ -187,6 +188,24 @@ def test_a_new_zone_takes_only_unused_names(name: str, type_: str, value: str, *
     assert is_free == cluster.send(put_zone("new.corp.test"))
     accept(cluster, PutZone(from_text("new.corp.test"), SETTINGS))
     assert cluster.send(put_zone("new.corp.test"))
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [("www.new.example.org", Refused), ("*.example.org", Refused), ("other.example.org", Accepted)],
+)
+def test_a_new_zone_takes_no_names_of_client_classes(name: str, expected: type) -> None:
+    cluster, new = HostCluster(), from_text("new.example.org")
+    cluster.do(classes.CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
+    cluster.do(ChangeClassRRset((ORG, from_text(name), A, "office"), record(name, "A", "10.0.0.1").changes))
+    assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new,)).result, expected)
+
+
+def test_a_tenant_may_split_its_own_zone() -> None:
+    cluster, new = HostCluster(), from_text("new.example.org")
+    cluster.do(record("*.example.org", "A", "192.0.2.1"))
+    assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new,)).result, Refused)
+    assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new, ORG)).result, Accepted)
 
 
 def test_a_service_does_not_block_glue_in_the_zone_above() -> None:

@@ -164,3 +164,14 @@ def test_no_write_without_read_index(cluster: FakeCluster) -> None:
     cluster.replica = replace(cluster.replica, stale_s=0.0)
     away.api.client_address = "127.0.0.1"
     assert (200, 1) == (away.api.put(RECORD, json=BODY).status_code, away.barriers)
+
+
+def test_local_client_of_a_node_without_a_leader_only_reads(cluster: FakeCluster) -> None:
+    """The entries that the node has missed may contain the first token."""
+    cluster.replica = replace(cluster.replica, ready=False, has_quorum=False, leader=None)
+    cluster.refusal = NotCommitted("no-quorum", "no majority")
+    api = Api(cluster, dns__freshness__outdated_reason=lambda: "no contact with a leader")
+    assert api.get("/v1/zones/example.org").status_code == 200
+
+    refused = api.put(MISSING, json={"rdatas": ["192.0.2.1"]})
+    assert "no contact with a leader since it started" in refused.text

@@ -28,6 +28,7 @@ from node.state.model.class_types import ChangeClassRRset, ClientClass
 from node.state.model.command import BatchCommand, ChangeZone, DeleteService, DeleteZone, PutService, PutZone
 from node.state.model.command_types import (
     ApiToken,
+    LeaseRequest,
     PutRRset,
     PutUser,
     SignZone,
@@ -38,6 +39,7 @@ from node.state.model.token_scopes import covers
 from node.state.state import Accepted, ZoneView, newest_events
 from node.state.zone_view import update_view
 from node.zone.catalog import Catalog
+from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster, service
@@ -302,3 +304,22 @@ def test_new_zone_does_not_show_the_addresses_of_the_nodes(api: Api) -> None:
     assert "enter at least one name server" in refused.json()["detail"]
     created = api.put("/v1/zones/new.example", json={"nameservers": ["ns1.example.net"]}, headers=OWN)
     assert 200 == created.status_code
+
+
+def test_view_has_the_leases_of_its_zones(cluster: FakeCluster) -> None:
+    cluster.do(PutZone(OTHER, SETTINGS))
+    view = update_view(ZoneView(readable=frozenset({ZONE})), cluster.state)
+    for zone in (ZONE, OTHER):
+        lease = LeaseRequest(LeaseKey(zone, from_text("leased", zone), A), 90)
+        cluster.do(msgspec.structs.replace(record(zone, "leased"), leases=(lease,)))
+
+    assert [key.zone for key in update_view(view, cluster.state).leases] == [ZONE]
+
+
+def test_view_of_an_earlier_state_has_no_later_events(cluster: FakeCluster) -> None:
+    """Threads share their views, so one may get a view that is newer than its State."""
+    earlier = update_view(ZoneView(readable=frozenset({ZONE})), cluster.state)
+    cluster.do(record(ZONE, "later"))
+    later = update_view(earlier, cluster.state)
+
+    assert list(newest_events(update_view(later, earlier.source))) == list(newest_events(earlier))

@@ -5,16 +5,26 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.state.apply.tokens import TOKEN
-from node.state.apply.users import SESSIONS_MAX, USER, USER_TOKENS_MAX, token_rights
+from node.state.apply.tokens import TOKEN, TOKENS_MAX
+from node.state.apply.users import (
+    LOCK_MS_MIN,
+    SESSIONS_MAX,
+    USER,
+    USER_TOKENS_MAX,
+    WRONG_CODES_MAX,
+    token_rights,
+)
 from node.state.machine import apply_entry
 from node.state.model.command import Command, Entry
 from node.state.model.command_types import (
     AddUserToken,
     ApiToken,
     PutUser,
+    RecordTokenUses,
     RevokeUserTokens,
+    TryTotpCode,
 )
+from node.state.model.token_scopes import CHARACTERS_MAX
 from node.state.snapshot import digest, dump, load
 from node.state.state import Refused, State
 from node.util.passwords import hash_password, is_password
@@ -130,3 +140,46 @@ def test_names_are_unique(state: State) -> None:
     """Events name users and tokens, so one name means one of them."""
     assert "conflict" == refusal(state, TOKEN.put(ApiToken("alice", b"\x01" * 32, ("read",)), force=True))
     assert "conflict" == refusal(run(state, ADMIN), PutUser("admin", ("read",)))
+
+
+def test_wrong_codes_lock_the_second_factor(state: State) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed"))
+    index = state.users["alice"].index
+    wrong, right = TryTotpCode("alice", None, index), TryTotpCode("alice", 1, index)
+    state = run(state, *[wrong] * (WRONG_CODES_MAX - 1))
+    run(state, right)
+
+    locked = run(state, wrong, at_ms=7)
+    assert refusal(locked, right) == "forbidden"
+
+    used = run(locked, right, at_ms=7 + LOCK_MS_MIN)
+    assert refusal(used, right) == "forbidden"
+
+
+def test_second_factor_stays_until_it_is_removed(state: State) -> None:
+    state = run(state, PutUser("alice", totp=b"sealed"), PutUser("alice", ("read",)))
+    assert state.users["alice"].spec.totp == b"sealed"
+    assert run(state, PutUser("alice", totp=b"")).users["alice"].totp is None
+
+
+def test_revoked_tokens_and_sessions_have_their_own_events(state: State) -> None:
+    state = run(state, AddUserToken("alice", token("1a")), AddUserToken("alice", token("ci", "read")))
+    applied = apply_entry(state, state.index + 1, Entry(RevokeUserTokens("alice", ("1a", "ci")), 7, "admin"))
+    events = [(event.kind, event.subject) for event in applied.changed.events]
+    assert events == [("token.revoked", "alice/ci"), ("user.logged_out", "alice")]
+
+
+def test_use_is_recorded_only_for_the_named_token_of_a_user(state: State) -> None:
+    state = run(state, *(AddUserToken("alice", token(name, "read")) for name in ("ci", "idle")))
+    state = run(state, RecordTokenUses(9, ("alice/ci", "nobody/idle")))
+    assert [row.used_day for row in state.users["alice"].tokens] == [9, 0]
+
+
+def test_uses_of_all_tokens_fit_into_one_entry(state: State) -> None:
+    run(state, RecordTokenUses(9, ("ci",) * TOKENS_MAX))
+    assert refusal(state, RecordTokenUses(9, ("ci",) * (TOKENS_MAX + 1))) == "invalid"
+
+
+def test_longest_scope(state: State) -> None:
+    run(state, PutUser("alice", ("read".ljust(CHARACTERS_MAX),)))
+    assert refusal(state, PutUser("alice", ("read".ljust(CHARACTERS_MAX + 1),))) == "invalid"

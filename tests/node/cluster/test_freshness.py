@@ -209,6 +209,16 @@ def test_file_is_optional(tmp_path: Path) -> None:
     assert (0, ["leader_contact.not_saved"]) == (contact.age_s(), [line["event"] for line in lines])
 
 
+@pytest.mark.usefixtures("machine")
+def test_first_failed_save_after_a_good_one_is_logged(tmp_path: Path) -> None:
+    contact = LeaderContact(tmp_path / "contact")
+    contact.save()
+    (tmp_path / "contact.new").symlink_to("/dev/full")
+    with structlog.testing.capture_logs() as lines:
+        contact.save()
+    assert [line["event"] for line in lines] == ["leader_contact.not_saved"]
+
+
 def test_node_knows_which_changes_it_got_late(tmp_path: Path) -> None:
     log = Log(PutService(service("192.0.2.1")))
     cluster = cluster_stub(replace(LEADER, stored_commit_index=1))
@@ -249,3 +259,43 @@ def test_verdicts_are_frozen_since_the_last_contact(machine: Machine, status: Ra
     cluster.status = lambda: status
     machine.run_for(HOUR_S)
     assert f"{why}: its verdicts have been frozen since 2027-01-15 08:01:00 UTC" in node.frozen_reason()
+
+
+@pytest.mark.parametrize(
+    ("status", "why"),
+    [
+        (ALONE, "no contact with a leader"),
+        (replace(ALONE, has_quorum=True), "still catching up with the leader"),
+    ],
+)
+def test_outdated_node_says_why(machine: Machine, status: RaftStatus, why: str) -> None:
+    node = Freshness(cluster_stub(status), lambda: None, None)
+    with structlog.testing.capture_logs() as logs:
+        assert node.outdated_reason() == ""
+        machine.run_for(freshness.CATCH_UP_WAIT_S)
+        assert node.outdated_reason().partition(";")[0] == why
+    assert [line["event"] for line in logs] == ["dns.outdated"]
+
+
+@pytest.mark.parametrize(("limit_s", "saved_at_s"), [(None, [1, 61]), (600, [1, 31, 61])])
+def test_contact_is_saved_more_often_with_a_short_limit(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, limit_s: float | None, saved_at_s: list[int]
+) -> None:
+    node = Freshness(cluster_stub(LEADER), lambda: limit_s, None)
+    started_s = machine.uptime_s
+    saves = []
+
+    async def next_period(seconds: float) -> None:
+        machine.run_for(seconds)
+        if machine.uptime_s - started_s > 70:
+            raise asyncio.CancelledError
+
+    async def save() -> None:
+        saves.append(machine.uptime_s - started_s)
+
+    monkeypatch.setattr(freshness, "next_period", next_period)
+    monkeypatch.setattr(node, "save", save)
+    assert node.has_data()
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(node.keep_saved())
+    assert saves == saved_at_s

@@ -558,3 +558,48 @@ def test_large_push_prolongs_only_the_waits_for_its_servers() -> None:
     log.do(ReportPush("far", FIRST, log.state.index, ok=True, former=former))
     assert [3600] == [row.ttl for row in find_exposure(log.state, "10.0.0.1").former]
     assert [] == find_exposure(log.state, "198.51.100.7").former
+
+
+def test_reload_retries_a_failing_target_without_a_new_secret() -> None:
+    async def main() -> None:
+        nodes = PusherNodes(with_target("192.0.2.1"), MemoryServer(), retry_first_s=20)
+        nodes.reachable = {FIRST}
+        nodes.server.unreachable_for = {FIRST}
+        async with nodes.running(FIRST):
+            await until(nodes.reports, "failed")
+            nodes.server.unreachable_for = set()
+            nodes.pushers[FIRST].reload(PusherSettings())
+            assert await until(nodes.is_synced, "synced") < 0.1
+        assert nodes.attempts == [False, True]
+
+    run_virtually(main())
+
+
+def test_wait_for_a_refused_name_doubles() -> None:
+    async def main() -> None:
+        nodes = PusherNodes(with_target("192.0.2.1"), MemoryServer())
+        nodes.server.refused = {WWW}
+        async with nodes.running(FIRST):
+            waits_s = [
+                await until(lambda count=count: nodes.server.refusals > count, "refused") for count in range(4)
+            ]
+        assert waits_s == pytest.approx([0, 0.5, 1, 2], abs=0.1)
+
+    run_virtually(main())
+
+
+def test_first_failure_after_a_success_waits_for_the_first_interval() -> None:
+    async def main() -> None:
+        nodes = PusherNodes(with_target("192.0.2.1", "192.0.2.2"), MemoryServer(), retry_first_s=4)
+        async with nodes.running(FIRST):
+            await until(nodes.is_synced, "synced")
+            nodes.pushers[FIRST].refresh("far")
+            await until(lambda: len(nodes.attempts) == 2, "a success that needs no report")
+
+            nodes.server.unreachable_for = {FIRST}
+            nodes.log.vote("192.0.2.1", up=False)
+            await until(lambda: False in nodes.attempts, "failed")
+            nodes.server.unreachable_for = set()
+            assert 2.5 < await until(nodes.is_synced, "synced") < 4.5
+
+    run_virtually(main())

@@ -3,19 +3,22 @@
 from typing import Any
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from node.health.check import Check
 from node.health.fail_open import read_fail_open
 from node.health.flap_damping import Failback, FlapLimit, Hold, changes_within, hold_duration_ms
-from node.health.service import Endpoint, Service
+from node.health.service import Endpoint, IpAddress, Service
 from node.state.apply.overrides import next_due_ms
 from node.state.machine import apply
 from node.state.model.command import CastVotes, Entry, HealthVote, Member, PutService, Seed, encode
-from node.state.model.command_types import ApplySchedule
+from node.state.model.command_types import ApplySchedule, EndpointKey, SetOverrides
+from node.state.service_explanation import explain_service
 from node.state.snapshot import digest, dump, load
 from node.state.state import State
+from node.state.texts.events import event_text
 from tests.node.state.strategies import (
     EMPTY,
     FAILBACKS,
@@ -28,6 +31,7 @@ from tests.node.state.strategies import (
     votes,
     with_epoch,
 )
+from tests.support.state.hosts import LB, NODES, HostCluster, pool, unchecked
 
 TIMES = st.integers(-5, 200).map(lambda seconds: seconds * 1000)
 SERVICES = st.builds(
@@ -110,3 +114,89 @@ def test_hold_duration() -> None:
     assert 7_000 == hold_duration_ms(flapping, limit, Failback())
     assert 9_000 == hold_duration_ms(failback, None, Failback("after", 9_000))
     assert 0 == hold_duration_ms(failback, limit, Failback("manual"))
+
+
+def test_event_of_a_verdict_counts_the_agreeing_votes() -> None:
+    cluster = HostCluster()
+    cluster.do(pool("www.example.org", "192.0.2.1", "192.0.2.2"))
+    cluster.vote("www.example.org", "192.0.2.1", up=True)
+
+    vote = HealthVote(WWW, "192.0.2.1", up=False, evidence="refused")
+    cluster.do(CastVotes("ns1", (vote,)))
+    events = cluster.do(CastVotes("ns2", (vote,))).changed.events
+    assert "up -> down (2 of 3 nodes: refused)" in [event_text(event) for event in events]
+
+
+@pytest.mark.parametrize(("is_blind", "answer"), [(True, "192.0.2.1 192.0.2.2"), (False, "192.0.2.2")])
+def test_blind_votes_start_no_hold(answer: str, *, is_blind: bool) -> None:
+    cluster = HostCluster()
+    cluster.do(pool("www.example.org", "192.0.2.1", "192.0.2.2", failback=Failback("manual")))
+    for address in ("192.0.2.1", "192.0.2.2"):
+        cluster.vote("www.example.org", address, up=True)
+
+    for node in NODES:
+        cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", up=False, is_blind=is_blind),)))
+    cluster.vote("www.example.org", "192.0.2.1", up=True)
+    assert cluster.answer("www.example.org") == answer
+
+
+def test_outage_of_an_inner_service_starts_a_hold() -> None:
+    cluster = HostCluster()
+    cluster.do(pool("inner.example.org", "192.0.2.1"))
+    cluster.vote("inner.example.org", "192.0.2.1", up=True)
+    cluster.do(unchecked("www.example.org", "inner.example.org", "192.0.2.2", failback=Failback("manual")))
+    assert cluster.answer("www.example.org") == "192.0.2.1 192.0.2.2"
+
+    cluster.vote("inner.example.org", "192.0.2.1", up=False)
+    cluster.vote("inner.example.org", "192.0.2.1", up=True)
+    assert cluster.answer("www.example.org") == "192.0.2.2"
+
+
+def test_plain_addresses_beside_a_host_name_are_separate_servers() -> None:
+    """If they were one server with a dead family, fail-open would not keep the IPv6 address."""
+    cluster = HostCluster()
+    cluster.do(pool("www.example.org", LB, "192.0.2.2", "2001:db8::3", fail_open=read_fail_open("100%")))
+    cluster.agree("www.example.org", "192.0.2.1")
+    for address in ("192.0.2.1", "192.0.2.2", "2001:db8::3"):
+        cluster.vote("www.example.org", address, up=True)
+
+    cluster.vote("www.example.org", "2001:db8::3", up=False)
+    assert cluster.answer("www.example.org") == "192.0.2.1 192.0.2.2 2001:db8::3"
+
+
+def test_explanation_names_the_fallbacks_of_both_families() -> None:
+    cluster, fallback = HostCluster(), (IpAddress("192.0.2.9"), IpAddress("2001:db8::9"))
+    cluster.do(
+        pool(
+            "www.example.org",
+            "192.0.2.1",
+            when_down="fallback",
+            fallback=fallback,
+            fail_open=read_fail_open("0%"),
+        )
+    )
+    cluster.vote("www.example.org", "192.0.2.1", up=False)
+
+    lines = [line.text for line in explain_service(cluster.state, cluster.state.services[WWW])[0].lines]
+    assert "every counted endpoint is down: 192.0.2.9, 2001:db8::9 are published instead" in lines
+
+
+def test_drained_host_name_without_addresses_does_not_count() -> None:
+    cluster = HostCluster()
+    cluster.do(unchecked("www.example.org", "missing.example.org"), allow_empty=True)
+    assert cluster.state.services[WWW].is_down
+
+    cluster.do(SetOverrides((EndpointKey(WWW, "missing.example.org"),), "drain"), allow_empty=True)
+    assert not cluster.state.services[WWW].is_down
+
+
+def test_weight_zero_is_published_only_without_other_endpoints() -> None:
+    cluster = HostCluster()
+    endpoints = (Endpoint("192.0.2.1", weight=1), Endpoint("192.0.2.2", weight=0))
+    cluster.do(PutService(Service(WWW, ZONE, Check("tcp", 80), endpoints, selection="weighted")))
+    for endpoint in endpoints:
+        cluster.vote("www.example.org", endpoint.key, up=True)
+    assert cluster.answer("www.example.org") == "192.0.2.1"
+
+    cluster.vote("www.example.org", "192.0.2.1", up=False)
+    assert cluster.answer("www.example.org") == "192.0.2.2"

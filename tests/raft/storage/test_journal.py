@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from pysyncobj.journal import MemoryJournal
 
 from raft.errors import DiskFault, RaftError
-from raft.storage.disk import AppendFile, RealDisk
+from raft.storage.disk import AppendFile, FileStat, RealDisk
 from raft.storage.journal import WalJournal
 from raft.storage.journal_records import MARK_BYTES, encode_mark
 from tests.support.raft.failing_disk import FailingDisk
@@ -615,3 +615,50 @@ def test_full_disk_keeps_synced_entries(small_disk: Path) -> None:
     assert confirmed > 100
     journal.close()
     assert confirmed <= len(read_journal(small_disk)[0])
+
+
+def test_entries_that_are_replaced_during_a_cut_stay_replaced(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    for index in range(1, 5):
+        journal.add(b"old", index, 1)
+    journal.prepare_cut(1)()
+
+    journal.deleteEntriesFrom(2)
+    journal.add(b"new", 3, 2)
+    journal.deleteEntriesTo(1)
+    journal.close()
+
+    assert read_journal(tmp_path)[0] == [(b"old", 2, 1), (b"new", 3, 2)]
+
+
+def test_size_of_entries_does_not_depend_on_their_position(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    for index in range(1, 5):
+        journal.add(bytes(100), index, 1)
+    assert journal.size_between(1, 3) == 2 * journal.size_between(0, 1) > 200
+    journal.close()
+
+
+def test_closed_journal_leaves_no_file_open(tmp_path: Path) -> None:
+    journal = open_journal(tmp_path)
+    journal.close()
+    open_files = [Path(os.path.realpath(descriptor)) for descriptor in Path("/proc/self/fd").iterdir()]
+    assert [path for path in open_files if path.is_relative_to(tmp_path)] == []
+
+
+def test_journal_that_was_rewritten_on_another_volume_fails_its_check(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_batches(tmp_path)
+    journal, real_stat = open_journal(tmp_path), RealDisk.stat
+
+    def stat(disk: RealDisk, path: Path) -> FileStat | None:
+        return (
+            FileStat(device=-1, inode=1, size=0, modified_ns=0) if path == tmp_path else real_stat(disk, path)
+        )
+
+    monkeypatch.setattr(RealDisk, "stat", stat)
+    journal.deleteEntriesTo(1)
+    with pytest.raises(DiskFault, match="another volume"):
+        journal.check()
+    journal.close()

@@ -25,6 +25,8 @@ class PusherNodes:
         self.without_quorum: set[str] = set()
         self.reachable: set[str] = set(NODES)
         self.index_reads = 0
+        self.attempts: list[bool] = []
+        """Whether each attempt succeeded, as the metrics count them."""
         self.pushers = {node: self._pusher(node, PusherSettings(**settings)) for node in NODES}
 
     def _pusher(self, node: str, settings: PusherSettings) -> Pusher:
@@ -48,6 +50,7 @@ class PusherNodes:
             reachable=lambda: self.reachable,
             create_client=lambda _target, _settings: self.server.client_for(node),
             random_share=lambda: 0.5,
+            on_attempt=lambda _target, is_ok, _took_s: self.attempts.append(is_ok),
         )
 
     @asynccontextmanager

@@ -4,8 +4,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import dns.message
+import dns.rcode
 import pytest
 
+from node.dns.table import layout
 from node.dns.worker import expiry, ipc, udp_worker
 from node.util.behind import BEHIND_S
 
@@ -49,3 +52,24 @@ def test_only_a_new_table_resets_the_time(monkeypatch: pytest.MonkeyPatch) -> No
 
     messages = (ipc.TABLE, ipc.PING, ipc.PING, ipc.PING, ipc.TABLE)
     assert [is_behind_after_start(message) for message in messages] == [False, False, True, True, False]
+
+
+@pytest.mark.parametrize(
+    ("now_ms", "has_expired"), [(4_999, True), (5_000, False), (8_999, False), (9_000, True)]
+)
+def test_table_is_expired_while_behind_and_after_its_time(
+    monkeypatch: pytest.MonkeyPatch, now_ms: int, *, has_expired: bool
+) -> None:
+    words = memoryview(bytearray(4096)).cast("Q")
+    words[layout.WORD_BEHIND] = 5_000
+    words[layout.WORD_EXPIRY] = 9_000
+    monkeypatch.setattr(expiry, "time", SimpleNamespace(monotonic_ns=lambda: now_ms * 1_000_000))
+    assert expiry.has_expired(words) == has_expired
+
+
+def test_servfail_is_a_response_to_its_query() -> None:
+    query = dns.message.make_query("www.example.org", "A")
+    response = dns.message.from_wire(expiry.servfail(query.to_wire()))
+    assert query.is_response(response)
+    assert response.question == query.question
+    assert response.rcode() == dns.rcode.SERVFAIL

@@ -89,9 +89,15 @@ def _assign_addresses(stored: ServiceState) -> dict[str, list[str]]:
     """
     withdrawn = {key for key, override in stored.overrides if override.kind != "up"}
 
-    def rank(endpoint: Endpoint) -> tuple[bool, bool, int, bool]:
-        is_down = stored.hosts[endpoint.key].is_down
-        return endpoint.key in withdrawn, is_down, endpoint.priority, not endpoint.weight
+    def rank(endpoint: Endpoint) -> tuple[bool, bool, bool, int, bool]:
+        host = stored.hosts[endpoint.key]
+        return (
+            endpoint.key in withdrawn,
+            host.is_down,
+            _is_deleted(host),
+            endpoint.priority,
+            not endpoint.weight,
+        )
 
     taken = {endpoint.key for endpoint in stored.service.endpoints}
     owned = {}

@@ -301,6 +301,12 @@ def test_a_deleted_name_goes_at_once_if_another_endpoint_is_up():
     assert [THREE] == cluster.www
 
 
+def test_a_deleted_name_goes_although_it_shares_the_only_address_of_another():
+    cluster = site([ONE, TWO], [ONE])
+    cluster.register(FRA)
+    assert cluster.www == [ONE]
+
+
 def test_kept_addresses_follow_drains_and_verdicts():
     cluster = site([ONE, TWO, FOUR], [THREE], fail_open=FailOpen(0))
     cluster.votes(THREE, up=False)

@@ -307,6 +307,15 @@ def test_a_deleted_name_goes_although_it_shares_the_only_address_of_another():
     assert cluster.www == [ONE]
 
 
+def test_an_address_that_is_an_endpoint_gets_no_weight_from_a_host_name():
+    cluster = Site()
+    cluster.register(FRA, ONE, TWO)
+    cluster.do(
+        with_endpoints(Endpoint(IpAddress(ONE)), Endpoint(HostName(FRA), weight=3), selection="weighted")
+    )
+    assert divide_weights(make_rule(cluster.stored, ()).published[A]) == ((ONE, 1), (f"{FRA}/{TWO}", 3))
+
+
 def test_kept_addresses_follow_drains_and_verdicts():
     cluster = site([ONE, TWO, FOUR], [THREE], fail_open=FailOpen(0))
     cluster.votes(THREE, up=False)

@@ -21,6 +21,7 @@ from node.state.state import (
     answering_publisher,
     find_publisher,
     iter_publishers,
+    mirrored_names,
     record_values,
 )
 from node.util.cancellation import until_cancelled
@@ -78,12 +79,12 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
             answering = publisher
         if isinstance(answering, ServiceState) and answering.service.prefer != "none":
             answers |= _site_answers(visible, state, answering, publisher.ttl)
-        sources.insert(0, answering.definition.fqdn)  # an ALIAS gets the class records of its service
+        sources += mirrored_names(state, publisher)
     elif zone in state.zones:  # a service replaces these records, or those of a wildcard, or leaves them behind
         zones = {zone: state.zones[zone]}
         rrsets = (rrset for type_ in (A, AAAA) for rrset in lookup(zones, name, type_).answer)
         answers |= {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets if rrset.name == name}
-    for source in sources:
+    for source in reversed(sources):  # the class records of a nearer name replace the others
         for row in state.class_rrsets.get(source, ()):
             is_address = row.rrset.type in (SERVICE_TYPES if source == name else (A, AAAA))
             common = answers.get((row.rrset.type, _ALL_CLIENTS))

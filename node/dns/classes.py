@@ -20,7 +20,14 @@ from node.dns.tree_walk import NameStatus, VaryingNode, as_owner, enabled_rrset,
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.classes import compile_stack, zone_conflict
 from node.state.model.class_types import ClassRRset, ClassState
-from node.state.state import AliasState, ServiceState, State, answering_publisher, iter_publishers
+from node.state.state import (
+    AliasState,
+    ServiceState,
+    State,
+    answering_publisher,
+    iter_publishers,
+    mirrored_names,
+)
 from node.zone.class_map import make_stack
 from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.dnssec.signer import sign_like
@@ -270,8 +277,8 @@ class ClassViews:
         self._own_sites: tuple[str, ...] = ()
         self._rules: dict[Name, tuple[ServiceState, SelectionRule]] = {}
         """The rule of each service that has one, and the state that it was made from."""
-        self._aliases: dict[Key, tuple[Name, int]] = {}
-        """For each ALIAS to a service: the service that answers, and the served TTL of the ALIAS."""
+        self._aliases: dict[Key, tuple[list[Name], int]] = {}
+        """For each ALIAS to a service: its ``mirrored_names``, and the served TTL of the ALIAS."""
 
     def of(self, state: State) -> ClassView:
         """Return the view for a state. Only the parts whose tables in the state have changed are made again."""
@@ -322,7 +329,7 @@ class ClassViews:
                 answering = answering_publisher(state, publisher)
             key, source = (publisher.zone, fqdn), answering.definition.fqdn
             if answering is not publisher:
-                self._aliases[key] = source, publisher.ttl
+                self._aliases[key] = mirrored_names(state, publisher), publisher.ttl
             if isinstance(answering, AliasState) or not answering.service.chooses_endpoints:
                 continue
             if source not in self._rules:
@@ -337,23 +344,20 @@ class ClassViews:
 
 
 def _with_aliases(
-    rrsets: "Map[Name, tuple[ClassRRset, ...]]", aliases: Mapping[Key, tuple[Name, int]]
+    rrsets: "Map[Name, tuple[ClassRRset, ...]]", aliases: Mapping[Key, tuple[list[Name], int]]
 ) -> "Map[Name, tuple[ClassRRset, ...]]":
-    """Give each ALIAS the addresses that classes have at its service, unless a class has its own at the ALIAS."""
+    """Give each ALIAS the addresses that classes have on the way to its service. The nearest name decides."""
     extended = rrsets
-    for (zone, name), (target, ttl) in aliases.items():
-        own = rrsets.get(name, ())
-        own_types = {(class_rrset.class_name, class_rrset.rrset.type) for class_rrset in own}
-        inherited = [
-            msgspec.structs.replace(
-                class_rrset, zone=zone, rrset=with_ttl_limit(as_owner(class_rrset.rrset, name), ttl)
-            )
-            for class_rrset in rrsets.get(target, ())
-            if class_rrset.rrset.type in (A, AAAA)
-            and (class_rrset.class_name, class_rrset.rrset.type) not in own_types
-        ]
-        if inherited:
-            extended = extended.set(name, (*own, *inherited))
+    for (zone, name), (targets, ttl) in aliases.items():
+        nearest = {(row.class_name, row.rrset.type): row for row in rrsets.get(name, ())}
+        for row in chain.from_iterable(rrsets.get(target, ()) for target in targets):
+            if row.rrset.type in (A, AAAA):
+                rrset = with_ttl_limit(as_owner(row.rrset, name), ttl)
+                nearest.setdefault(
+                    (row.class_name, rrset.type), msgspec.structs.replace(row, zone=zone, rrset=rrset)
+                )
+        if nearest:
+            extended = extended.set(name, tuple(nearest.values()))
     return extended
 
 

@@ -12,6 +12,7 @@ from node.state.state import (
     answering_publisher,
     find_publisher,
     get_publisher,
+    mirrored_names,
     possible_values,
 )
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
@@ -74,7 +75,9 @@ def answers_vary(state: State, zone: Name, name: Name) -> bool:
     if isinstance(answering, ServiceState) and answering.service.chooses_endpoints:
         return True
     # An ALIAS also gets the addresses that classes have at its service.
-    inherited = () if answering is publisher else state.whole.class_rrsets.get(answering.definition.fqdn, ())
+    inherited = [
+        row for source in mirrored_names(state, publisher) for row in state.whole.class_rrsets.get(source, ())
+    ]
     return any(row.rrset.type in (A, AAAA) for row in scan(inherited))
 
 

@@ -11,6 +11,7 @@ import zlib
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import reduce
+from itertools import chain
 from operator import attrgetter, or_
 
 from immutables import Map
@@ -24,8 +25,8 @@ from node.state.state import (
     Publisher,
     ServiceState,
     State,
-    answering_publisher,
     find_publisher,
+    mirrored_names,
     record_values,
 )
 from node.util.times import is_in_future
@@ -207,11 +208,12 @@ def _iter_inherited_losses(
     before: State, after: State, old: Publisher, new: Publisher | None
 ) -> Iterator[_Loss]:
     """Yield the records of classes that an ALIAS had from its service, if it now has another one or a lower TTL."""
-    fqdn, source = old.definition.fqdn, answering_publisher(before, old).definition.fqdn
-    is_kept = (
-        new is not None and new.ttl >= old.ttl and answering_publisher(after, new).definition.fqdn == source
-    )
-    for row in () if is_kept or source == fqdn else before.class_rrsets.get(source, ()):
+    fqdn = old.definition.fqdn
+    sources = mirrored_names(before, old)
+    if new is not None and new.ttl >= old.ttl and mirrored_names(after, new) == sources:
+        return
+
+    for row in chain.from_iterable(before.class_rrsets.get(source, ()) for source in sources):
         if row.rrset.type in (A, AAAA):
             yield from (
                 (fqdn, row.rrset.type, server, min(row.rrset.ttl, old.ttl)) for server in row.rrset.rdatas

@@ -243,6 +243,17 @@ def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> Non
     assert ALL == answered(server, "a")
 
 
+def test_alias_follows_the_nearest_records_of_a_class_in_a_chain() -> None:
+    inner = put_alias(from_text("b", ZONE), ZONE, "www.example.org")
+    outer = put_alias(from_text("a", ZONE), ZONE, "b.example.org")
+    server = Server(inner, outer, put("a", "HTTPS", AUTO), SIGN)
+    server.do(for_class("office", "b", "A", "10.0.0.2"))
+    assert answered(server, "a") == NO_HINTS
+
+    server.do(for_class("office", "www", "A", "10.0.0.1"))
+    assert server.data("a", OFFICE) == "10.0.0.2"
+
+
 def test_hints_return_when_a_weighted_service_leaves_its_records() -> None:
     weighted = PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted"))
     alias = put_alias(from_text("a", ZONE), ZONE, "www.example.org")

@@ -64,6 +64,7 @@ class Observer:
         self._push_target = PushTarget()
         self._changes: list[AnswerChange] = []
         self._publishers: set[str] = set()
+        self._aliases: set[str] = set()
         self._published: set[tuple[str, Record]] = set()
         self._cache: dict[tuple[str, Record], int] = {}
         """Until when the unluckiest cache has a server: it has asked just before the record went or changed."""
@@ -104,7 +105,8 @@ class Observer:
         for name, pool in self._world.pools.items():
             # An endpoint is not frozen while it is new or on hold, and an inner service is not frozen at all.
             has_inner = any(self._world.is_publisher(self._world.follow(key)) for key in pool.keys)
-            given = self.served[name].given
+            # An address that its host name has replaced stays only until it fails.
+            given = self.served[name].given.keys() & self.oracle.members(name)
             is_settled = all(
                 key in given and target.is_up and not target.is_new
                 for key, target in pool.targets.items()
@@ -173,10 +175,13 @@ class Observer:
             limit = self._ttl_limit(change.name)
             if limit is None or change.after or change.name not in self._publishers:
                 continue  # a new service has not lost what a wildcard answered before
+            if change.type == "AAAA" and change.name in self._aliases and change.name in self._world.pools:
+                continue  # nor the IPv6 addresses of the ALIAS that it replaces
             for response in self._responses[change.resolver][change.name, change.type]:
                 if response.negative_ttl > limit:
                     raise BrokenPromise("empty answer is cached", f"for {response.negative_ttl} s: {change}")
         self._publishers = set(filter(self._world.is_publisher, PUBLISHERS))
+        self._aliases = set(self._world.aliases)
 
     def _ttl_limit(self, name: str) -> int | None:
         """Return the TTL of a service, or of an ALIAS and the service behind it; None for another name."""
@@ -201,6 +206,8 @@ class Observer:
         for change in changes:
             if change.type == "HTTPS" and not change.before:
                 continue  # it may have been there without hints, with a TTL that the model does not see
+            if step.is_withdrawal and change.before <= change.after:
+                continue  # a drain waits for the servers that leave DNS, and not for those that take over
             is_ttl_raised = {record.value for record in change.before} == {
                 record.value for record in change.after
             }

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from tests.visitors.messages import ADDRESS_TYPES, Record, type_of
 from tests.visitors.nodes import RESOLVERS, Resolver
 from tests.visitors.secondary import Secondary
-from tests.visitors.world import CLASS_SERVERS, LITERAL_HINT, Pool, World, is_address, zone_of
+from tests.visitors.world import CLASS_SERVERS, FOREIGN_HOSTS, LITERAL_HINT, Pool, World, is_address, zone_of
 
 Answers = Mapping[Resolver, Mapping[str, set[Record]]]
 """All records that each resolver can get for each name."""
@@ -100,11 +100,27 @@ class Oracle:
         """Return whether a host name leads to a service whose endpoints are all down."""
         name = self._world.follow(host)
         if name in self._world.aliases:
-            return self._is_down(self._world.aliases[name].target)
-        if name in self._world.pools and self._world.pools[name].maintenance_until_ms:
-            return self._world.pools[name].is_frozen_down
-        conditions = set(self.conditions(name).values()) if name in self._world.pools else set()
-        return Condition.DOWN in conditions and conditions.isdisjoint(GOOD)
+            target = self._world.follow(self._world.aliases[name].target)
+            return self._is_down(target) if self._world.is_publisher(target) else not self._in_zone(name)
+        pool = self._world.pools.get(name)
+        if pool is None:
+            return False
+        if pool.maintenance_until_ms:
+            return pool.is_frozen_down
+        conditions = set(self.conditions(name).values())
+        return conditions.isdisjoint(GOOD) and (Condition.DOWN in conditions or self._has_only_dead_names(name))
+
+    def _has_only_dead_names(self, name: str) -> bool:
+        """Return whether a service has at most its fallback, and a host name that is down for lack of an address."""
+        world, pool = self._world, self._world.pools[name]
+        if any(record.value not in pool.service.fallback_keys for record in self._in_zone(name)):
+            return False  # a deleted name has kept its addresses
+        kept = {target.host for key, target in pool.targets.items() if is_address(key)}
+        return any(
+            self._is_down(key) if world.is_publisher(world.follow(key)) else key not in kept
+            for key in pool.keys
+            if not (is_address(key) or pool.is_withdrawn(key) or self._has_addresses(pool, key))
+        )
 
     def _conditions(self, name: str) -> dict[str, Condition]:
         """Return the condition of each member, and of each former address that the nodes still probe."""
@@ -133,8 +149,9 @@ class Oracle:
         in_use = [endpoint for endpoint in endpoints if not pool.is_withdrawn(endpoint)]
         if pool.is_withdrawn(key) or not in_use:
             return Condition.DRAINED
-        # Of several host names with the same address, only one can force it up.
-        if any(
+        # Of several host names with the same address, only one can force it up. An empty service is always skipped.
+        is_empty_service = self._world.is_publisher(self._world.follow(key)) and not self.resolve(key)
+        if not is_empty_service and any(
             map(pool.is_forced_up, (key, pool.targets[key].host) if key in pool.targets else (key, *in_use))
         ):
             return Condition.HEALTHY
@@ -227,6 +244,8 @@ class Oracle:
             if is_address(host):
                 continue
             if not self._has_addresses(pool, host):
+                if self._world.follow(host) in FOREIGN_HOSTS:
+                    return  # only a name in our zones loses its addresses before an hour has passed
                 if all(
                     conditions[key] is not Condition.HEALTHY for key in _in_family_of(pool, [value], members)
                 ):

@@ -108,9 +108,10 @@ class Run:
             stored = self._nodes.state.services[from_text(name)]
             up = {key for key, target in pool.targets.items() if target.is_up}
             proven = {
-                key for key, host in stored.hosts.items() if pool.is_created or up.intersection(host.addresses)
+                key
+                for key, host in stored.hosts.items()
+                if pool.is_created or (up.intersection(host.addresses) and not host.is_down)
             }
-            pool.proven = (pool.proven | proven).intersection(pool.keys)
             targets = {}
             for endpoint, row in iter_voted_endpoints(stored):
                 # A service with a check of its own has waited for its addresses already.
@@ -121,6 +122,8 @@ class Run:
                 if target.undrained_index != row.undrained_index:  # good probes from before do not count
                     target.undrained_index, target.is_new = row.undrained_index, True
                     target.is_up = None if target.is_up else target.is_up
+            # The addresses that a new host name brings along are new, also if one of them is up already.
+            pool.proven = (pool.proven | proven).intersection(pool.keys)
             pool.targets, pool.is_created = targets, False
             pool.is_frozen_down = stored.is_down
             hosts = {key: row.host or key for key, row in stored.endpoints}
@@ -174,11 +177,11 @@ class Run:
         results = dict.fromkeys(f"{vote.address} {'up' if vote.up else 'down'}" for _, vote in changes)
         self._log(f"probes find {', '.join(results)}")
         frozen = self._observer.frozen_answers([target for target, _ in changes])
-        for node in _MAJORITY:
-            self._commit(CastVotes(node, tuple(vote for _, vote in changes)))
+        # The verdicts change first, and then the addresses that follow from them, although one entry does both.
         for target, vote in changes:
             target.is_up, target.is_new = vote.up, target.is_new and not vote.up
-        self._follow_targets()
+        for node in _MAJORITY:
+            self._commit(CastVotes(node, tuple(vote for _, vote in changes)))
         self._observer.check()
         self._observer.check_frozen(frozen)
 

@@ -83,6 +83,12 @@ class Step(NamedTuple):
     insistence: float = 0.3
     """The probability that the operator adds ``--allow-empty`` after a refusal."""
 
+    @property
+    def is_withdrawal(self) -> bool:
+        if isinstance(self.command, SetOverrides):
+            return self.command.kind != "up"
+        return isinstance(self.command, DeleteEndpoint)
+
 
 def seed_command() -> Seed:
     settings = ZoneSettings(

@@ -253,6 +253,8 @@ def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Itera
         stored = state.services[fqdn]
         undrains = (endpoint.undrained_index for _, endpoint in stored.endpoints)  # they change answers later
         is_changed = index in (stored.index, stored.published_index, *undrains)
+        # "Force up" and the end of a maintenance can change which sites are healthy, while the records stay.
+        is_changed = is_changed or (stored.service.prefer != "none" and scope.has(fqdn, ANY))
         if is_changed or (has_other_clients and stored.service.prefer == "nearest"):
             yield _make_row(fqdn, CNAME if stored.service.answer == "cname" else A, stored.ttl, index, now_ms)
         zone = state.zones.get(stored.zone)

@@ -40,6 +40,7 @@ from node.state.model.quota_types import Quota
 from node.state.notification import Notification
 from node.state.state import ServiceState, State, answering_publisher, newest_events
 from node.state.texts.sentences import describe_event
+from node.state.write_caches import find_scope, find_write_records
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.name import from_text, plain
 from node.zone.rrset import A
@@ -325,6 +326,23 @@ def test_kept_addresses_follow_drains_and_verdicts():
     assert [FOUR] == cluster.www
     cluster.votes(THREE, up=True)
     assert [THREE] == cluster.www
+
+
+def test_end_of_a_maintenance_waits_for_the_answers_of_sites():
+    cluster = Site()
+    cluster.do(
+        with_endpoints(Endpoint(IpAddress(ONE), site="fra"), Endpoint(IpAddress(TWO)), prefer="site", ttl=30)
+    )
+    cluster.do(SetMaintenance(FQDN, True))
+    cluster.votes(ONE, TWO, up=False)
+
+    end = SetMaintenance(FQDN, False)
+    cluster.do(end)
+    rows = find_write_records(
+        cluster.state, find_scope(cluster.state, cluster.state.index, [end]), cluster.now_ms
+    )
+    assert cluster.www == [ONE, TWO]
+    assert [row.ttl for row in rows if row.index == cluster.state.index] == [30]
 
 
 def test_maintenance_ignores_verdicts_but_follows_the_name():

@@ -61,7 +61,9 @@ def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = 
         rows += current
         waiting = _waiting_families(current, overrides) if is_checked and inner is None else ()
         for address, state in left.get(name, ()):
-            if state.verdict == "up" and (":" in address) in waiting:
+            # A deleted name loses an address only because another endpoint has taken over.
+            is_dropped = state.presence == "current" and _is_deleted(stored.hosts[name])
+            if state.verdict == "up" and (":" in address) in waiting and not is_dropped:
                 rows.append((address, replace(state, presence="replaced")))
             elif address in overrides:  # a drained server that registers again after a reboot is still drained
                 rows.append((address, EndpointState(host=name, presence="gone")))

@@ -317,6 +317,13 @@ def test_an_address_that_is_an_endpoint_gets_no_weight_from_a_host_name():
     assert divide_weights(make_rule(cluster.stored, ()).published[A]) == ((ONE, 1), (f"{FRA}/{TWO}", 3))
 
 
+def test_a_deleted_name_does_not_wait_for_its_new_address_of_the_other_family():
+    cluster = site([ONE], [TWO], separate_families=True)
+    cluster.register(FRA, ONE, SIX)
+    cluster.do(BatchCommand((record(FRA, "A"), record(FRA, "AAAA"))))
+    assert cluster.www == [TWO, SIX]
+
+
 def test_kept_addresses_follow_drains_and_verdicts():
     cluster = site([ONE, TWO, FOUR], [THREE], fail_open=FailOpen(0))
     cluster.votes(THREE, up=False)

@@ -26,6 +26,7 @@ from node.state.state import (
     ServiceState,
     State,
     find_publisher,
+    iter_publishers,
     mirrored_names,
     record_values,
 )
@@ -201,7 +202,18 @@ def _unsigned_class_losses(state: State, apex: Name) -> list[_Loss]:
     """Return the records of classes in a zone that gets signed: from now on, they have at most the TTL of the others."""
     try_charge(len(state.class_rrsets))
     rows = (row for rows in state.class_rrsets.values() for row in rows if row.zone == apex)
-    return [loss for row in rows for loss in rrset_losses(row.rrset, None)]
+    losses = [loss for row in rows for loss in rrset_losses(row.rrset, None)]
+    if not state.class_rrsets:
+        return losses
+
+    # The same goes for those that an ALIAS inherits. There can be very many, so they are not listed.
+    try_charge(len(state.services) + len(state.aliases))
+    for _, publisher in iter_publishers(state):
+        if publisher.zone == apex and any(
+            name in state.class_rrsets for name in mirrored_names(state, publisher)
+        ):
+            losses.append((apex, ANY, b"", publisher.ttl))
+    return losses
 
 
 def _iter_inherited_losses(

@@ -216,6 +216,15 @@ def test_alias_loses_the_records_of_classes_with_its_target() -> None:
     assert [name] == [row.name for row in find_exposure(cluster.state, "10.0.0.80").former]
 
 
+def test_signing_covers_the_records_of_classes_that_an_alias_inherits() -> None:
+    name = from_text("shop.example.org")
+    cluster = with_classes(
+        for_class("office", "www", "A", "10.0.0.80"), put_alias(name, ORG, "www.example.org"), SIGN
+    )
+    rows = cluster.state.former_records[ORG].rows
+    assert [row.ttl for row in rows if row.type == ANY] == [cluster.state.aliases[name].ttl]
+
+
 def test_deleted_zone_keeps_its_ends_and_a_new_owner_sees_no_names(log: HostCluster) -> None:
     log.do(put("secret", SERVER, ttl=100_000))
     log.do(DeleteZone(ORG))

@@ -10,8 +10,8 @@ from raft.formats import FORMAT
 from tests.support.repository import ROOT, list_tags, run_git
 from tests.support.source_tree import copy_working_tree, edit, set_formats
 
-CANDIDATE_COMMIT = "ba380243c22835925f755397f5b1f8d2a3e2fcd0"
-"""The commit that stands for 1.0.0rc2 in upgrades, until a release has a tag."""
+CANDIDATE_COMMIT = "2442c7f041d59619c0c45e5ddf7d122660860863"
+"""The commit that stands for the release candidate in upgrades, until a release has a tag."""
 NEXT_VERSION = "99.0.0"
 NEXT_FORMAT = FORMAT + 1
 RULE_TEXT = "a TTL is at least 10 seconds"

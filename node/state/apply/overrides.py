@@ -1,14 +1,24 @@
 """Apply operator overrides, maintenance and the end of holds.
 
-A hold begins with a verdict and has no end, as applying an entry reads no clock. ``ApplySchedule`` brings the
-cluster's time: the first one sets the end, a later one ends the hold.
+1. A command sets or ends the overrides of all its endpoints, or of none.
+2. An automated override never replaces that of an operator.
+3. An address can get an override while no host name has it. Its row is then "gone"; see ``host_addresses``.
+4. When a drain ends, the endpoint is new again. So is one that is up when its "force down" ends. The endpoints that a
+   failover chooses keep their verdicts.
+5. Applying an entry reads no clock, so timers act only when ``ApplySchedule`` brings the cluster's time.
+6. A hold begins with a verdict and has no end. The first ``ApplySchedule`` sets the end, and a later one ends the hold.
+7. A timer that was started while the clock was ahead starts again, with the same duration.
+
+For example, 192.0.2.1 is drained at 12:00 for 10 minutes. At 12:10, the leader finds the service among the
+``due_publishers``, and proposes ``ApplySchedule``, which ends the drain (rule 5). The endpoint loses its votes, and
+returns to DNS when new probes have found it up (rule 4).
 """
 
 import heapq
 from itertools import chain
 from typing import TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
 from node.health import flap_damping
 from node.health.endpoint_texts import OVERRIDE_TEXTS
@@ -50,62 +60,6 @@ from node.zone.name import Name, to_text
 
 _Timed = TypeVar("_Timed", Override, Maintenance)
 
-
-def _update_holds(draft: Draft, fqdn: Name, now_ms: int) -> None:
-    """Set the ends of new holds, and end those that are over."""
-    service_state = draft.state.services[fqdn]
-    holds = {address: state.hold for address, state in service_state.endpoints if state.hold is not None}
-    over = [address for address, hold in holds.items() if 0 < hold.until_ms <= now_ms]
-    new = {}
-    for address, hold in holds.items():
-        duration_ms = _duration_ms(service_state, hold)
-        if not hold.until_ms and duration_ms:
-            new[address] = msgspec.structs.replace(hold, until_ms=now_ms + duration_ms)
-    if new:
-        endpoints = tuple(
-            (address, msgspec.structs.replace(state, hold=new.get(address, state.hold)))
-            for address, state in service_state.endpoints
-        )
-        store_service(draft, msgspec.structs.replace(service_state, endpoints=endpoints))
-    _end_holds(draft, fqdn, over, "time")
-
-
-@applies(EndHolds)
-def end_holds(draft: Draft, command: EndHolds) -> Result:
-    """End the holds of these endpoints; those without one stay as they are."""
-    refusal = _endpoints_problem(draft, command.endpoints)
-    if refusal:
-        return refusal
-    for fqdn, addresses in _by_service(command.endpoints, None).items():
-        states = dict(draft.state.services[fqdn].endpoints)
-        named = {*addresses}  # a host name stands for its addresses
-        held = [key for key, state in states.items() if state.hold is not None and named & {key, state.host}]
-        _end_holds(draft, fqdn, held, "operator")
-    return draft.accepted()
-
-
-def _end_holds(draft: Draft, fqdn: Name, addresses: list[str], cause: str) -> None:
-    if not addresses:
-        return
-    service_state = draft.state.services[fqdn]
-    states = dict(service_state.endpoints)
-    for address in addresses:
-        hold = states[address].hold
-        kind = hold.kind if hold is not None else ""
-        endpoint_event(draft, "endpoint.hold_ended", service_state.service, address, hold=kind, cause=cause)
-    if cause == "operator":  # a failback also acts on an endpoint that has recovered during maintenance
-        frozen = {
-            key: verdict for key, verdict in service_state.frozen_verdicts.items() if key not in addresses
-        }
-        service_state = msgspec.structs.replace(service_state, frozen_verdicts=frozen)
-    store_service(draft, without_holds(service_state, addresses))
-    evaluate_service(draft, fqdn)
-
-
-def _duration_ms(service_state: ServiceState, hold: Hold) -> int:
-    return flap_damping.hold_duration_ms(hold, service_state.service.flap_limit, service_state.service.failback)
-
-
 ENDPOINTS_MAX = 500
 """Maximum endpoints in one command. In a signed zone they take up to 0.3 s, and no heartbeats are sent meanwhile."""
 _OVERRIDE_STEPS = 90
@@ -119,14 +73,18 @@ _SCHEDULE_RESERVE_STEPS = LIMITED_STEPS_MAX // 2
 _OVERRIDE_EVENTS = {"drain": "endpoint.drained", "up": "endpoint.forced_up", "down": "endpoint.forced_down"}
 
 
+# --- overrides --------------------------------------------------------------------------------------
+
+
 @applies(SetOverrides)
 def set_overrides(draft: Draft, command: SetOverrides) -> Result:
     """Drain endpoints or force them up or down, all or none."""
     for key in command.endpoints[:ENDPOINTS_MAX]:
         _add_absent_address(draft, key)
-    error = _endpoints_problem(draft, (*command.endpoints, *command.cleared))
-    if error:
-        return error
+    refusal = _endpoints_problem(draft, (*command.endpoints, *command.cleared))
+    if refusal:
+        return refusal
+
     override = Override(
         command.kind,
         draft.index,
@@ -139,40 +97,66 @@ def set_overrides(draft: Draft, command: SetOverrides) -> Result:
     by_service = _by_service(command.endpoints, override)
     for fqdn, released in _by_service(command.cleared, None).items():
         by_service[fqdn] = released | by_service.get(fqdn, {})
-    sites = set(scan(command.sites)) if command.kind == "drain" else set()
+
+    drained_sites = set(scan(command.sites)) if command.kind == "drain" else set()
     for fqdn, overrides in by_service.items():
-        for endpoint in draft.state.services[fqdn].service.endpoints if sites else ():
-            if endpoint.site in sites and overrides.get(endpoint.key) is not None:
-                overrides[endpoint.key] = msgspec.structs.replace(override, site=endpoint.site)
+        if drained_sites:
+            _note_sites(draft.state.services[fqdn], overrides, drained_sites)
         # A failover leaves no other endpoint to answer meanwhile, so the verdicts of the chosen ones decide.
         _put_overrides(draft, fqdn, overrides, keeps_verdicts=True)
     return draft.accepted()
 
 
+def _note_sites(stored: ServiceState, changes: dict[str, Override | None], sites: set[str]) -> None:
+    """Mark the drains in ``changes`` that are for a whole site, so that endpoints that join it are drained too."""
+    for endpoint in stored.service.endpoints:
+        override = changes.get(endpoint.key)
+        if override is not None and endpoint.site in sites:
+            changes[endpoint.key] = replace(override, site=endpoint.site)
+
+
 def _add_absent_address(draft: Draft, endpoint: EndpointKey) -> None:
-    """Give an address a row for its override, although no host name of the service has it now.
+    """Rule 3: give an address a row for its override, although no host name of the service has it now.
 
     It may have left since the request was checked, or undo brings back a service whose names are not looked up yet.
     """
     stored = draft.state.services.get(endpoint.fqdn)
     if stored is None or not has_address_rows(stored):
         return
+
     charge(1 + len(stored.endpoints) // 32)
     name = next((key for key, _ in stored.endpoints if key in stored.hosts), None)
     if name and endpoint.address not in dict(stored.endpoints) and not addresses_problem((endpoint.address,)):
         row = endpoint.address, EndpointState(host=name, presence="gone")
-        store_service(draft, msgspec.structs.replace(stored, endpoints=(*stored.endpoints, row)))
+        store_service(draft, replace(stored, endpoints=(*stored.endpoints, row)))
 
 
 @applies(ClearOverrides)
 def clear_overrides(draft: Draft, command: ClearOverrides) -> Result:
     """End overrides, so that the votes decide again."""
-    error = _endpoints_problem(draft, command.endpoints) or _kind_problem(draft, command)
-    if error:
-        return error
+    refusal = _endpoints_problem(draft, command.endpoints) or _kind_problem(draft, command)
+    if refusal:
+        return refusal
+
     for fqdn, overrides in _by_service(command.endpoints, None).items():
         _put_overrides(draft, fqdn, overrides)
     return draft.accepted()
+
+
+def _endpoints_problem(draft: Draft, endpoints: tuple[EndpointKey, ...]) -> Refused | None:
+    """Rule 1: refuse the whole command if it has too many endpoints, or one that does not exist."""
+    if not 1 <= len(endpoints) <= ENDPOINTS_MAX:
+        return draft.refused("invalid", f"a command can change 1 to {ENDPOINTS_MAX} endpoints")
+    for endpoint in endpoints:
+        stored = draft.state.services.get(endpoint.fqdn)
+        if stored is None:
+            return draft.refused(
+                "not-found", f"there is no service {to_text(endpoint.fqdn)}", "qdns service list"
+            )
+        charge(1 + len(stored.endpoints) // 32)
+        if endpoint.address not in dict(stored.endpoints):
+            return draft.refused("not-found", f"{to_text(endpoint.fqdn)} has no endpoint {endpoint.address}")
+    return None
 
 
 def _kind_problem(draft: Draft, command: ClearOverrides) -> Refused | None:
@@ -187,37 +171,228 @@ def _kind_problem(draft: Draft, command: ClearOverrides) -> Refused | None:
     return None
 
 
+def _by_service(
+    endpoints: tuple[EndpointKey, ...], override: Override | None
+) -> dict[Name, dict[str, Override | None]]:
+    by_service: dict[Name, dict[str, Override | None]] = {}
+    for endpoint in endpoints:
+        by_service.setdefault(endpoint.fqdn, {})[endpoint.address] = override
+    return by_service
+
+
+def _put_overrides(
+    draft: Draft, fqdn: Name, changes: dict[str, Override | None], *, keeps_verdicts: bool = False
+) -> None:
+    """Replace overrides of a service's endpoints (None ends one), then evaluate the service."""
+    charge(_OVERRIDE_STEPS + 5 * len(draft.state.services[fqdn].endpoints))
+    stored = draft.state.services[fqdn]
+    overrides = dict(stored.overrides)
+
+    for address, override in changes.items():
+        before = overrides.pop(address, None)
+        if override is not None and override.automated and before is not None and not before.automated:
+            overrides[address] = before  # rule 2
+            continue
+        if override is not None:
+            overrides[address] = override
+        _report_override(draft, fqdn, address, before, override)
+
+    if overrides == dict(stored.overrides):
+        return
+    after = replace(stored, overrides=tuple(sorted(overrides.items())))
+    store_service(draft, after if keeps_verdicts else _renew_undrained(draft, stored, after))
+    evaluate_service(draft, fqdn)
+    report_undrained_failures(draft, stored)
+
+
+def _renew_undrained(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
+    """Rule 4: make the endpoints that are put back new: their votes may be from before the server was changed."""
+    remaining = effective_overrides(after)
+    ended = {
+        key: override.kind for key, override in effective_overrides(before).items() if key not in remaining
+    }
+
+    rows = dict(after.endpoints)
+    for endpoint, state in iter_voted_endpoints(after):
+        # After a failover, a server that is still down has an outage, and ``failback`` applies to its end.
+        kinds = WITHDRAWN if state.verdict == "up" else ("drain",)
+        # An endpoint that no node can check would stay new for ever.
+        if ended.get(endpoint.key) in kinds and not is_uncheckable(state):
+            row = replace(state, votes=(), is_new=True, undrained_index=draft.index)
+            if row.verdict == "up":
+                row = replace(row, verdict="undecided", index=0, at_ms=draft.entry.at_ms)
+            rows[endpoint.key] = row
+    return replace(after, endpoints=tuple(rows.items()))
+
+
+def _report_override(
+    draft: Draft, fqdn: Name, address: str, before: Override | None, after: Override | None
+) -> None:
+    if after is not None:
+        kind = _OVERRIDE_EVENTS[after.kind]
+    elif before is not None:
+        kind = "endpoint.override_cleared"
+    else:
+        return
+
+    service = to_text(fqdn)
+    draft.add_event(
+        kind,
+        f"{service} {address}",
+        service=service,
+        endpoint=address,
+        before=before.kind if before is not None else "",
+        until_ms=str(after.until_ms or "") if after is not None else "",
+    )
+
+
+# --- maintenance ------------------------------------------------------------------------------------
+
+
 @applies(SetMaintenance)
 def set_maintenance(draft: Draft, command: SetMaintenance) -> Result:
     """Start, schedule or end the maintenance of a service."""
-    service_state = draft.state.services.get(command.fqdn)
-    if service_state is None:
+    stored = draft.state.services.get(command.fqdn)
+    if stored is None:
         return draft.refused("not-found", f"there is no service {to_text(command.fqdn)}", "qdns service list")
     if not command.on:
-        _end_maintenance(draft, service_state)
+        _end_maintenance(draft, stored)
         return draft.accepted()
     if command.until_ms and command.until_ms <= max(command.from_ms, 0):
         return draft.refused("invalid", "the maintenance would end before it begins")
+
     entry = draft.entry
     is_active = command.from_ms <= entry.at_ms
     maintenance = Maintenance(
         draft.index, entry.at_ms, entry.actor, entry.reason, command.from_ms, command.until_ms, is_active
     )
-    store_service(draft, msgspec.structs.replace(service_state, maintenance=maintenance))
-    _report_maintenance(draft, service_state.service.fqdn, "started" if is_active else "scheduled", maintenance)
+    store_service(draft, replace(stored, maintenance=maintenance))
+    _report_maintenance(draft, stored.service.fqdn, "started" if is_active else "scheduled", maintenance)
     evaluate_service(draft, command.fqdn)
     return draft.accepted()
 
 
+def _update_maintenance(draft: Draft, stored: ServiceState, now_ms: int) -> None:
+    maintenance = stored.maintenance
+    if maintenance is None:
+        return
+    if 0 < maintenance.until_ms <= now_ms:
+        _end_maintenance(draft, stored)
+    elif not maintenance.active and maintenance.from_ms <= now_ms:
+        begun = replace(maintenance, active=True)
+        store_service(draft, replace(stored, maintenance=begun))
+        _report_maintenance(draft, stored.service.fqdn, "started", begun, before="scheduled")
+        evaluate_service(draft, stored.service.fqdn)
+
+
+def _end_maintenance(draft: Draft, stored: ServiceState) -> None:
+    if stored.maintenance is None:
+        return
+    store_service(draft, replace(stored, maintenance=None))
+    drained = drained_keys(stored)
+    down = " ".join(key for key, state in stored.endpoints if state.verdict == "down" and key not in drained)
+    before = "started" if stored.maintenance.active else "scheduled"
+    _report_maintenance(draft, stored.service.fqdn, "ended", stored.maintenance, down=down, before=before)
+    evaluate_service(draft, stored.service.fqdn)
+
+
+def _report_maintenance(
+    draft: Draft, fqdn: Name, word: str, maintenance: Maintenance, *, down: str = "", before: str = ""
+) -> None:
+    """Add an event; at the end it has the endpoints that went down meanwhile."""
+    text = to_text(fqdn)
+    draft.add_event(
+        f"maintenance.{word}",
+        text,
+        service=text,
+        down=down,
+        before=before,
+        author=maintenance.author,
+        why=maintenance.reason,
+        from_ms=str(maintenance.from_ms or ""),
+        until_ms=str(maintenance.until_ms or ""),
+    )
+
+
+# --- holds ------------------------------------------------------------------------------------------
+
+
+@applies(EndHolds)
+def end_holds(draft: Draft, command: EndHolds) -> Result:
+    """End the holds of these endpoints; those without one stay as they are."""
+    refusal = _endpoints_problem(draft, command.endpoints)
+    if refusal:
+        return refusal
+
+    for fqdn, addresses in _by_service(command.endpoints, None).items():
+        states = dict(draft.state.services[fqdn].endpoints)
+        named = {*addresses}  # a host name stands for its addresses
+        held = [key for key, state in states.items() if state.hold is not None and named & {key, state.host}]
+        _end_holds(draft, fqdn, held, "operator")
+    return draft.accepted()
+
+
+def _update_holds(draft: Draft, fqdn: Name, now_ms: int) -> None:
+    """Rule 6: set the ends of new holds, and end those that are over."""
+    stored = draft.state.services[fqdn]
+    holds = {address: state.hold for address, state in stored.endpoints if state.hold is not None}
+    over = [address for address, hold in holds.items() if 0 < hold.until_ms <= now_ms]
+
+    with_end = {}
+    for address, hold in holds.items():
+        duration_ms = _duration_ms(stored, hold)
+        if not hold.until_ms and duration_ms:
+            with_end[address] = replace(hold, until_ms=now_ms + duration_ms)
+    if with_end:
+        endpoints = tuple(
+            (address, replace(state, hold=with_end.get(address, state.hold)))
+            for address, state in stored.endpoints
+        )
+        store_service(draft, replace(stored, endpoints=endpoints))
+
+    _end_holds(draft, fqdn, over, "time")
+
+
+def _end_holds(draft: Draft, fqdn: Name, addresses: list[str], cause: str) -> None:
+    if not addresses:
+        return
+    stored = draft.state.services[fqdn]
+    states = dict(stored.endpoints)
+    for address in addresses:
+        hold = states[address].hold
+        kind = hold.kind if hold is not None else ""
+        endpoint_event(draft, "endpoint.hold_ended", stored.service, address, hold=kind, cause=cause)
+
+    if cause == "operator":  # a failback also acts on an endpoint that has recovered during maintenance
+        frozen = {key: verdict for key, verdict in stored.frozen_verdicts.items() if key not in addresses}
+        stored = replace(stored, frozen_verdicts=frozen)
+    store_service(draft, without_holds(stored, addresses))
+    evaluate_service(draft, fqdn)
+
+
+def _duration_ms(stored: ServiceState, hold: Hold) -> int:
+    return flap_damping.hold_duration_ms(hold, stored.service.flap_limit, stored.service.failback)
+
+
+def _hold_start_ms(stored: ServiceState, hold: Hold) -> int:
+    """Return from when the duration of a hold counts; 0 if it has no end yet."""
+    return hold.until_ms - _duration_ms(stored, hold) if hold.until_ms else 0
+
+
+# --- the schedule -----------------------------------------------------------------------------------
+
+
 @applies(ApplySchedule)
 def apply_schedule(draft: Draft, command: ApplySchedule) -> Result:
-    """Start and end what is due at the command's time. The leader asks again while something is due."""
+    """Rule 5: start and end what is due at the command's time. The leader asks again while something is due."""
     if draft.state.evaluate_from is not None:
         update_voters(draft, draft.state.evaluate_from)
         return draft.accepted()
+
     stale = draft.state.stale_publishers
     draft.stale_publishers.update(heapq.nsmallest(SCHEDULED_MAX, stale, key=lambda fqdn: (stale[fqdn], fqdn)))
     correct_future_tokens(draft, command.now_ms)
+
     cost = 0
     for fqdn in due_publishers(draft.state, command.now_ms):
         if fqdn in draft.state.services:
@@ -239,83 +414,25 @@ def _update_timers(draft: Draft, fqdn: Name, now_ms: int) -> None:
     }
     if ended:
         _put_overrides(draft, fqdn, ended)
+
     _update_maintenance(draft, draft.state.services[fqdn], now_ms)
     _update_holds(draft, fqdn, now_ms)
 
 
-def _has_future_times(service_state: ServiceState, now_ms: int) -> bool:
-    """Return whether an override, the maintenance or a hold was started while the clock was ahead."""
-    starts_ms = [override.at_ms for _, override in service_state.overrides]
-    if service_state.maintenance is not None and service_state.maintenance.active:
-        starts_ms.append(service_state.maintenance.from_ms or service_state.maintenance.at_ms)
-    for _, endpoint in service_state.endpoints:
-        if endpoint.hold is not None:
-            starts_ms.append(_hold_start_ms(service_state, endpoint.hold))
-    return bool(starts_ms) and is_in_future(max(starts_ms), now_ms)
-
-
-def _hold_start_ms(service_state: ServiceState, hold: Hold) -> int:
-    """Return from when the duration of a hold counts; 0 if it has no end yet."""
-    return hold.until_ms - _duration_ms(service_state, hold) if hold.until_ms else 0
-
-
-def _correct_future_times(draft: Draft, fqdn: Name, now_ms: int) -> None:
-    """Restart timers that were started while the clock was ahead, keeping their durations.
-
-    A drain for 10 minutes, made while the clock was a year ahead, would otherwise last for a year.
-    """
-    service_state = draft.state.services[fqdn]
-    if not _has_future_times(service_state, now_ms):
-        return
-    overrides = tuple((address, _begun_by(override, now_ms)) for address, override in service_state.overrides)
-    endpoints = dict(service_state.endpoints)
-    for address, endpoint in service_state.endpoints:
-        if endpoint.hold is not None and is_in_future(_hold_start_ms(service_state, endpoint.hold), now_ms):
-            hold = msgspec.structs.replace(endpoint.hold, at_ms=now_ms, until_ms=0)
-            endpoints[address] = msgspec.structs.replace(endpoint, hold=hold)
-    # Maintenance "from now" moves like an override. One with a given start keeps its times, and waits for them again.
-    maintenance, is_postponed = service_state.maintenance, False
-    if maintenance is not None and not maintenance.from_ms:
-        maintenance = _begun_by(maintenance, now_ms)
-    elif maintenance is not None and maintenance.active and is_in_future(maintenance.from_ms, now_ms):
-        maintenance, is_postponed = msgspec.structs.replace(maintenance, active=False), True
-    corrected = msgspec.structs.replace(
-        service_state, overrides=overrides, endpoints=tuple(endpoints.items()), maintenance=maintenance
-    )
-    store_service(draft, corrected)
-    if maintenance is not None and is_postponed:
-        _report_maintenance(draft, fqdn, "scheduled", maintenance, before="started")
-        evaluate_service(draft, fqdn)
-
-
-def _begun_by(timed: _Timed, now_ms: int) -> _Timed:
-    if not is_in_future(timed.at_ms, now_ms):
-        return timed
-    until_ms = max(now_ms, now_ms + timed.until_ms - timed.at_ms) if timed.until_ms else 0
-    return msgspec.structs.replace(timed, at_ms=now_ms, until_ms=until_ms)
-
-
-def next_due_ms(service_state: ServiceState) -> int | None:
-    """Return when the leader must propose ``ApplySchedule`` for the service, None for never."""
-    times = [override.until_ms for _, override in service_state.overrides if override.until_ms]
-    maintenance = service_state.maintenance
-    if maintenance is not None:
-        if maintenance.until_ms:
-            times.append(maintenance.until_ms)
-        if not maintenance.active:
-            times.append(maintenance.from_ms)
-    holds = (state.hold for _, state in service_state.endpoints if state.hold is not None)
-    # A hold without an end yet gives 0, so it is due at once, and the leader sets its end.
-    times += [hold.until_ms for hold in holds if _duration_ms(service_state, hold)]
-    times += iter_due_times(service_state)
-    return min(times, default=None)
-
-
 def due_publishers(state: State, now_ms: int) -> list[Name]:
     """Return the next services and ALIAS records that ``ApplySchedule`` changes at this time."""
-    services = (fqdn for fqdn, service_state in state.services.items() if _is_due(service_state, now_ms))
+    services = (fqdn for fqdn, stored in state.services.items() if _is_due(stored, now_ms))
     aliases = (fqdn for fqdn, alias in state.aliases.items() if _is_alias_due(alias, now_ms))
     return heapq.nsmallest(SCHEDULED_MAX, chain(services, aliases))
+
+
+def _is_due(stored: ServiceState, now_ms: int) -> bool:
+    due_ms = next_due_ms(stored)
+    if due_ms is None and stored.maintenance is None:
+        return False  # the usual case: nothing depends on the time
+    if any(began_in_future(host, now_ms) for host in stored.hosts.values()):
+        return True
+    return (due_ms is not None and due_ms <= now_ms) or _has_future_times(stored, now_ms)
 
 
 def _is_alias_due(alias: AliasState, now_ms: int) -> bool:
@@ -323,141 +440,72 @@ def _is_alias_due(alias: AliasState, now_ms: int) -> bool:
     return due_ms is not None and (due_ms <= now_ms or began_in_future(alias.host, now_ms))
 
 
-def _is_due(service_state: ServiceState, now_ms: int) -> bool:
-    due_ms = next_due_ms(service_state)
-    if due_ms is None and service_state.maintenance is None:
-        return False  # the usual case: nothing depends on the time
-    if any(began_in_future(host, now_ms) for host in service_state.hosts.values()):
-        return True
-    return (due_ms is not None and due_ms <= now_ms) or _has_future_times(service_state, now_ms)
+def next_due_ms(stored: ServiceState) -> int | None:
+    """Return when the leader must propose ``ApplySchedule`` for the service, None for never."""
+    times = [override.until_ms for _, override in stored.overrides if override.until_ms]
+    maintenance = stored.maintenance
+    if maintenance is not None:
+        if maintenance.until_ms:
+            times.append(maintenance.until_ms)
+        if not maintenance.active:
+            times.append(maintenance.from_ms)
+
+    holds = (state.hold for _, state in stored.endpoints if state.hold is not None)
+    # A hold without an end yet gives 0, so it is due at once, and the leader sets its end.
+    times += [hold.until_ms for hold in holds if _duration_ms(stored, hold)]
+    times += iter_due_times(stored)
+    return min(times, default=None)
 
 
-def _update_maintenance(draft: Draft, service_state: ServiceState, now_ms: int) -> None:
-    maintenance = service_state.maintenance
+# --- a clock that was ahead -------------------------------------------------------------------------
+
+
+def _has_future_times(stored: ServiceState, now_ms: int) -> bool:
+    """Return whether an override, the maintenance or a hold was started while the clock was ahead."""
+    starts_ms = [override.at_ms for _, override in stored.overrides]
+    if stored.maintenance is not None and stored.maintenance.active:
+        starts_ms.append(stored.maintenance.from_ms or stored.maintenance.at_ms)
+    for _, endpoint in stored.endpoints:
+        if endpoint.hold is not None:
+            starts_ms.append(_hold_start_ms(stored, endpoint.hold))
+    return bool(starts_ms) and is_in_future(max(starts_ms), now_ms)
+
+
+def _correct_future_times(draft: Draft, fqdn: Name, now_ms: int) -> None:
+    """Rule 7: restart timers that were started while the clock was ahead, keeping their durations.
+
+    A drain for 10 minutes, made while the clock was a year ahead, would otherwise last for a year.
+    """
+    stored = draft.state.services[fqdn]
+    if not _has_future_times(stored, now_ms):
+        return
+
+    overrides = tuple((address, _begun_by(override, now_ms)) for address, override in stored.overrides)
+    endpoints = dict(stored.endpoints)
+    for address, state in stored.endpoints:
+        if state.hold is not None and is_in_future(_hold_start_ms(stored, state.hold), now_ms):
+            endpoints[address] = replace(state, hold=replace(state.hold, at_ms=now_ms, until_ms=0))
+
+    maintenance = _correct_maintenance(stored.maintenance, now_ms)
+    store_service(
+        draft, replace(stored, overrides=overrides, endpoints=tuple(endpoints.items()), maintenance=maintenance)
+    )
+    if maintenance is not None and stored.is_in_maintenance and not maintenance.active:
+        _report_maintenance(draft, fqdn, "scheduled", maintenance, before="started")
+        evaluate_service(draft, fqdn)
+
+
+def _correct_maintenance(maintenance: Maintenance | None, now_ms: int) -> Maintenance | None:
+    """Maintenance "from now" moves like an override. One with a given start keeps its times, and waits for them again."""
     if maintenance is None:
-        return
-    if 0 < maintenance.until_ms <= now_ms:
-        _end_maintenance(draft, service_state)
-    elif not maintenance.active and maintenance.from_ms <= now_ms:
-        begun = msgspec.structs.replace(maintenance, active=True)
-        store_service(draft, msgspec.structs.replace(service_state, maintenance=begun))
-        _report_maintenance(draft, service_state.service.fqdn, "started", begun, before="scheduled")
-        evaluate_service(draft, service_state.service.fqdn)
+        return None
+    if not maintenance.from_ms:
+        return _begun_by(maintenance, now_ms)
+    return replace(maintenance, active=False) if is_in_future(maintenance.from_ms, now_ms) else maintenance
 
 
-def _end_maintenance(draft: Draft, service_state: ServiceState) -> None:
-    if service_state.maintenance is None:
-        return
-    store_service(draft, msgspec.structs.replace(service_state, maintenance=None))
-    drained = drained_keys(service_state)
-    down = " ".join(
-        key for key, state in service_state.endpoints if state.verdict == "down" and key not in drained
-    )
-    before = "started" if service_state.maintenance.active else "scheduled"
-    _report_maintenance(
-        draft, service_state.service.fqdn, "ended", service_state.maintenance, down=down, before=before
-    )
-    evaluate_service(draft, service_state.service.fqdn)
-
-
-def _report_maintenance(
-    draft: Draft, fqdn: Name, word: str, maintenance: Maintenance, *, down: str = "", before: str = ""
-) -> None:
-    """Add an event; at the end it has the endpoints that went down meanwhile."""
-    text = to_text(fqdn)
-    draft.add_event(
-        f"maintenance.{word}",
-        text,
-        service=text,
-        down=down,
-        before=before,
-        author=maintenance.author,
-        why=maintenance.reason,
-        from_ms=str(maintenance.from_ms or ""),
-        until_ms=str(maintenance.until_ms or ""),
-    )
-
-
-def _put_overrides(
-    draft: Draft, fqdn: Name, changes: dict[str, Override | None], *, keeps_verdicts: bool = False
-) -> None:
-    """Replace overrides of a service's endpoints (None ends one), then evaluate the service."""
-    charge(_OVERRIDE_STEPS + 5 * len(draft.state.services[fqdn].endpoints))
-    service_state = draft.state.services[fqdn]
-    overrides = dict(service_state.overrides)
-    for address, override in changes.items():
-        before = overrides.pop(address, None)
-        if override is not None and override.automated and before is not None and not before.automated:
-            overrides[address] = before  # an operator's override has priority
-            continue
-        if override is not None:
-            overrides[address] = override
-        _report_override(draft, fqdn, address, before, override)
-    if overrides == dict(service_state.overrides):
-        return
-    after = msgspec.structs.replace(service_state, overrides=tuple(sorted(overrides.items())))
-    store_service(draft, after if keeps_verdicts else _renew_undrained(draft, service_state, after))
-    evaluate_service(draft, fqdn)
-    report_undrained_failures(draft, service_state)
-
-
-def _renew_undrained(draft: Draft, before: ServiceState, after: ServiceState) -> ServiceState:
-    """Make the endpoints that are put back new: their votes may be from before the server was changed."""
-    remaining, rows = effective_overrides(after), dict(after.endpoints)
-    ended = {
-        key: override.kind for key, override in effective_overrides(before).items() if key not in remaining
-    }
-    for endpoint, state in iter_voted_endpoints(after):
-        # After a failover, a server that is still down has an outage, and ``failback`` applies to its end.
-        kinds = WITHDRAWN if state.verdict == "up" else ("drain",)
-        # An endpoint that no node can check would stay new for ever.
-        if ended.get(endpoint.key) in kinds and not is_uncheckable(state):
-            row = msgspec.structs.replace(state, votes=(), is_new=True, undrained_index=draft.index)
-            if row.verdict == "up":
-                row = msgspec.structs.replace(row, verdict="undecided", index=0, at_ms=draft.entry.at_ms)
-            rows[endpoint.key] = row
-    return msgspec.structs.replace(after, endpoints=tuple(rows.items()))
-
-
-def _report_override(
-    draft: Draft, fqdn: Name, address: str, before: Override | None, after: Override | None
-) -> None:
-    if after is not None:
-        kind = _OVERRIDE_EVENTS[after.kind]
-    elif before is not None:
-        kind = "endpoint.override_cleared"
-    else:
-        return
-    service = to_text(fqdn)
-    draft.add_event(
-        kind,
-        f"{service} {address}",
-        service=service,
-        endpoint=address,
-        before=before.kind if before is not None else "",
-        until_ms=str(after.until_ms or "") if after is not None else "",
-    )
-
-
-def _by_service(
-    endpoints: tuple[EndpointKey, ...], override: Override | None
-) -> dict[Name, dict[str, Override | None]]:
-    by_service: dict[Name, dict[str, Override | None]] = {}
-    for endpoint in endpoints:
-        by_service.setdefault(endpoint.fqdn, {})[endpoint.address] = override
-    return by_service
-
-
-def _endpoints_problem(draft: Draft, endpoints: tuple[EndpointKey, ...]) -> Refused | None:
-    if not 1 <= len(endpoints) <= ENDPOINTS_MAX:
-        return draft.refused("invalid", f"a command can change 1 to {ENDPOINTS_MAX} endpoints")
-    for endpoint in endpoints:
-        service_state = draft.state.services.get(endpoint.fqdn)
-        if service_state is None:
-            return draft.refused(
-                "not-found", f"there is no service {to_text(endpoint.fqdn)}", "qdns service list"
-            )
-        charge(1 + len(service_state.endpoints) // 32)
-        if endpoint.address not in dict(service_state.endpoints):
-            return draft.refused("not-found", f"{to_text(endpoint.fqdn)} has no endpoint {endpoint.address}")
-    return None
+def _begun_by(timed: _Timed, now_ms: int) -> _Timed:
+    if not is_in_future(timed.at_ms, now_ms):
+        return timed
+    until_ms = max(now_ms, now_ms + timed.until_ms - timed.at_ms) if timed.until_ms else 0
+    return replace(timed, at_ms=now_ms, until_ms=until_ms)

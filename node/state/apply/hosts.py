@@ -1,7 +1,20 @@
 """Apply what host names stand for: the reports of voters, and changes of our own zones, services and ALIAS records.
 
-At the end of each entry, ``follow_changes`` updates the publishers whose host names it affected. They may belong to
-others, so this never refuses the entry and takes a limited number of steps. The rest waits in ``State.stale_publishers``.
+A publisher is a service or an ALIAS. This module keeps the ``HostState`` of each of its host names up to date.
+``host_addresses`` then gives each address a row, and describes the life of these rows.
+
+1. A name in our zones has the addresses of its records.
+2. A name of another publisher has the addresses that this one publishes, and is down when this one is.
+3. Any other name has the addresses on which the voters agree; see ``node.health.hosts``.
+4. A name that no longer resolves keeps its addresses for an hour, unless ``host_addresses`` drops them earlier.
+5. A definition is refused if it makes a loop, or a chain of more than ``LEVELS_MAX`` publishers.
+6. At the end of each entry, the publishers whose host names it affected are updated, innermost first. They may belong
+   to others, so this takes a limited number of steps, and its cost never refuses the entry. The rest waits in
+   ``State.stale_publishers``.
+
+For example, example.com is an ALIAS to the service www, which has the endpoint lb.example.net. When the second of three
+voters reports that lb.example.net has lost one of its addresses, www withdraws it (rule 3). So does example.com
+(rule 2), in the same entry (rule 6).
 """
 
 import heapq
@@ -85,6 +98,8 @@ _SIGNED_WRITE_STEPS = 800
 """Estimated steps to write the records of one publisher. They are written together, after the evaluations."""
 TOO_DEEP = "too-deep"
 """A code for ``HostState.problem``."""
+_NEW_HOST = HostState()
+"""Stands for the earlier state of a host name that the entry has added."""
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -92,8 +107,11 @@ TOO_DEEP = "too-deep"
 
 def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) -> dict[str, HostState]:
     """Return ``ServiceState.hosts`` for a new definition. Remaining host names keep their state."""
-    service, hosts = command.service, {}
-    first_addresses, first_ttls = dict(scan(command.first_addresses)), dict(scan(command.first_ttls))
+    service = command.service
+    first_addresses = dict(scan(command.first_addresses))
+    first_ttls = dict(scan(command.first_ttls))
+
+    hosts = {}
     for key in host_names(service):
         if old is None or key not in old.hosts:
             hosts[key] = new_host(
@@ -134,6 +152,7 @@ def new_host(
     )
     if not host.lookup:
         return host
+
     # An ALIAS with a new target keeps its answer until the target is known.
     former = published_addresses(old) if old is not None and mirrored_host(definition) else ()
     addresses = in_family(first_addresses.get(host.lookup) or former, definition.family)
@@ -177,11 +196,17 @@ def update_watches(draft: Draft, fqdn: Name, old: Publisher | None) -> None:
 
 
 def refuse_loops(draft: Draft) -> Refused | None:
-    """Refuse an entry whose new host names lead into a loop or too long a chain."""
+    """Rule 5: refuse an entry whose new host names lead into a loop or too long a chain."""
     for fqdn in draft.defined_publishers:
-        old, new = find_publisher(draft.base, fqdn), find_publisher(draft.state, fqdn)
-        for key, host in () if new is None else new.hosts.items():
-            problem = None if old is not None and key in old.hosts else _chain_problem(draft, fqdn, key, host)
+        old = find_publisher(draft.base, fqdn)
+        new = find_publisher(draft.state, fqdn)
+        if new is None:
+            continue
+
+        for key, host in new.hosts.items():
+            if old is not None and key in old.hosts:
+                continue
+            problem = _chain_problem(draft, fqdn, key, host)
             if problem is not None:
                 detail = f"{plain(fqdn)} cannot point to {key}: {problem}"
                 return draft.refused("invalid", detail, "point to a name at the end of the chain")
@@ -197,6 +222,7 @@ def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str |
     target = find_target(state, key, host.zones)
     if target.problem == CNAME_LOOP:
         return f"its CNAMEs form a loop or a chain of more than {CNAMES_MAX}"
+
     level = [] if target.publisher is None else [target.publisher]
     for _ in range(LEVELS_MAX):
         if fqdn in level:
@@ -210,9 +236,10 @@ def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str |
 
 
 def _refuse_longer_chains(draft: Draft) -> Refused | None:
-    """Refuse a definition that makes the chain of another publisher in the author's zones too long."""
+    """Rule 5: refuse a definition that makes the chain of another publisher in the author's zones too long."""
     if not draft.defined_publishers:
         return None
+
     writable_zones = draft.entry.writable_zones
     for fqdn, key, old, new in _iter_changed_hosts(draft):
         is_own = writable_zones is None or get_publisher(draft.state, fqdn).zone in writable_zones
@@ -236,6 +263,7 @@ def refresh_hosts(draft: Draft, fqdn: Name, now_ms: int = 0) -> None:
     hosts = {key: _read_host(draft, key, host, family) for key, host in publisher.hosts.items()}
     if now_ms:
         hosts = {key: _at_time(draft, host, now_ms) for key, host in hosts.items()}
+
     if hosts != publisher.hosts or (isinstance(publisher, ServiceState) and publisher.omitted):
         _put_hosts(draft, publisher, hosts)
         update_watches(draft, fqdn, publisher)
@@ -255,6 +283,7 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
     if isinstance(after, ServiceState):
         evaluate_service(draft, after.service.fqdn, record_values(before), before.ttl)
         return
+
     charge(_ALIAS_STEPS)
     if (after.host.addresses, after.ttl) != (record_values(before), before.ttl):
         draft.put_alias(replace(after, published_index=draft.index))
@@ -263,8 +292,8 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
 
 
 def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
-    """Return the host name with what our zones, or else the voters, say about it now."""
-    target, at_ms = find_target(draft.state, key, host.zones, family), draft.entry.at_ms
+    """Rules 1 to 3: return the host name with what our zones, or else the voters, say about it now."""
+    target = find_target(draft.state, key, host.zones, family)
     host = replace(
         host,
         names=target.names,
@@ -278,23 +307,32 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
         # The former addresses stay until the voters report, and caches must not keep them for long.
         ttl = LOOKUP_TTL_MIN if host.addresses else None
         host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first", lookup_ttl=ttl)
+
     if target.lookup:
         return _agree(draft, replace(host, own_ttl=target.ttl))
     if target.problem:
-        return unresolved(host, target.problem, "own", at_ms)
+        return unresolved(host, target.problem, "own", draft.entry.at_ms)
     if target.publisher is None:
         return resolved(replace(host, own_ttl=target.ttl, lookup_ttl=None), target.addresses, "own")
-    inner = get_publisher(draft.state, target.publisher)
+    return _read_publisher(draft, host, get_publisher(draft.state, target.publisher), target.ttl, family)
+
+
+def _read_publisher(
+    draft: Draft, host: HostState, inner: Publisher, cname_ttl: int | None, family: Family
+) -> HostState:
+    """Rule 2: return the host name with what ``inner`` publishes. ``cname_ttl`` is that of the CNAMEs on the way."""
     # In a loop, each publisher is one level above the next. So all of them count up to the limit and stop there.
     levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
     if levels >= LEVELS_MAX:
-        return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", at_ms)
+        return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", draft.entry.at_ms)
+
     keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
     is_blind = inner.is_down and inner.is_blind
     host = replace(host, levels=levels, is_down=inner.is_down, is_blind=is_blind, is_empty=not keys)
+
     # The TTL of a service that answers with a CNAME does not include that of the CNAME's target.
-    ttl = lowest_ttl(target.ttl, inner.ttl, *(inner_host.ttl for inner_host in published_hosts(inner).values()))
+    ttl = lowest_ttl(cname_ttl, inner.ttl, *(inner_host.ttl for inner_host in published_hosts(inner).values()))
     host = replace(host, own_ttl=ttl, lookup_ttl=None)
     return resolved(host, in_family(addresses, family), "own")
 
@@ -306,13 +344,16 @@ def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> Host
 
 
 def _at_time(draft: Draft, host: HostState, now_ms: int) -> HostState:
+    """Rules 3 and 4: end the wait for voters that disagree, and the hour of a name that does not resolve."""
     if began_in_future(host, now_ms):
         return replace(
             host, disputed_ms=min(host.disputed_ms, now_ms), unresolved_ms=min(host.unresolved_ms, now_ms)
         )
+
     end_ms = wait_end_ms(host)
     if end_ms is not None and end_ms <= now_ms:
         host = _agree(draft, host, is_wait_over=True)
+
     end_ms = expiry_ms(host)
     return replace(host, addresses=()) if end_ms is not None and end_ms <= now_ms else host
 
@@ -338,12 +379,14 @@ def report_addresses(draft: Draft, command: ReportAddresses) -> Result:
         return draft.refused("forbidden", f"{command.node} is not a node of the cluster")
     if len(command.reports) > REPORTS_MAX:
         return draft.refused("invalid", f"one entry can hold at most {REPORTS_MAX} reports")
+
     by_publisher: dict[Name, dict[str, AddressReport]] = {}
     for report in command.reports:
         problem = addresses_problem(report.addresses or ())
         if problem is not None:
             return draft.refused("invalid", f"{report.host[:255]}: {problem}")
         by_publisher.setdefault(report.fqdn, {})[report.host] = report
+
     for fqdn, reports in by_publisher.items():
         publisher = find_publisher(draft.state, fqdn)
         if publisher is None:
@@ -367,12 +410,14 @@ def _with_report(
         return host
     if report.addresses is None:
         return without_report(host, node)
+
     # The family may have changed while the report was on its way.
     addresses = limit_addresses(in_family(report.addresses, family))
     problem = "" if addresses else report.problem[:PROBLEM_CHARACTERS_MAX]
     new = HostReport(
         addresses, draft.entry.at_ms, problem, _limit_lookup_ttl(report.ttl) if addresses else None
     )
+
     by_node = dict(host.reports)
     if node in by_node and replace(by_node[node], at_ms=new.at_ms) == new:
         return host
@@ -389,7 +434,7 @@ def without_report(host: HostState, node: str) -> HostState:
 
 
 def follow_changes(draft: Draft) -> Refused | None:
-    """Update the publishers whose host names the entry affected, and add the events about host names.
+    """Rule 6: update the publishers whose host names the entry affected, and add the events about host names.
 
     Call it once, after all checks of the command's own effects.
     """
@@ -397,6 +442,7 @@ def follow_changes(draft: Draft) -> Refused | None:
         draft.state = with_watchers(draft.state)
     if not draft.state.watchers and not draft.stale_publishers and not draft.defined_publishers:
         return None
+
     with Budget(FOLLOW_STEPS_MAX, is_enforced=False) as budget, draft.following():
         # Defined publishers are read again: a later step of a batch may have taken back what they saw.
         stale = {*draft.stale_publishers, *draft.defined_publishers}
@@ -404,19 +450,25 @@ def follow_changes(draft: Draft) -> Refused | None:
         if stale and can_afford(0):
             stale = _refresh_publishers(draft, stale)
             draft.make_later_changes()
+
         waiting = draft.state.stale_publishers
         if postponed := {fqdn: draft.index for fqdn in scan(stale) if fqdn not in waiting}:
             draft.update(stale_publishers=waiting.update(postponed))
+
         for fqdn, key, old, new in list(_iter_changed_hosts(draft)):
             _report_host(draft, get_publisher(draft.state, fqdn), key, old, new)
         if draft.added_endpoints:
             update_usage(draft)
+
     try_charge(budget.steps)
     return _refuse_longer_chains(draft)
 
 
 def _iter_changes(draft: Draft) -> Iterator[Watch]:
-    before, after = draft.base, draft.state
+    """Yield all that the entry has changed and that a host name may depend on."""
+    before = draft.base
+    after = draft.state
+
     # A secondary zone can expire, and a zone can become a catalog, while its records stay.
     zones = dict.fromkeys((*draft.touched_keys("secondary_zones"), *draft.catalogs), ())
     for apex, names in (zones | draft.changed_zones).items():
@@ -451,14 +503,11 @@ def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
         old = find_publisher(draft.state, fqdn)
         if old is None:
             continue
+
         refresh_hosts(draft, fqdn)
         new = get_publisher(draft.state, fqdn)
-        if new.published_index == draft.index:
-            signing = draft.state.signing.get(new.zone)
-            write_steps += _WRITE_STEPS if signing is None else _SIGNED_WRITE_STEPS * signing.name_weight
-        if new.published_index == draft.index or _shares_answers(new) or _shares_answers(old):
-            draft.refresh_hints(new.zone, fqdn)
-            write_steps += _HINT_STEPS * count_followers(draft.state, fqdn) * key_weight(draft.state, fqdn)
+        write_steps += _prepare_writes(draft, old, new)
+
         changes = list(publisher_changes(fqdn, old, new))
         if _shares_answers(new):
             draft.mark_publisher(fqdn)
@@ -467,6 +516,21 @@ def _refresh_publishers(draft: Draft, fqdns: set[Name]) -> set[Name]:
             waiting.add(watcher)
             heapq.heappush(queue, _queue_item(draft, watcher))
     return waiting
+
+
+def _prepare_writes(draft: Draft, old: Publisher, new: Publisher) -> int:
+    """Mark the hints that follow a refreshed publisher. Return the estimated steps to write them and its records."""
+    fqdn = new.definition.fqdn
+    is_republished = new.published_index == draft.index
+
+    steps = 0
+    if is_republished:
+        signing = draft.state.signing.get(new.zone)
+        steps += _WRITE_STEPS if signing is None else _SIGNED_WRITE_STEPS * signing.name_weight
+    if is_republished or _shares_answers(new) or _shares_answers(old):
+        draft.refresh_hints(new.zone, fqdn)
+        steps += _HINT_STEPS * count_followers(draft.state, fqdn) * key_weight(draft.state, fqdn)
+    return steps
 
 
 def _queue_item(draft: Draft, fqdn: Name) -> tuple[int, int, bool, Name]:
@@ -495,14 +559,12 @@ def _shares_answers(publisher: Publisher) -> bool:
 def _iter_changed_hosts(draft: Draft) -> Iterator[tuple[Name, str, HostState, HostState]]:
     """Yield publisher, host name, and its state before and after the entry."""
     for fqdn in draft.changed_publishers:
-        old, new = find_publisher(draft.base, fqdn), find_publisher(draft.state, fqdn)
+        old = find_publisher(draft.base, fqdn)
+        new = find_publisher(draft.state, fqdn)
         if new is None or (old is not None and old.hosts is new.hosts):
             continue
         for key, host in new.hosts.items():
             yield fqdn, key, _NEW_HOST if old is None else old.hosts.get(key, _NEW_HOST), host
-
-
-_NEW_HOST = HostState()
 
 
 def report_removed_hosts(draft: Draft, old: Publisher, remaining: Container[str]) -> None:

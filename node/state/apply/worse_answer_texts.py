@@ -1,0 +1,60 @@
+"""The messages with which ``worse_answers`` refuses an entry."""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from node.health.selection import WITHDRAWN
+from node.health.terms import ALLOW_EMPTY_OPTION, Family, Reason
+from node.state.apply.health_evaluation import format_some
+from node.state.state import ServiceState
+from node.zone.name import plain
+
+
+class WorseAnswer(NamedTuple):
+    """Why an entry is refused for one service."""
+
+    detail: str
+    hint: str
+
+
+def explain_down(new: ServiceState, down: Sequence[str]) -> WorseAnswer:
+    """Say that the service would publish these endpoints, which are down."""
+    verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")
+    effect = "fail open and publish" if new.fail_open or not new.is_in_maintenance else "publish"
+    detail = f"this would make {plain(new.service.fqdn)} {effect} {format_some(list(down))}, which {verb} down"
+    return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
+
+
+def explain_loss(old: ServiceState, family: Family | None, obstacles: Mapping[str, Reason]) -> WorseAnswer:
+    """Say that the service, or one family of it, would lose its last healthy endpoint.
+
+    ``obstacles`` has the reason why each other endpoint cannot take over.
+    """
+    noun = f"{family} endpoint" if family else "endpoint"
+    detail = f"this would leave {plain(old.service.fqdn)} without a healthy {noun}"
+    if obstacles:
+        texts = [_describe_obstacle(key, reason) for key, reason in obstacles.items()]
+        detail += f": {format_some(texts)}"
+    return WorseAnswer(detail, f"{_choose_advice(old, obstacles)}, or add {ALLOW_EMPTY_OPTION}")
+
+
+def _describe_obstacle(key: str, reason: Reason) -> str:
+    texts = {"standby": "other endpoints come first", "unresolved": f"{key} has no address"}
+    return texts.get(reason, f"{key} is {reason}")
+
+
+def _choose_advice(old: ServiceState, obstacles: Mapping[str, Reason]) -> str:
+    reasons = list(obstacles.values())
+    added = obstacles.keys() - dict(old.endpoints).keys()
+
+    if added and "undecided" in reasons:
+        return "add the new endpoint in a change of its own, and wait until it is up"
+    if "down" in reasons:
+        return "repair it first" if reasons.count("down") == 1 else "repair one first"
+    if "undecided" in reasons:
+        return "wait for the first verdict"
+    if "standby" in reasons:
+        return "end the maintenance first"
+    if any(reason in WITHDRAWN.values() for reason in reasons):
+        return "undrain another endpoint first"
+    return "keep one endpoint in DNS"

@@ -1,28 +1,98 @@
-"""Selection of the endpoints that are published.
+"""Decide which endpoints of a service are in DNS.
 
-While any endpoint is up, the result depends on the verdicts alone, not on the order in which endpoints failed.
+The rules apply in this order. From rule 3 on, an endpoint without a verdict counts as up, so nothing is withdrawn
+before the nodes have voted. "Force up" overrules the verdict, and rules 2 and 4.
+
+1. Endpoints that are drained or forced down are left out, and so are host names without an address.
+2. A new or undrained endpoint that has not been up yet is left out while another one is known to be up. It also waits
+   if a fallback can answer, unless a new endpoint is in DNS already.
+3. If a host name is down over IPv4 but up over IPv6, or the reverse, the addresses of the dead family are left out.
+   The remaining endpoints are *eligible*, and only they count below.
+4. Endpoints that are up are *ready*, and are chosen. Those on hold wait if enough others are up, standbys included.
+5. Fail-open: if fewer are up than ``fail_open`` asks for (by default one), all eligible endpoints are chosen, because
+   the check may be wrong. But if none is up and ``when_down`` is not ``auto``, rule 10 decides.
+6. In the mode ``active-standby``, only the best priority stays: that of the ready endpoints, if there are any.
+7. With a ``selection`` by weight, endpoints of weight 0 are standbys for the others.
+8. At most ``max_answers`` servers stay: those that are up come first, then priority and weight decide. A CNAME keeps
+   one, or all of the best priority if each query chooses among them.
+9. If all are down and some accept connections, fail-open repeats rules 6 to 8 with only those. A standby takes part
+   only if it had taken over before. This rule does not apply if ``fail_open`` is a percentage.
+10. If nothing is chosen, ``when_down`` gives the fallbacks, no answer, or eligible endpoints.
+
+With ``separate_families``, the rules apply to IPv4 and to IPv6 separately.
+
+Example, with the default settings: A is drained, B is down, and C is new and has no verdict yet. Rule 1 leaves out A.
+Rule 2 keeps C, as no other is known to be up. Rule 4 leaves out B, so the answer is C. If C is voted down, too, rule 5
+publishes B and C. If only B accepts connections, rule 9 narrows that to B. A never returns while it is drained.
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Sequence
 from fractions import Fraction
-from types import MappingProxyType
 from typing import Final
 
 import msgspec
 
-from node.health.flap_damping import Hold
+from node.health.flap_damping import HoldKind
 from node.health.hosts import pack_address
-from node.health.service import Alias, Endpoint, HostName, Override, RecordValue, Service
-from node.health.terms import HealthVerdict, Reason
+from node.health.service import Alias, HostName, RecordValue, Service
+from node.health.terms import FAMILIES, Family, HealthVerdict, OverrideKind, Reason, family_of, is_ipv6
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
 SERVICE_TYPES = (A, AAAA, CNAME)
 """The record types that a service manages at its name."""
 
-WITHDRAWN: Final[dict[str, Reason]] = {"drain": "drained", "down": "forced down"}
-_WAITING: Final[dict[str, Reason]] = {"flapping": "flapping", "failback": "waiting"}
+WITHDRAWN: Final[dict[str | None, Reason]] = {"drain": "drained", "down": "forced down"}
+"""The overrides that withdraw an endpoint."""
+_ON_HOLD: Final[dict[HoldKind | None, Reason]] = {"flapping": "flapping", "failback": "waiting"}
+
+
+class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
+    """All that the rules need to know of an endpoint. ``node.state.endpoints`` builds it; it is never stored."""
+
+    key: str
+    """Its IP address or host name."""
+    priority: int = 1
+    """1 is the best."""
+    weight: int = 1
+    verdict: HealthVerdict = "undecided"
+    override: OverrideKind | None = None
+    hold: HoldKind | None = None
+    is_new: bool = False
+    """It was added to an existing service, or undrained, and has not been up since."""
+    is_unresolved: bool = False
+    """It is a host name without an address."""
+    host: str = ""
+    """For an address of a host name, that name."""
+    accepts_connections: bool = False
+    has_served: bool = False
+    """It is in DNS, and has been up since it got there."""
+
+    @property
+    def is_up(self) -> bool:
+        """Whether it is known to be up. An undecided endpoint is neither up nor down."""
+        return self.verdict == "up" or self.override == "up"
+
+    @property
+    def is_down(self) -> bool:
+        return self.verdict == "down" and self.override != "up"
+
+    @property
+    def is_on_hold(self) -> bool:
+        return self.hold is not None and self.override != "up"
+
+    @property
+    def family(self) -> Family:
+        return family_of(self.key)
+
+    @property
+    def server(self) -> str:
+        """The addresses of one host name count as one server."""
+        return self.host or self.key
+
+
+Endpoints = Sequence[EndpointFacts]
 
 
 class Selection(msgspec.Struct, frozen=True):
@@ -32,321 +102,301 @@ class Selection(msgspec.Struct, frozen=True):
     fail_open: bool
     reasons: tuple[tuple[str, Reason], ...]
     counted: int
-    """Number of endpoints that no operator withdrew."""
+    """Number of endpoints that rules 1 and 2 keep, and of host names that are down for want of an address."""
     down: int
     """Number of counted endpoints that are down."""
 
 
-def select(
-    service: Service,
-    verdicts: Mapping[str, HealthVerdict],
-    overrides: Mapping[str, Override] = MappingProxyType({}),
-    last: Collection[str] = (),
-    holds: Mapping[str, Hold] = MappingProxyType({}),
-    empty: Collection[str] = (),
-    new: Collection[str] = (),
-    hosts: Mapping[str, str] = MappingProxyType({}),
-    accepting: Collection[str] = (),
-    unproven: Collection[str] = (),
-) -> Selection:
-    """Choose the endpoints to publish from verdicts and overrides, both by address.
+def select(service: Service, endpoints: Endpoints, last: Collection[str] = ()) -> Selection:
+    """Apply the rules to the endpoints of a service, in its order. ``last`` has the keys that are published so far."""
+    if not service.separate_families:
+        return _apply_rules(service, endpoints, last)
 
-    - An undecided endpoint counts as good: nothing is withdrawn before the nodes have voted it down.
-    - Endpoints that are drained or forced down are in no count.
-    - The endpoints in ``new`` have never been up. While another one is up, or a fallback can answer, they are
-      left out and in no count.
-    - If fewer of the others are up than ``fail_open`` requires, all of them are kept.
-    - If none is up, fail-open prefers the endpoints in ``accepting``, which still accept connections. A standby
-      among them counts only if it has taken over: it is in ``last``, and not in ``unproven``.
-    - If all are down, a ``when_down`` other than ``auto`` decides. ``last`` has the addresses that were published before.
-    - Endpoints on hold are left out while enough others are up.
-    - The host names in ``empty`` have no address, so they are never published. They count only if they are down.
-    - ``hosts`` has the host name of each endpoint that is an address of one. Fail-open keeps no address of a name that
-      is down in this family and up in the other.
-    - ``answer = "cname"`` publishes the best endpoint alone; with ``prefer`` or ``selection``, all of its priority.
-    - With a ``selection`` by weight, endpoints of weight 0 are standbys for the others of their priority.
-
-    With ``separate_families``, these rules apply to IPv4 and to IPv6 separately.
-    """
-    families = split_families(service)
     selections = [
-        _select(part, verdicts, overrides, last, holds, empty, new, hosts, accepting, unproven)
-        for part in families
+        _apply_rules(_of_family(service, family), _in_family(endpoints, family), last) for family in FAMILIES
     ]
-    if any(selection.down < selection.counted for selection in selections):
-        # A family without endpoints is not down: its fallback waits until the other family needs one too.
-        selections = [selection for selection, part in zip(selections, families, strict=True) if part.endpoints]
+    counted = sum(selection.counted for selection in selections)
+    down = sum(selection.down for selection in selections)
+
     published: set[str] = set()
     reasons: dict[str, Reason] = {}
     for selection in selections:
-        published.update(selection.published)
         reasons.update(selection.reasons)
-    keys = [endpoint.key for endpoint in service.endpoints]
-    addresses = (*keys, *service.fallback_keys)
+        # A family without endpoints is not down: its fallback waits until the other family needs one, too.
+        has_endpoints = bool(selection.reasons)
+        if has_endpoints or down == counted:
+            published.update(selection.published)
+
     return Selection(
-        published=tuple(dict.fromkeys(address for address in addresses if address in published)),
+        published=_in_order(service, endpoints, published),
         fail_open=any(selection.fail_open for selection in selections),
-        reasons=tuple((key, reasons[key]) for key in keys),
-        counted=sum(selection.counted for selection in selections),
-        down=sum(selection.down for selection in selections),
+        reasons=tuple((key, reasons[key]) for key in _keys(endpoints)),
+        counted=counted,
+        down=down,
     )
+
+
+def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str]) -> Selection:
+    excluded = _find_withdrawn(endpoints)
+    excluded |= _find_new(service, endpoints, excluded, last)
+    counted, down = _count(endpoints, excluded)
+    excluded |= _find_dead_families(_without(endpoints, excluded))
+    eligible = _without(endpoints, excluded)
+
+    ready = _find_ready(service, eligible)
+    has_too_few_up = _has_too_few_up(service, eligible)
+    chosen = _without_standbys(service, eligible if has_too_few_up else ready, ready)
+
+    if has_too_few_up and not ready and (accepting := _find_accepting(service, eligible, chosen)):
+        excluded |= {endpoint.key: "down" for endpoint in chosen if not endpoint.accepts_connections}
+        chosen = _without_standbys(service, accepting, ready)
+
+    published = set(_keys(chosen) or _answer_when_down(service, eligible, last))
+
+    # With a healthy standby in DNS, for example, rule 5 has kept nothing that is down, and must not be reported.
+    fail_open = any(endpoint.is_down for endpoint in chosen)
+    reasons = tuple(
+        (endpoint.key, excluded.get(endpoint.key) or _find_reason(endpoint, published, fail_open=fail_open))
+        for endpoint in endpoints
+    )
+    return Selection(_in_order(service, endpoints, published), fail_open, reasons, counted, down)
+
+
+# --- the rules ------------------------------------------------------------------------------------
+
+
+def _find_withdrawn(endpoints: Endpoints) -> dict[str, Reason]:
+    """Rule 1."""
+    withdrawn: dict[str, Reason] = {}
+    for endpoint in endpoints:
+        if endpoint.override in WITHDRAWN:
+            withdrawn[endpoint.key] = WITHDRAWN[endpoint.override]
+        elif endpoint.is_unresolved:
+            withdrawn[endpoint.key] = "unresolved"
+    return withdrawn
+
+
+def _find_new(
+    service: Service, endpoints: Endpoints, withdrawn: Collection[str], last: Collection[str]
+) -> dict[str, Reason]:
+    """Rule 2. Without it, two new servers that answer 503 beside a healthy one could start fail-open."""
+    remaining = _without(endpoints, withdrawn)
+    new = [endpoint.key for endpoint in remaining if endpoint.is_new and endpoint.override != "up"]
+
+    if new and (
+        any(endpoint.is_up for endpoint in remaining) or _can_fallback_answer(service, endpoints, last)
+    ):
+        return dict.fromkeys(new, "new")
+    return {}
+
+
+def _can_fallback_answer(service: Service, endpoints: Endpoints, last: Collection[str]) -> bool:
+    """Return whether a fallback answers until a new endpoint is up. It displaces none that is in DNS already."""
+    # A fallback that is also an endpoint may have been published as an endpoint.
+    servers = {endpoint.server for endpoint in endpoints}
+    pure_fallbacks = set(service.fallback_keys).difference(servers, _keys(endpoints))
+    if not pure_fallbacks.isdisjoint(last):
+        return True
+
+    # A host name among the fallbacks is followed by its addresses, if it has any.
+    has_records = service.answer == "cname" or not all(isinstance(key, HostName) for key in service.fallback)
+    is_new_published = any(endpoint.is_new and endpoint.key in last for endpoint in endpoints)
+    return service.when_down == "fallback" and has_records and not is_new_published
+
+
+def _find_dead_families(endpoints: Endpoints) -> dict[str, Reason]:
+    """Rule 3. Not even fail-open keeps these addresses, because clients can use the other family."""
+    up_families: dict[str, set[Family]] = {}
+    for endpoint in endpoints:
+        if endpoint.host and not endpoint.is_down:
+            up_families.setdefault(endpoint.host, set()).add(endpoint.family)
+
+    return {
+        endpoint.key: "down"
+        for endpoint in endpoints
+        if endpoint.host in up_families and endpoint.family not in up_families[endpoint.host]
+    }
+
+
+def _find_ready(service: Service, eligible: Endpoints) -> Endpoints:
+    """Rule 4. One other endpoint is enough, unless ``fail_open`` is a higher number."""
+    up = [endpoint for endpoint in eligible if not endpoint.is_down]
+    steady = [endpoint for endpoint in up if not endpoint.is_on_hold]
+    return steady if len(steady) >= max(1, service.fail_open.count) else up
+
+
+def _has_too_few_up(service: Service, eligible: Endpoints) -> bool:
+    """Rule 5. Exactly half is not too few for ``fail_open = "50%"``."""
+    up = [endpoint for endpoint in eligible if not endpoint.is_down]
+    if len(up) == len(eligible) or (not up and service.when_down != "auto"):
+        return False
+    if not service.fail_open.is_too_few(len(up), len(eligible)):
+        return False
+    if service.fail_open.unit == "endpoints":
+        return True
+
+    # The share must also be too low if each host name counts once. Otherwise a dead load balancer with four addresses
+    # would outweigh a healthy server, and stay in DNS.
+    address_counts = Counter(endpoint.server for endpoint in eligible)
+    servers_up = sum(Fraction(1, address_counts[endpoint.server]) for endpoint in up)
+    return service.fail_open.is_too_few(servers_up, len(address_counts))
+
+
+def _without_standbys(service: Service, chosen: Endpoints, ready: Endpoints) -> Endpoints:
+    """Rules 6 to 8."""
+    chosen = _keep_best_priority(service, chosen, ready)
+    chosen = _keep_weighted(service, chosen, ready)
+    return _keep_max_answers(service, chosen)
+
+
+def _keep_best_priority(service: Service, chosen: Endpoints, ready: Endpoints) -> Endpoints:
+    """Rule 6. The ready endpoints decide, so that fail-open does not prefer a dead primary to its standby."""
+    if service.mode != "active-standby":
+        return chosen
+
+    best = min((endpoint.priority for endpoint in ready or chosen), default=0)
+    return [endpoint for endpoint in chosen if endpoint.priority == best]
+
+
+def _keep_weighted(service: Service, chosen: Endpoints, ready: Endpoints) -> Endpoints:
+    """Rule 7. Again the ready endpoints decide: if all of them have weight 0, only that weight stays."""
+    if service.selection == "all":
+        return chosen
+
+    deciding = set(ready).intersection(chosen) or chosen
+    has_weight = any(endpoint.weight for endpoint in deciding)
+    return [endpoint for endpoint in chosen if bool(endpoint.weight) == has_weight]
+
+
+def _keep_max_answers(service: Service, chosen: Endpoints) -> Endpoints:
+    """Rule 8. Among equal endpoints, the first in the service's order stay."""
+    limit = 1 if service.answer == "cname" else service.max_answers
+    if not limit or len(chosen) <= limit:
+        return chosen
+
+    ranked = sorted(chosen, key=lambda endpoint: (_rank(endpoint), -endpoint.weight))
+    if (
+        service.answer == "cname" and service.chooses_endpoints
+    ):  # each query gets one of them, by site or weight
+        return [endpoint for endpoint in chosen if _rank(endpoint) == _rank(ranked[0])]
+
+    # A host name counts once, so that it keeps both families. The limit then applies to the addresses of each.
+    servers = list(dict.fromkeys(endpoint.server for endpoint in ranked))
+    best_servers = set(servers[:limit])
+    candidates = [endpoint for endpoint in ranked if endpoint.server in best_servers]
+    return [*_in_family(candidates, "IPv4")[:limit], *_in_family(candidates, "IPv6")[:limit]]
+
+
+def _rank(endpoint: EndpointFacts) -> tuple[bool, int]:
+    return endpoint.is_down, endpoint.priority
+
+
+def _find_accepting(service: Service, eligible: Endpoints, chosen: Endpoints) -> Endpoints:
+    """Rule 9. Example: A refuses connections, and B answers 503 under the load. Visitors are better off with B.
+
+    A standby that fails its check may refuse on purpose, like a read-only copy. It counts only if it has taken over.
+    """
+    if service.fail_open.unit != "endpoints":  # a share says that a few endpoints could not carry the load
+        return []
+
+    # An endpoint that equals the chosen ones is no standby, even if rule 8 has left it out.
+    worst_priority = max(endpoint.priority for endpoint in chosen)
+    weight_min = 1 if all(endpoint.weight for endpoint in chosen) else 0
+
+    accepting = []
+    for endpoint in eligible:
+        is_standby = endpoint.priority > worst_priority or endpoint.weight < weight_min
+        if endpoint.accepts_connections and (endpoint.has_served or not is_standby):
+            accepting.append(endpoint)
+    return accepting
+
+
+def _answer_when_down(service: Service, eligible: Endpoints, last: Collection[str]) -> Sequence[str]:
+    """Rule 10. Rules 7 and 8 apply to endpoints here, too. ``last_good`` prefers those that were in DNS last."""
+    if service.when_down == "fallback":
+        return service.fallback_keys
+    if service.when_down in ("auto", "nodata"):
+        return ()
+
+    if service.when_down == "last_good":
+        eligible = [endpoint for endpoint in eligible if endpoint.key in last] or eligible
+    weighted = _keep_weighted(service, eligible, ready=())
+    return _keys(_keep_max_answers(service, weighted))
+
+
+# --- the result -----------------------------------------------------------------------------------
+
+
+def _count(endpoints: Endpoints, excluded: dict[str, Reason]) -> tuple[int, int]:
+    """Return ``Selection.counted`` and ``Selection.down``."""
+    up = down = 0
+    for endpoint in endpoints:
+        if endpoint.key in excluded:
+            if excluded[endpoint.key] == "unresolved" and endpoint.verdict == "down":
+                down += 1
+        elif endpoint.is_down:
+            down += 1
+        else:
+            up += 1
+    return up + down, down
+
+
+def _find_reason(endpoint: EndpointFacts, published: Collection[str], *, fail_open: bool) -> Reason:
+    """Return why an endpoint that rules 1 to 3 have kept is published, or why not."""
+    if endpoint.key in published:
+        if endpoint.override == "up":
+            return "forced up"
+        return "kept" if endpoint.is_down else endpoint.verdict
+
+    if endpoint.is_down:
+        return "standby" if fail_open else "down"
+    return _ON_HOLD[endpoint.hold] if endpoint.is_on_hold else "standby"
+
+
+def _in_order(service: Service, endpoints: Endpoints, published: Collection[str]) -> tuple[str, ...]:
+    keys = dict.fromkeys((*_keys(endpoints), *service.fallback_keys))
+    return tuple(key for key in keys if key in published)
+
+
+def _keys(endpoints: Endpoints) -> list[str]:
+    return [endpoint.key for endpoint in endpoints]
+
+
+def _without(endpoints: Endpoints, keys: Collection[str]) -> Endpoints:
+    return [endpoint for endpoint in endpoints if endpoint.key not in keys]
+
+
+# --- families -------------------------------------------------------------------------------------
+
+
+def _in_family(endpoints: Endpoints, family: Family) -> Endpoints:
+    return [endpoint for endpoint in endpoints if endpoint.family == family]
 
 
 def split_families(service: Service) -> tuple[Service, ...]:
     """Return the parts of a service with their own selection: all of it, or IPv4 and IPv6."""
     if not service.separate_families:
         return (service,)
-    return tuple(_of_family(service, is_ipv6=is_ipv6) for is_ipv6 in (False, True))
+    return _of_family(service, "IPv4"), _of_family(service, "IPv6")
 
 
 def family_service(service: Service, address: str) -> Service:
     """Return the part of a service that an endpoint is selected in; see ``split_families``."""
     if not service.separate_families:
         return service
-    return _of_family(service, is_ipv6=":" in address)
+    return _of_family(service, family_of(address))
 
 
-def _of_family(service: Service, *, is_ipv6: bool) -> Service:
+def _of_family(service: Service, family: Family) -> Service:
     return msgspec.structs.replace(
         service,
-        endpoints=tuple(endpoint for endpoint in service.endpoints if (":" in endpoint.key) == is_ipv6),
-        fallback=tuple(address for address in service.fallback if (":" in str(address)) == is_ipv6),
+        endpoints=tuple(endpoint for endpoint in service.endpoints if family_of(endpoint.key) == family),
+        fallback=tuple(address for address in service.fallback if family_of(str(address)) == family),
         separate_families=False,
     )
 
 
-def _select(
-    service: Service,
-    verdicts: Mapping[str, HealthVerdict],
-    overrides: Mapping[str, Override],
-    last: Collection[str],
-    holds: Mapping[str, Hold],
-    empty: Collection[str],
-    new: Collection[str],
-    hosts: Mapping[str, str],
-    accepting: Collection[str],
-    unproven: Collection[str],
-) -> Selection:
-    withdrawn = {
-        address: WITHDRAWN[override.kind] for address, override in overrides.items() if override.kind != "up"
-    }
-    forced_up = {address for address, override in overrides.items() if override.kind == "up"}
-    keys = {endpoint.key for endpoint in service.endpoints} if empty else ()
-    empty_down = sum(verdicts.get(host) == "down" for host in empty if host in keys and host not in withdrawn)
-    for host in empty:
-        withdrawn.setdefault(host, "unresolved")
-    if new and (
-        _has_fallen_back(service, last, hosts)
-        or _can_wait_for_new(service, last, new)
-        or any(
-            endpoint.key not in withdrawn and (endpoint.key in forced_up or verdicts.get(endpoint.key) == "up")
-            for endpoint in service.endpoints
-        )
-    ):
-        # If they counted, two new servers that answer 503 beside a healthy one would start fail-open.
-        for address in new:
-            if address not in forced_up:
-                withdrawn.setdefault(address, "new")
-    eligible = tuple(endpoint for endpoint in service.endpoints if endpoint.key not in withdrawn)
-    down = frozenset(
-        endpoint.key
-        for endpoint in eligible
-        if verdicts.get(endpoint.key) == "down" and endpoint.key not in forced_up
-    )
-    counted, counted_down = len(eligible) + empty_down, len(down) + empty_down
-    if dead := _in_dead_families(eligible, down, hosts):
-        withdrawn.update(dict.fromkeys(dead, "down"))
-        eligible, down = tuple(endpoint for endpoint in eligible if endpoint.key not in dead), down - dead
-    fail_open = _is_fail_open(service, eligible, down, hosts)
-    # A hold matters only for an endpoint that is up by its verdict.
-    outside = forced_up | withdrawn.keys() | down
-    waiting = {address: _WAITING[hold.kind] for address, hold in holds.items() if address not in outside}
-    ready = _remove_unready(service, eligible, down, waiting)
-    published = _without_standbys(service, eligible if fail_open else ready, ready, hosts, down)
-    # A share, as in rrdnsd, says that a few endpoints could not carry the load, so it keeps all.
-    if fail_open and not ready and service.fail_open.unit == "endpoints":
-        # A standby that fails its check may refuse on purpose, like a read-only copy. It must not be promoted.
-        in_use = _find_equals(eligible, published) | set(last).difference(unproven)
-        if preferred := tuple(
-            endpoint for endpoint in eligible if endpoint.key in in_use and endpoint.key in accepting
-        ):
-            withdrawn.update(dict.fromkeys(set(published).difference(accepting), "down"))
-            published = _without_standbys(service, preferred, ready, hosts, down)
-    # With a healthy standby in DNS, for example, fail-open keeps nothing and must not be reported.
-    fail_open = fail_open and not down.isdisjoint(published)
-    if not published:
-        published = _all_down_addresses(service, eligible, last, hosts)
-    left_out = withdrawn | {address: reason for address, reason in waiting.items() if address not in published}
-    published_set = frozenset(published)
-    reasons = tuple(
-        (
-            endpoint.key,
-            _reason(endpoint.key, verdicts, published_set, left_out, forced_up, fail_open),
-        )
-        for endpoint in service.endpoints
-    )
-    return Selection(published, fail_open, reasons, counted, counted_down)
-
-
-def _without_standbys(
-    service: Service,
-    chosen: tuple[Endpoint, ...],
-    ready: tuple[Endpoint, ...],
-    hosts: Mapping[str, str],
-    down: Collection[str],
-) -> tuple[str, ...]:
-    """Return the keys of the chosen endpoints that come first by priority, weight and ``max_answers``."""
-    if service.mode == "active-standby":
-        # The best priority comes from the ready endpoints, so that fail-open does not prefer a dead one to its standby.
-        best = min((endpoint.priority for endpoint in ready or chosen), default=0)
-        chosen = tuple(endpoint for endpoint in chosen if endpoint.priority == best)
-    chosen = _apply_zero_weights(service, chosen, ready)
-    return tuple(endpoint.key for endpoint in _limit_answers(service, chosen, hosts, down))
-
-
-def _find_equals(eligible: tuple[Endpoint, ...], published: tuple[str, ...]) -> set[str]:
-    """Return the published endpoints, and those that only ``max_answers`` leaves out. The others are standbys."""
-    keys = set(published)
-    kept = [endpoint for endpoint in eligible if endpoint.key in keys]
-    worst_priority = max(endpoint.priority for endpoint in kept)
-    weight_min = 1 if all(endpoint.weight for endpoint in kept) else 0
-    return {
-        endpoint.key
-        for endpoint in eligible
-        if endpoint.priority <= worst_priority and endpoint.weight >= weight_min
-    }
-
-
-def _has_fallen_back(service: Service, last: Collection[str], hosts: Mapping[str, str]) -> bool:
-    """Return whether ``last`` has a fallback.
-
-    A fallback that is also an endpoint may have been published as an endpoint.
-    """
-    keys = {endpoint.key for endpoint in service.endpoints}
-    keys.update([hosts[key] for key in keys if key in hosts])
-    return any(key in last and key not in keys for key in service.fallback_keys)
-
-
-def _can_wait_for_new(service: Service, last: Collection[str], new: Collection[str]) -> bool:
-    """Return whether a fallback can answer until a new endpoint is up.
-
-    Those that are published already stay.
-    """
-    if service.when_down != "fallback":
-        return False
-    # A host name among the fallbacks is followed by its addresses, if it has any.
-    has_records = service.answer == "cname" or not all(isinstance(key, HostName) for key in service.fallback)
-    keys = {endpoint.key for endpoint in service.endpoints}
-    return has_records and keys.intersection(new).isdisjoint(last)
-
-
-def _in_dead_families(
-    eligible: tuple[Endpoint, ...], down: Collection[str], hosts: Mapping[str, str]
-) -> set[str]:
-    """Return the addresses of host names that are down in one family and up in the other."""
-    if not hosts:
-        return set()
-    up = [endpoint.key for endpoint in eligible if endpoint.key in hosts and endpoint.key not in down]
-    up_families = {(hosts[address], ":" in address) for address in up}
-    return {
-        address
-        for address in down
-        if (hosts.get(address), ":" in address) not in up_families
-        and (hosts.get(address), ":" not in address) in up_families
-    }
-
-
-def _remove_unready(
-    service: Service, eligible: tuple[Endpoint, ...], down: Collection[str], waiting: Collection[str]
-) -> tuple[Endpoint, ...]:
-    """Remove endpoints that are down, and those on hold unless they are needed."""
-    up = tuple(endpoint for endpoint in eligible if endpoint.key not in down)
-    rested = tuple(endpoint for endpoint in up if endpoint.key not in waiting)
-    return rested if len(rested) >= max(1, service.fail_open.count) else up
-
-
-def _apply_zero_weights(
-    service: Service, chosen: tuple[Endpoint, ...], ready: tuple[Endpoint, ...] = ()
-) -> tuple[Endpoint, ...]:
-    """Keep the endpoints with a positive weight, or those with weight 0 if no others are ready."""
-    if service.selection == "all":
-        return chosen
-    ready_addresses = {endpoint.key for endpoint in ready}
-    deciding = [endpoint for endpoint in chosen if endpoint.key in ready_addresses] or chosen
-    has_weight = any(endpoint.weight for endpoint in deciding)
-    return tuple(endpoint for endpoint in chosen if bool(endpoint.weight) == has_weight)
-
-
-def _is_fail_open(
-    service: Service, eligible: tuple[Endpoint, ...], down: Collection[str], hosts: Mapping[str, str]
-) -> bool:
-    """Return whether endpoints that are down stay in DNS."""
-    up = len(eligible) - len(down)
-    if not down or (not up and service.when_down != "auto"):
-        return False
-    if not service.fail_open.is_too_few(up, len(eligible)):
-        return False
-    if not hosts or service.fail_open.unit == "endpoints":
-        return True
-    # The share must also be too low if each host name counts once. Otherwise a dead load balancer with four addresses
-    # would outweigh a healthy server, and stay in DNS.
-    sizes = Counter(hosts.get(endpoint.key, endpoint.key) for endpoint in eligible)
-    names_down = sum(Fraction(1, sizes[hosts.get(address, address)]) for address in down)
-    return service.fail_open.is_too_few(len(sizes) - names_down, len(sizes))
-
-
-def _limit_answers(
-    service: Service, chosen: tuple[Endpoint, ...], hosts: Mapping[str, str], down: Collection[str] = ()
-) -> tuple[Endpoint, ...]:
-    """Keep the best endpoints by health, then priority, then weight, in the service's order.
-
-    A host name counts once, so that it keeps both families. The limit then applies to the addresses of each family.
-    """
-    limit = 1 if service.answer == "cname" else service.max_answers
-    if not limit or len(chosen) <= limit:
-        return chosen
-    ranked = sorted(chosen, key=lambda endpoint: (endpoint.key in down, endpoint.priority, -endpoint.weight))
-    names = set(list(dict.fromkeys(hosts.get(endpoint.key, endpoint.key) for endpoint in ranked))[:limit])
-    named = [endpoint for endpoint in ranked if hosts.get(endpoint.key, endpoint.key) in names]
-    best = [endpoint for endpoint in named if ":" not in endpoint.key][:limit]
-    best += [endpoint for endpoint in named if ":" in endpoint.key][:limit]
-    if service.answer == "cname" and service.chooses_endpoints:
-        rank = best[0].key in down, best[0].priority
-        best = [endpoint for endpoint in ranked if (endpoint.key in down, endpoint.priority) == rank]
-    best_keys = {endpoint.key for endpoint in best}
-    return tuple(endpoint for endpoint in chosen if endpoint.key in best_keys)
-
-
-def _all_down_addresses(
-    service: Service, eligible: tuple[Endpoint, ...], last: Collection[str], hosts: Mapping[str, str]
-) -> tuple[str, ...]:
-    """Return the addresses to publish when all endpoints are down; none if operators withdrew all of them."""
-    if service.when_down == "fallback":
-        return service.fallback_keys
-    if service.when_down in ("auto", "nodata"):
-        return ()
-    if service.when_down == "last_good":
-        eligible = tuple(endpoint for endpoint in eligible if endpoint.key in last) or eligible
-    eligible = _apply_zero_weights(service, eligible)
-    return tuple(endpoint.key for endpoint in _limit_answers(service, eligible, hosts))
-
-
-def _reason(
-    address: str,
-    verdicts: Mapping[str, HealthVerdict],
-    published: Collection[str],
-    left_out: Mapping[str, Reason],
-    forced_up: Collection[str],
-    fail_open: bool,
-) -> Reason:
-    if address in left_out:
-        return left_out[address]
-    verdict = verdicts.get(address, "undecided")
-    if address not in published:
-        return "down" if verdict == "down" and address not in forced_up and not fail_open else "standby"
-    if address in forced_up:
-        return "forced up"
-    return "kept" if verdict == "down" else verdict
+# --- records --------------------------------------------------------------------------------------
 
 
 def address_rrsets(definition: Service | Alias, values: tuple[RecordValue, ...], ttl: int) -> tuple[RRset, ...]:
@@ -361,7 +411,7 @@ def record_of(value: RecordValue) -> tuple[int, bytes]:
     """Return type and data of the record for an IP address or a host name."""
     if isinstance(value, HostName):
         return CNAME, from_text(value.text)
-    return AAAA if ":" in value else A, pack_address(value)
+    return AAAA if is_ipv6(value) else A, pack_address(value)
 
 
 def managed_types(definition: Service | Alias) -> tuple[int, ...]:

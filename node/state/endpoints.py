@@ -8,9 +8,9 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from node.health.selection import WITHDRAWN, Selection, select, split_families
+from node.health.selection import WITHDRAWN, EndpointFacts, Selection, select, split_families
 from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress, Override, Service
-from node.health.terms import Reason
+from node.health.terms import OverrideKind, Reason, is_ipv6
 from node.state.state import EndpointState, ServiceState, addresses_of
 
 _REASONS: tuple[Reason, ...] = (
@@ -85,8 +85,8 @@ def _fallback_hosts(stored: ServiceState) -> dict[str, str]:
 def split_by_family(addresses: tuple[str, ...]) -> tuple[list[str], list[str]]:
     """Return the IPv4 and the IPv6 addresses."""
     return (
-        [address for address in addresses if ":" not in address],
-        [address for address in addresses if ":" in address],
+        [address for address in addresses if not is_ipv6(address)],
+        [address for address in addresses if is_ipv6(address)],
     )
 
 
@@ -118,7 +118,10 @@ def effective_overrides(stored: ServiceState) -> dict[str, Override]:
     If there are both, one that withdraws the address wins.
     """
     overrides = dict(stored.overrides)
-    for key, state in stored.endpoints if overrides and stored.hosts else ():
+    if not overrides:
+        return overrides
+
+    for key, state in stored.endpoints:
         if state.host in overrides and (key not in overrides or overrides[key].kind == "up"):
             overrides[key] = overrides[state.host]
     return overrides
@@ -147,41 +150,64 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
 
     ``part`` is one of the ``split_families`` of the ``checked_service``. With it, the result has only its endpoints.
     """
-    service, states = part or checked_service(stored), dict(stored.endpoints)
-    verdicts = {key: state.verdict for key, state in stored.endpoints} | stored.frozen_verdicts
-    holds = {
-        key: state.hold
-        for key, state in stored.endpoints
-        if state.hold is not None and key not in stored.frozen_verdicts
-    }
-    new = [key for key, state in stored.endpoints if state.is_new]
-    hosts, overrides = hosts_by_address(stored), effective_overrides(stored)
-    for address, host in hosts.items():
-        if host in holds:
-            holds[address] = holds[host]
-        # If the nodes have no IPv6, the AAAA records must not keep a dead host name from failing over.
-        if verdicts.get(host) == "down" and address in states and is_uncheckable(states[address]):
-            verdicts[address] = "down"
-    # Clients follow a CNAME themselves, so its target needs no address that we know. It only must not be empty.
-    empty = [
-        key
-        for key, host in stored.hosts.items()
-        if key in verdicts and (host.is_empty if service.answer == "cname" else not host.addresses)
-    ]
-    accepting = _find_accepting(stored) if "down" in verdicts.values() else ()
-    selection = select(
-        service, verdicts, overrides, stored.published, holds, empty, new, hosts, accepting, stored.unproven
-    )
+    service = part or checked_service(stored)
+    selection = select(service, _collect_facts(stored, service), stored.published)
     if part is not None or not has_address_rows(stored):
         return selection
-    return _with_host_names(stored, selection, overrides)
+    return _with_host_names(stored, selection)
 
 
-def _find_accepting(stored: ServiceState) -> set[str]:
-    """Return the rows that are down but accept connections. During maintenance, probes must not change the answer."""
-    accepting = {key for key, state in stored.endpoints if state.accepts_connections}
-    frozen = stored.frozen_verdicts.keys()
-    return (accepting - frozen) | (frozen & stored.published)
+def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts]:
+    """Return the facts of the endpoints of the ``checked_service``, or of a part of it."""
+    states = dict(stored.endpoints)
+    hosts = hosts_by_address(stored)
+    overrides = _override_kinds(stored)
+    unresolved = _find_unresolved(stored)
+    published = set(stored.published)
+    served = published.difference(stored.unproven)
+
+    # During maintenance, probes must not change the answer: neither by a verdict, nor by a hold or a refused connection.
+    frozen = stored.frozen_verdicts
+    verdicts = {key: state.verdict for key, state in stored.endpoints} | frozen
+    holds = {key: state.hold.kind for key, state in stored.endpoints if state.hold and key not in frozen}
+
+    facts = []
+    for endpoint in service.endpoints:
+        key = endpoint.key
+        state = states[key]
+        host = hosts.get(key, "")
+        # If the nodes have no IPv6, the AAAA records must not keep a dead host name from failing over.
+        is_down_with_host = verdicts.get(host) == "down" and is_uncheckable(state)
+        facts.append(
+            EndpointFacts(
+                key=key,
+                priority=endpoint.priority,
+                weight=endpoint.weight,
+                verdict="down" if is_down_with_host else verdicts[key],
+                override=overrides.get(key),
+                hold=holds.get(host) or holds.get(key),
+                is_new=state.is_new,
+                is_unresolved=key in unresolved,
+                host=host,
+                accepts_connections=key in published if key in frozen else state.accepts_connections,
+                has_served=key in served,
+            )
+        )
+    return facts
+
+
+def _override_kinds(stored: ServiceState) -> dict[str, OverrideKind]:
+    return {key: override.kind for key, override in effective_overrides(stored).items()}
+
+
+def _find_unresolved(stored: ServiceState) -> set[str]:
+    unresolved = set()
+    for key, host in stored.hosts.items():
+        # Clients follow a CNAME themselves, so its target needs no address that we know. It only must not be empty.
+        is_unresolved = host.is_empty if stored.service.answer == "cname" else not host.addresses
+        if is_unresolved:
+            unresolved.add(key)
+    return unresolved
 
 
 def _shared_addresses(stored: ServiceState, endpoint: Endpoint, selected: Iterable[Endpoint]) -> list[str]:
@@ -213,40 +239,49 @@ def iter_shared_addresses(stored: ServiceState) -> Iterator[tuple[Endpoint, str]
                     yield endpoint, address
 
 
-def _with_host_names(stored: ServiceState, selection: Selection, overrides: dict[str, Override]) -> Selection:
+def _with_host_names(stored: ServiceState, selection: Selection) -> Selection:
     """Add the rows that ``checked_service`` lacks. A host name is published if one of its addresses is."""
-    reasons, published = dict(selection.reasons), set(selection.published)
-    rows: dict[str, list[str]] = {}
+    overrides = _override_kinds(stored)
+    reasons = dict(selection.reasons)
+    published = set(selection.published)
+    selected = [endpoint for endpoint, _ in iter_endpoints(stored) if endpoint.key in published]
+
+    own_addresses: dict[str, list[str]] = {}
     for key, state in stored.endpoints:
         if state.presence == "gone":
-            reasons[key] = WITHDRAWN.get(overrides[key].kind if key in overrides else "", "unresolved")
+            reasons[key] = WITHDRAWN.get(overrides.get(key), "unresolved")
         elif state.host:
-            rows.setdefault(state.host, []).append(key)
-    keys = [key for key, _ in stored.endpoints]
-    selected = [endpoint for endpoint, _ in iter_endpoints(stored) if endpoint.key in published]
+            own_addresses.setdefault(state.host, []).append(key)
+
     for endpoint in stored.service.endpoints:
         name = endpoint.key
-        if name in overrides and overrides[name].kind in WITHDRAWN:
-            reasons[name] = WITHDRAWN[overrides[name].kind]
+        if overrides.get(name) in WITHDRAWN:
+            reasons[name] = WITHDRAWN[overrides[name]]
         elif name not in reasons:
-            addresses = [*rows.get(name, ()), *_shared_addresses(stored, endpoint, selected)]
-            reasons[name] = min(map(reasons.__getitem__, addresses), key=_REASONS.index, default="standby")
-            if stored.hosts[name].is_down and not addresses:
-                reasons[name] = "down"
+            addresses = [*own_addresses.get(name, ()), *_shared_addresses(stored, endpoint, selected)]
+            default: Reason = "down" if stored.hosts[name].is_down else "standby"
+            reasons[name] = min((reasons[key] for key in addresses), key=_REASONS.index, default=default)
             if not published.isdisjoint(addresses):
                 published.add(name)
-    # With ``separate_families``, only the IPv6 addresses of a fallback may have been selected.
-    fallbacks = [
-        name for key, name in _fallback_hosts(stored).items() if key in published and key not in reasons
-    ]
-    published.update(fallbacks)
+
     return replace(
         selection,
-        published=tuple(
-            key for key in dict.fromkeys((*keys, *fallbacks, *selection.published)) if key in published
-        ),
-        reasons=tuple((key, reasons[key]) for key in keys),
+        published=_with_fallback_names(stored, selection, published),
+        reasons=tuple((key, reasons[key]) for key, _ in stored.endpoints),
     )
+
+
+def _with_fallback_names(stored: ServiceState, selection: Selection, published: set[str]) -> tuple[str, ...]:
+    """Return the published keys in their order, with the host name of each published address of a fallback.
+
+    The selection lacks that name if, with ``separate_families``, only its IPv6 addresses are needed.
+    """
+    rows = dict(stored.endpoints)
+    names = [name for key, name in _fallback_hosts(stored).items() if key in published and key not in rows]
+
+    with_names = published.union(names)
+    in_order = dict.fromkeys((*rows, *names, *selection.published))
+    return tuple(key for key in in_order if key in with_names)
 
 
 def describe_replacement(stored: ServiceState) -> str:
@@ -298,21 +333,28 @@ def why_needed(stored: ServiceState, keys: set[str]) -> str:
     """Return why a service still depends on the server with these ``keys_of_server``; empty if it does not."""
     if not keys.isdisjoint(stored.service.fallback_keys):
         return "it is the fallback"
-    overrides = {key: override.kind for key, override in effective_overrides(stored).items()}
+
+    overrides = _override_kinds(stored)
     verdicts = {key: state.verdict for key, state in counted_states(stored).items() if key in keys}
     if any(overrides.get(key) not in WITHDRAWN for key in verdicts):
         return "it is not drained, so it can return to DNS at any time"
     if set(verdicts.values()) == {"down"}:
         return ""  # it could not help, and the repair may need a reboot
+    return _why_others_fall_short(stored, keys, set(verdicts))
+
+
+def _why_others_fall_short(stored: ServiceState, keys: set[str], addresses: set[str]) -> str:
+    """Return why the other endpoints cannot replace a drained server with these keys and counted rows."""
     failed = unhealthy_keys(stored)
     # As for the refusal of a drain, a fallback counts as healthy. A host name counts by its addresses.
     healthy = set(stored.published).difference(failed, stored.hosts if has_address_rows(stored) else ())
+
     for part in split_families(checked_service(stored)):
         part_keys = {*part.fallback_keys, *(endpoint.key for endpoint in part.endpoints)}
-        if verdicts and part_keys.isdisjoint(verdicts):
+        if addresses and part_keys.isdisjoint(addresses):
             continue  # the server has no address of this family
         if part_keys & (failed - keys) and not part_keys & healthy:
             return "no other endpoint is healthy"
-        if verdicts and current_selection(stored, part).fail_open:
+        if addresses and current_selection(stored, part).fail_open:
             return "too few other endpoints are healthy, so the service fails open"
     return ""

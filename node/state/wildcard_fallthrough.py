@@ -8,8 +8,7 @@ servers give such an answer the negative TTL of the whole zone.
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 
-from node.health.selection import managed_types, record_of, select
-from node.health.terms import HealthVerdict
+from node.health.selection import EndpointFacts, managed_types, record_of, select
 from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers, possible_values
 from node.zone.name import Name, iter_ancestors, parent, plain, wildcard_of
 from node.zone.name_tree import NO_NODE
@@ -51,8 +50,11 @@ def can_be_empty(publisher: Publisher) -> bool:
         return True
     service = publisher.service
     unresolved = list(publisher.hosts) if service.answer == "addresses" else []
-    all_down: dict[str, HealthVerdict] = {endpoint.key: "down" for endpoint in service.endpoints}
-    return not select(service, all_down, last=publisher.published, empty=unresolved).published
+    all_down = [
+        EndpointFacts(endpoint.key, verdict="down", is_unresolved=endpoint.key in unresolved)
+        for endpoint in service.endpoints
+    ]
+    return not select(service, all_down, publisher.published).published
 
 
 def is_served_elsewhere(state: State, zone: Name, wildcard: Name, has_secondaries: HasSecondaries) -> bool:

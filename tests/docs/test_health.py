@@ -1,6 +1,6 @@
 """The configuration in docs/reference/health.md is valid."""
 
-from node.health.selection import select
+from node.health.selection import EndpointFacts, select
 from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import accepted
 
@@ -11,9 +11,10 @@ def test_configuration() -> None:
     assert ["https", "composite"] == [service.check.kind for service in config.services]
     assert {"queue"} == set(config.checks.exec)
     web, database = config.services
-    all_down = {endpoint.address: "down" for endpoint in web.endpoints}
+    all_down = [EndpointFacts(endpoint.key, verdict="down") for endpoint in web.endpoints]
+    undecided = [EndpointFacts(endpoint.key, endpoint.priority) for endpoint in database.endpoints]
     assert ("198.51.100.1",) == select(web, all_down).published
-    assert ("192.0.2.20",) == select(database, {}).published
+    assert ("192.0.2.20",) == select(database, undecided).published
 
 
 def test_credentials() -> None:

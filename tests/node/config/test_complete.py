@@ -12,7 +12,7 @@ from node.config.reader import load, shared_hashes
 from node.config.schema import ApiTlsTable, ZoneDnssecTable
 from node.config.secret import Secret
 from node.health.check import Check
-from node.health.selection import select
+from node.health.selection import EndpointFacts, select
 from node.health.service import Endpoint
 from node.util.addresses import host_of
 from node.zone.name import from_text, to_text
@@ -315,8 +315,10 @@ def test_fail_open_is_the_share_of_endpoints_up(percent):
     addresses = [f"192.0.2.{number}" for number in range(10)]
     with_endpoints = msgspec.structs.replace(service, endpoints=tuple(map(Endpoint, addresses)))
     for up in range(1, 10):
-        verdicts = {address: "up" if number < up else "down" for number, address in enumerate(addresses)}
-        assert (up * 10 < percent) == select(with_endpoints, verdicts).fail_open
+        facts = [
+            EndpointFacts(key, verdict="up" if number < up else "down") for number, key in enumerate(addresses)
+        ]
+        assert (up * 10 < percent) == select(with_endpoints, facts).fail_open
 
 
 @pytest.mark.parametrize("count", [0, 1, 3])
@@ -325,8 +327,10 @@ def test_fail_open_is_the_number_of_endpoints_up(count):
     addresses = [f"192.0.2.{number}" for number in range(10)]
     with_endpoints = msgspec.structs.replace(service, endpoints=tuple(map(Endpoint, addresses)))
     for up in range(10):
-        verdicts = {address: "up" if number < up else "down" for number, address in enumerate(addresses)}
-        assert (up < count) == select(with_endpoints, verdicts).fail_open
+        facts = [
+            EndpointFacts(key, verdict="up" if number < up else "down") for number, key in enumerate(addresses)
+        ]
+        assert (up < count) == select(with_endpoints, facts).fail_open
 
 
 def test_relative_name_server():

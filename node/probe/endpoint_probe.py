@@ -152,9 +152,14 @@ class EndpointProbe:
         return cls(fqdn, endpoint.key, endpoint.target, config, is_remote, host_name)
 
     @property
+    def is_passive(self) -> bool:
+        """Whether the endpoint sends heartbeats, so that a probe only looks for the latest one."""
+        return self.config.check.kind == "push"
+
+    @property
     def needs_addresses(self) -> bool:
         """Whether it goes to the addresses of a host name."""
-        return isinstance(self.target, HostName) and self.config.check.kind != "push"
+        return isinstance(self.target, HostName) and not self.is_passive
 
     @property
     def is_answering(self) -> bool:

@@ -1,29 +1,40 @@
-"""Probes endpoints on schedule and passes the results to the voter."""
+"""Probes endpoints on schedule and passes the results to the voter.
+
+1. The nodes take turns, so that an endpoint gets one regular probe in each ``interval``.
+2. This node's vote changes after ``rise`` good or ``fall`` bad results in a row.
+3. After a result that differs from the vote, the next probe follows in the shorter time ``recheck``.
+4. When another node votes otherwise, this node probes at once.
+5. A probe that could not run, say for lack of file descriptors, is neither good nor bad.
+6. An endpoint without a recent result is *stale*, and this node withdraws its vote on it.
+
+For example, with three nodes, an interval of 2 s, a recheck of 0.5 s and a fall of 2, a server stops. Within 2 s, one
+node is refused (rule 1). Half a second later it is refused again, and votes down (3 and 2). The other two then probe
+out of turn (4), and vote down after their own rechecks.
+
+``node.probe.isolation`` has the rules for a node that has lost its own network.
+"""
 
 import asyncio
-import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from hashlib import blake2b
 from random import random as random_share
 
-import msgspec
 import structlog
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
-from node.health.service import ENDPOINTS_MAX, Endpoint, IpAddress
 from node.metrics.counters import ProbeSummary
 from node.probe import checks
 from node.probe.checks import ProbeResources
 from node.probe.credential_sources import credential_sources
-from node.probe.endpoint_probe import EndpointProbe, Schedule, config_of
+from node.probe.endpoint_probe import EndpointProbe, Schedule
 from node.probe.heartbeats import Heartbeats
 from node.probe.history import History
 from node.probe.hosts.address_reporter import AddressReporter
-from node.probe.hosts.host_lookups import HostLookup, HostLookups
+from node.probe.hosts.host_lookups import HostLookups
 from node.probe.hosts.host_probe import addresses_to_try, probe_host, with_host
 from node.probe.hosts.resolver import Resolver
 from node.probe.isolation import IsolationDetector
@@ -40,14 +51,13 @@ from node.probe.shares import (
     is_limited_check,
     registration_refusal,
 )
-from node.probe.trials import LOOKUP_S, Trial
+from node.probe.trials import Trial, TrialRunner
 from node.probe.voter import Voter, is_up_for_others, why_stale
-from node.state.endpoints import is_checked_by_address
 from node.state.model.command import Command
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.tasks import start_task
-from node.zone.name import Name, from_text, iter_ancestors, to_text
+from node.zone.name import Name, iter_ancestors, to_text
 from raft.proposal import Outcome
 
 
@@ -227,7 +237,7 @@ class Prober:
     def record_heartbeat(self, fqdn: Name, address: str) -> bool:
         """Store a heartbeat; return False if this node does not check the endpoint by heartbeats."""
         probe = self._probed.find(fqdn, address)
-        if probe is None or probe.config.check.kind != "push":
+        if probe is None or not probe.is_passive:
             return False
         self._heartbeats.record_heartbeat(fqdn, address)
         if probe.streak.vote is not True and probe in self._schedule:
@@ -238,7 +248,7 @@ class Prober:
     def latest_latency_ms(self, fqdn: Name, address: str) -> int | None:
         """Return the latency of the last probe of an endpoint; None if it failed or is too old."""
         probe = self._probed.find(fqdn, address)
-        if probe is None or probe.is_stale or probe.config.check.kind == "push":
+        if probe is None or probe.is_stale or probe.is_passive:
             return None
         last = probe.last  # read once, as the API calls this in another thread
         return last.latency_ms if last is not None and last.up else None
@@ -250,77 +260,22 @@ class Prober:
 
         The probes are scheduled like regular ones, so the egress policy and the share of the zone apply.
         """
-        endpoints = [
-            endpoint
-            for endpoint in trial.service.endpoints
-            if not endpoint.probe_from or self._node in endpoint.probe_from
-        ]
-        results = await asyncio.gather(*(self._try_endpoint(trial, endpoint) for endpoint in endpoints))
-        return {address: result for by_address in results for address, result in by_address.items()}
+        return await TrialRunner(trial, self.lookups, self._probe_once, self._clock_s).run(self._node)
 
-    async def _try_endpoint(self, trial: Trial, endpoint: Endpoint) -> dict[str, ProbeResult]:
-        """Probe an endpoint, or each address of a host name."""
-        name = endpoint.key
-        if name not in trial.hosts or not is_checked_by_address(trial.service, endpoint):
-            return {name: await self._try_once(trial, endpoint)}
-        addresses, untested = trial.hosts[name].checked, {}
-        if not trial.hosts[name].addresses:  # the definition is not saved yet, or the name does not resolve
-            addresses = await self._look_up_for_trial(trial, name, is_limited=name in trial.limited)
-            if not addresses:
-                return {name: ProbeResult(False, 0, f"{name} has no address")}
-            limit = max(1, ENDPOINTS_MAX // len(trial.service.endpoints))
-            if len(addresses) > limit:
-                untested[name] = ProbeResult(
-                    False, 0, f"only {limit} of its {len(addresses)} addresses were tested", tried=False
-                )
-            addresses = addresses[:limit]
-        probed = (msgspec.structs.replace(endpoint, address=IpAddress(address)) for address in addresses)
-        results = await asyncio.gather(*(self._try_once(trial, address, name) for address in probed))
-        return {
-            address: replace(result, host=name) for address, result in zip(addresses, results, strict=True)
-        } | untested
-
-    async def _try_once(self, trial: Trial, endpoint: Endpoint, host: str = "") -> ProbeResult:
-        service, is_limited = trial.service, (host or endpoint.key) in trial.limited
-        config = config_of(service)._replace(timeout_s=trial.timeout_s)
-        probe = EndpointProbe.of(service.fqdn, endpoint, config, host)
-        probe.limited_zone = service.zone if is_limited else None
-        if probe.host_name and not endpoint.probe_address:
-            probe.sources = trial.hosts[probe.host_name].sources
-        if probe.needs_addresses:
-            addresses = await self._look_up_for_trial(trial, str(endpoint.target), is_limited=is_limited)
-            probe.addresses = addresses_to_try(addresses)
+    async def _probe_once(self, probe: EndpointProbe, timeout_s: float) -> ProbeResult:
         result: asyncio.Future[ProbeResult] = asyncio.get_running_loop().create_future()
         probe.trial_result = result
         self._schedule.put(probe, self._clock_s())
         self._wake.set()
+
         try:
-            await asyncio.wait((result,), timeout=trial.probe_s)
+            await asyncio.wait((result,), timeout=timeout_s)
         finally:
             self._cancel(probe)
+
         if result.done():
             return result.result()
         return ProbeResult(False, 0, "this node is too busy to check", tried=False)
-
-    async def _look_up_for_trial(self, trial: Trial, name: str, *, is_limited: bool) -> tuple[str, ...]:
-        service, host, started_s = trial.service, trial.hosts[name], self._clock_s()
-        if not host.lookup:
-            return host.addresses
-        lookup = HostLookup(from_text(host.lookup), is_limited, {service.fqdn: service.zone})
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LOOKUP_S):
-                await self.lookups.run(lookup, LOOKUP_S)
-        result = self.lookups.derive_result(
-            lookup,
-            service.fqdn,
-            family=service.family,
-            is_limited=is_limited,
-            sources=host.sources,
-        )
-        if is_limited and not result.addresses:
-            # An internal name is answered sooner than one that does not exist. The client must not see that.
-            await asyncio.sleep(started_s + LOOKUP_S - self._clock_s())
-        return result.addresses or ()
 
     # --- schedule ----------------------------------------------------------------------------------
 
@@ -344,6 +299,7 @@ class Prober:
         refresh_in_s = self._refreshed_s + _REFRESH_S - now_s
         if self._changed_services != {} and refresh_in_s <= 0:
             self._refresh(now_s)
+
         if now_s >= self._compared_s + _COMPARE_S:
             self._compared_s = now_s
             self._voter.compare(self._probed.endpoints())
@@ -355,7 +311,9 @@ class Prober:
             self.lookups.review()
         if self._meter.turn(now_s, time.thread_time()):
             self._log_lateness()
+
         self._start_due(now_s)
+
         delay_s = min(self._schedule.next_due_s() - now_s, _SHARES_S if self._shares.has_waiting else 1.0)
         if len(self._running) >= self._limits.probes_max:
             delay_s = 1.0  # the next finished probe wakes the task
@@ -376,6 +334,7 @@ class Prober:
                 self._start_probe(probe, None)
             else:
                 self._shares.put(probe.share_zone, probe)
+
         if len(self._running) >= self._limits.probes_max:
             return
         for probe, share in self._shares.iter_ready():
@@ -408,6 +367,7 @@ class Prober:
         host = None if service is None else service.hosts.get(str(probe.target))
         if host is None:  # the endpoint is about to be removed
             return
+
         result = self.lookups.result(probe.fqdn, host)
         self._probed.set_addresses(probe, addresses_to_try(result.addresses or host.addresses))
         probe.lookup_problem = ""
@@ -420,6 +380,7 @@ class Prober:
         self._refreshed_s = now_s
         self.lookups.refresh(changed_services)
         changes = self._probed.refresh(self._state(), changed_services)
+
         for probe in changes.removed:
             self._cancel(probe)
             self._heartbeats.forget(probe.fqdn, probe.address)
@@ -434,11 +395,16 @@ class Prober:
             probe.next_regular_s = now_s + self._until_regular_s(probe)
             if probe in self._schedule:
                 self._schedule.put(probe, min(probe.due_s, probe.next_regular_s))
-        for probe in changes.contradicted:  # another node votes otherwise: probe now
+        for probe in changes.contradicted:  # another node votes otherwise (rule 4)
             probe.require_full_handshakes(now_s)
-            if probe in self._schedule and probe.due_s > now_s:
-                self._schedule.put(probe, now_s)
+            self._probe_now(probe, now_s)
+
         self._voter.compare(changes.voted)
+
+    def _probe_now(self, probe: EndpointProbe, now_s: float) -> None:
+        """Probe out of turn, unless the probe is already due or running."""
+        if probe in self._schedule and probe.due_s > now_s:
+            self._schedule.put(probe, now_s)
 
     def _cancel(self, probe: EndpointProbe) -> None:
         self._schedule.remove(probe)
@@ -452,7 +418,7 @@ class Prober:
         return self._ran_s + min(now_s - self._stale_checked_s, 2 * _STALE_CHECK_S)
 
     def _withdraw_stale_votes(self, now_s: float) -> None:
-        """Withdraw votes on endpoints whose last result is too old.
+        """Withdraw votes on endpoints whose last result is too old (rule 6).
 
         This happens if probes cannot run (no file descriptor, no permission), start far too late, or do not end.
         """
@@ -477,7 +443,7 @@ class Prober:
         self._schedule.put(probe, now_s + wait_s * (spread_s / probe.config.period_s))
 
     def _until_regular_s(self, probe: EndpointProbe) -> float:
-        """Return the seconds until the next regular probe.
+        """Return the seconds until the next regular probe (rule 1).
 
         The nodes take turns by the wall clock. With three nodes and an interval of 2 s, each one probes an endpoint
         every 6 s, and they begin 2 s apart. A hash of the endpoint spreads the probes of different ones.
@@ -542,14 +508,17 @@ class Prober:
         except Exception:
             logger.exception("probe.failed", fqdn=to_text(probe.fqdn), address=probe.address)
             result = ProbeResult(False, 0, "internal error in the probe", tried=False)
+
         probe.task = None
         took_s = self._clock_s() - started_s
         if resume and not result.up:
             probe.note_failed_resumption(self._clock_s())
         self._meter.finish(result.up, took_s)
+
         if probe.trial_result is not None:
             probe.trial_result.set_result(result)
             return
+
         self._on_probe(probe.fqdn, result.up, took_s)
         if probe.is_removed:
             return
@@ -561,68 +530,92 @@ class Prober:
             self._schedule_next(probe, started_s)
 
     def _handle_result(self, probe: EndpointProbe, result: ProbeResult) -> None:
-        """Update the endpoint's history, vote and the isolation from one result."""
+        """Draw the conclusions from one result, and tell the voter."""
         now_s = self._clock_s()
-        was_silent, vote_before = probe.is_silent, probe.streak.vote
-        is_passive = probe.config.check.kind == "push"
-        if not result.tried and not is_passive and (probe.last is None or probe.last.tried):
-            fqdn = to_text(probe.fqdn)
-            logger.warning("probe.not_run", fqdn=fqdn, address=probe.address, detail=result.evidence)
-        is_second_failure_to_run = not result.tried and probe.last is not None and not probe.last.tried
+        was_silent = probe.is_silent
+        vote_before = probe.streak.vote
+
+        self._update_staleness(probe, result, now_s)
         probe.last = result
-        if result.tried or is_passive:
-            probe.last_result_s, probe.is_stale = self._running_s(now_s), False
-        elif is_second_failure_to_run and probe.streak.vote is None and not probe.is_stale:
-            probe.is_stale = True  # no earlier vote is still valid
-            self._voter.compare((probe,))
-        if result.tried and not self._probed.is_reference(probe):
-            self.history.add(probe.fqdn, probe.address, up=result.up, latency_ms=result.latency_ms)
-        if result.tried:
-            probe.count_result(result, now_s)
-        elif is_passive:
-            probe.forget_results()  # another node has the heartbeat, or none has one yet
-        if probe.streak.vote is False and vote_before is not False:
-            probe.down_since_s = now_s
-        if result.up and probe.streak.vote is not False:
-            probe.silent_since_s = None
-        elif probe.is_silent and probe.silent_since_s is None:
-            probe.silent_since_s = now_s
-        if self._isolation.observe(probe, was_silent, now_s):
-            self._isolation_changed(now_s)
-        elif self._isolation.is_isolated:
-            self._check_isolation(now_s)
-        if probe.is_blind and was_silent and result.up:
-            self._retry_service(probe.fqdn, now_s)
-        self._update_blind_votes(probe, now_s)
+        self._update_vote(probe, result, now_s)
+        self._update_isolation(probe, result, now_s, was_silent=was_silent)
+
         is_vote_settled = probe.is_replicated and probe.streak.vote == vote_before
         if not self._probed.is_reference(probe) and not is_vote_settled:
             self._voter.compare((probe,))
         elif result.answered:  # the network works, so down votes that were held back may go out
             self._voter.wake()
 
+    def _update_staleness(self, probe: EndpointProbe, result: ProbeResult, now_s: float) -> None:
+        """Note whether this node can check the endpoint (rule 6). ``probe.last`` is still the previous result."""
+        if result.tried or probe.is_passive:
+            probe.last_result_s = self._running_s(now_s)
+            probe.is_stale = False
+        elif probe.last is None or probe.last.tried:
+            fqdn = to_text(probe.fqdn)
+            logger.warning("probe.not_run", fqdn=fqdn, address=probe.address, detail=result.evidence)
+        elif probe.streak.vote is None and not probe.is_stale:
+            # Two probes in a row could not run, and there is no earlier vote that would still be valid.
+            probe.is_stale = True
+            self._voter.compare((probe,))
+
+    def _update_vote(self, probe: EndpointProbe, result: ProbeResult, now_s: float) -> None:
+        """Count a result for the history and the vote (rule 2), if the probe could run (rule 5)."""
+        was_down = probe.streak.vote is False
+        if result.tried:
+            if not self._probed.is_reference(probe):
+                self.history.add(probe.fqdn, probe.address, up=result.up, latency_ms=result.latency_ms)
+            probe.count_result(result, now_s)
+        elif probe.is_passive:
+            probe.forget_results()  # another node has the heartbeat, or none has one yet
+
+        if probe.streak.vote is False and not was_down:
+            probe.down_since_s = now_s
+
     def _schedule_next(self, probe: EndpointProbe, started_s: float) -> None:
         # Skip the regular times that have passed. An extra probe before the regular time skips none.
         periods = (started_s - probe.next_regular_s) // probe.config.period_s + 1
         probe.next_regular_s += max(periods, 0) * probe.config.period_s
-        # A recheck also replaces a regular probe that would come sooner. Otherwise a restart of half a second could
-        # fail two probes in a row.
+
+        # A recheck (rule 3) also replaces a regular probe that would come sooner. Otherwise a restart of half a second
+        # could fail two probes in a row.
         next_s = started_s + probe.config.recheck_s if probe.needs_recheck else probe.next_regular_s
         last = probe.last
         if self._isolation.is_retrying(probe.fqdn):
             if self._isolation.review_retry(probe, started_s, has_passed=last is not None and last.up):
                 next_s = started_s
             self._voter.wake()
+
         self._schedule.put(probe, max(next_s, self._clock_s()))
         if probe.due_s + _TICK_S < self._wake_at_s:
             self._wake.set()
 
     # --- isolation ---------------------------------------------------------------------------------
 
+    def _update_isolation(
+        self, probe: EndpointProbe, result: ProbeResult, now_s: float, *, was_silent: bool
+    ) -> None:
+        """Learn from a result whether this node's own network works."""
+        if result.up and probe.streak.vote is not False:
+            probe.silent_since_s = None
+        elif probe.is_silent and probe.silent_since_s is None:
+            probe.silent_since_s = now_s
+
+        if self._isolation.observe(probe, was_silent, now_s):
+            self._isolation_changed(now_s)
+        elif self._isolation.is_isolated:
+            self._check_isolation(now_s)
+
+        if probe.is_blind and was_silent and result.up:
+            self._retry_service(probe.fqdn, now_s)
+        self._update_blind_votes(probe, now_s)
+
     def _isolation_changed(self, now_s: float) -> None:
         if self._isolation.is_isolated:
             logger.warning("node.isolated", endpoints=len(self._probed))
             self._voter.compare(self._probed.endpoints())
             return
+
         logger.warning("node.isolation_ended", detail="an endpoint answers again; votes start over")
         for probe in self._probed.remote_endpoints():
             probe.forget_results()
@@ -646,6 +639,7 @@ class Prober:
         if self._blind and probe.is_answering and probe.is_remote:
             probes += self._blind
             self._blind.clear()
+
         for voted in probes:
             is_blind = voted.streak.vote is False and self._isolation.is_blind(voted, now_s)
             if is_blind == voted.is_blind or self._probed.is_reference(voted):
@@ -675,6 +669,5 @@ class Prober:
     def _probe_responsive(self) -> None:
         now_s = self._clock_s()
         for probe in self._isolation.responsive(_RESPONSIVE_MAX):
-            if probe in self._schedule and probe.due_s > now_s:
-                self._schedule.put(probe, now_s)
+            self._probe_now(probe, now_s)
         self._wake.set()

@@ -1,7 +1,13 @@
 """Proposes health votes that differ from the replicated ones.
 
-A probe stays pending until the State has this node's vote, so a lost or refused vote is proposed again. There is one
-proposal at a time.
+There is one proposal at a time.
+
+1. A probe stays pending until the State has this node's vote, so a lost or refused vote is proposed again.
+2. The vote on a stale endpoint, which this node cannot check, is withdrawn with the reason.
+3. An isolated node clears all its votes, and casts none.
+
+For example, the leader fails while this node proposes "down". The State still says "up", so the vote is proposed again
+after a short delay (rule 1). If the endpoint has recovered by then, nothing differs, and nothing is proposed.
 """
 
 import asyncio
@@ -42,6 +48,7 @@ class _EntryLimit:
         weight = key_weight(self._state, fqdn)
         if weight > 1 and self._slow_names >= VOTES_MAX:
             return False
+
         names = 1 + count_followers(self._state, fqdn)  # each follower may cost as much as a vote
         self._names += names
         if fqdn not in self._services:
@@ -65,7 +72,7 @@ def replicated_votes(state: State, node: str, fqdn: Name) -> dict[str, Vote] | N
 
 
 def new_withdrawals(state: State, node: str, probes: Iterable[EndpointProbe]) -> list[WithdrawnVote]:
-    """Return the votes to withdraw because this node cannot check the endpoints, with the reason."""
+    """Return the votes to withdraw because this node cannot check the endpoints (rule 2)."""
     return [
         WithdrawnVote(probe.fqdn, probe.address, why_stale(probe))
         for probe in probes
@@ -189,8 +196,10 @@ class Voter:
         command = self.next_command()
         if command is None:
             return
+
         self._has_just_withdrawn = isinstance(command, WithdrawVotes)
         outcome = await self._propose(command)
+
         result = outcome.result if isinstance(outcome, Committed) else None
         if isinstance(result, Accepted) and result.changed:
             self._backoff_s = 0.0
@@ -215,24 +224,30 @@ class Voter:
             return None  # later results compare again
         if self._isolation.is_isolated:
             return self._drop_votes(state)
+
         epoch = state.vote_epochs.get(self._node, 0)
         limit = _EntryLimit(state)
         stale = [vote for vote in new_withdrawals(state, self._node, self._pending) if limit.take(vote.fqdn)]
+
         # The two kinds take turns, so that a stream of addresses that cannot be checked holds up no failover.
         if (not stale or self._has_just_withdrawn) and (votes := self._health_votes(state)):
             return CastVotes(self._node, tuple(votes), epoch)
         return WithdrawVotes(self._node, tuple(stale), epoch) if stale else None
 
     def _drop_votes(self, state: State) -> Command | None:
+        """Return the command that clears this node's votes, if the State has any (rule 3)."""
         if any(replicated_votes(state, self._node, fqdn) for fqdn in self._services()):
             return ClearVotes(self._node)
         self._pending.clear()
         return None
 
     def _health_votes(self, state: State) -> list[HealthVote]:
+        """Return the votes for the next entry. Those that the State has are no longer pending (rule 1)."""
         votes: list[HealthVote] = []
-        is_any_held, limit = False, _EntryLimit(state)
+        is_any_held = False
+        limit = _EntryLimit(state)
         replicated = {fqdn: replicated_votes(state, self._node, fqdn) for fqdn in self._services()}
+
         for probe in list(self._pending):
             if _needs_withdrawal(state, self._node, probe):
                 continue
@@ -240,11 +255,12 @@ class Voter:
                 probe.is_replicated = True
                 del self._pending[probe]
             elif probe.streak.vote is False and self._isolation.holds_back(probe):
-                is_any_held = True
+                is_any_held = True  # rule 2 of ``node.probe.isolation``
             elif probe.streak.vote and self._isolation.is_retrying(probe.fqdn):
-                continue
+                continue  # rule 7 of ``node.probe.isolation``
             elif limit.take(probe.fqdn):
                 votes.append(health_vote(probe))
+
         if is_any_held:
             self._on_held()
         return votes

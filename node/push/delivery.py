@@ -1,11 +1,17 @@
 """Makes a push target hold the desired RRsets: reads, replaces what differs, reads again.
 
-Each replacement contains the RRset that was read. Servers that check it (RFC 2136 section 2.4) report a conflict if
-another writer was faster; then the RRsets are read again. Servers may silently ignore an addition, so all changes are
-read back.
+1. Records of other writers stay in an RRset, unless the target's ownership is ``name``, or the type allows only one.
+2. A record fails if another writer's delegation or DNAME would hide it.
+3. A CNAME that is in a record's way is removed in the same message, if it is ours. Otherwise the record fails.
+4. Each replacement contains the RRset that was read. Servers that check it (RFC 2136 section 2.4) report a conflict if
+   another writer was faster; then the RRsets are read again.
+5. Servers accept or refuse a message as a whole. A refused message is split in halves until the refused records are
+   found; all others are delivered. After a conflict, only the last attempt splits the message.
+6. Servers may silently ignore an addition, so all changes are read back.
+7. With a *fence*, each message stores the plan's number in a sentinel record, and no older plan is delivered.
 
-Servers accept or refuse a message as a whole. A refused message is split in halves until the refused records are found;
-all others are delivered. After a conflict, only the last attempt splits the message.
+For example, www has our addresses A and B, and C of another writer. To withdraw B, we send "if www is A, B and C, make it
+A and C" (rules 1 and 4), and read www again (6).
 """
 
 import itertools
@@ -15,7 +21,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from operator import itemgetter
-from typing import Literal, Protocol
+from typing import Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -47,8 +53,9 @@ REFUSED_MAX = 200
 FORMER_MAX = 2_000
 """Maximum number of replaced records that a report names, so that it fits into an entry. Others count as their zones."""
 
-RecordKey = tuple[Name, Name, int]
-"""Zone, name and type; type 0 means the whole zone."""
+WHOLE_ZONE = 0
+"""The type in a key that stands for all RRsets of a zone."""
+
 ServerRRsets = dict[Key, RRset | PushError]
 """RRsets of a server by name and type, or the error if they cannot be read or compared."""
 Suspects = dict[Key, PushError]
@@ -57,6 +64,19 @@ FormerTtls = dict[tuple[Name, Name, int, bytes], int]
 """The TTLs that a server gave to records that were replaced there; the keys are the other fields of ``PushedOver``."""
 CheckCurrent = Callable[[], Awaitable[None]]
 """A function that raises ``PushError`` of kind ``cut-off`` if this node may not push now."""
+
+
+class RecordKey(NamedTuple):
+    """Identifies an RRset among all zones of a target."""
+
+    zone: Name
+    name: Name
+    type: int
+
+
+def whole_zone(zone: Name) -> RecordKey:
+    """Return the key for an error that affects all RRsets of a zone."""
+    return RecordKey(zone, zone, WHOLE_ZONE)
 
 
 class PushReplacement(msgspec.Struct, frozen=True):
@@ -87,7 +107,7 @@ def replacement(desired: DesiredRRset, present: RRset | None, own: Own) -> PushR
 
 
 def _foreign(desired: DesiredRRset, present_rdatas: tuple[bytes, ...], own: Own) -> tuple[bytes, ...]:
-    """Return the records of other writers that must stay in the RRset."""
+    """Return the records of other writers that must stay in the RRset (rule 1)."""
     if own == "name" or (desired.type in _SINGLE and desired.rdatas):
         return ()
     return tuple(
@@ -168,27 +188,36 @@ async def deliver(
     """
     if options.fence and not client.can_fence:
         raise PushError("permanent", "fence", "this kind of target cannot be fenced; set fence = false")
-    zone, rrsets = zone_plan.zone, await _normalize(client, zone_plan)
+
+    zone = zone_plan.zone
+    rrsets = await _normalize(client, zone_plan)
     sender = _Sender(client, zone, options, check_current, {} if suspects is None else suspects)
     result = DeliveryResult()
     for attempt in range(1, READINGS_MAX + 1):
         present = await _read(client, zone, rrsets, options, result.failed)
         due = _replacements(zone, rrsets, present, options, result.failed)
-        for change in due:
-            if former is not None and not (options.fence and change.name == sentinel_name(zone)):
+        if former is not None:
+            for change in _without_sentinel(due, zone, options):
                 _note_former(former, zone, change, client.open_ttl)
+
         accepted, refused = await sender.send(due, present, is_last=attempt == READINGS_MAX)
         result.replaced += accepted
         result.failed |= await _not_shown(client, zone, accepted)
-        result.failed |= {change.key: error for change, error in refused if error.kind != "conflict"}
-        contended = {change.key: change for change, error in refused if error.kind == "conflict"}
-        if not contended:
+
+        conflicts = {}
+        for change, error in refused:
+            if error.kind == "conflict":
+                conflicts[change.key] = error
+            else:
+                result.failed[change.key] = error
+        if not conflicts:
             return result
-        names = {name for name, _ in contended}
+
+        # Read these names again (rule 4). Our delegations and DNAMEs stay, or they would count as foreign (rule 2).
+        names = {name for name, _ in conflicts}
         rrsets = tuple(desired for desired in rrsets if desired.name in names or desired.type in (NS, DNAME))
-    result.failed |= {
-        change.key: _contended_error(change, error) for change, error in refused if error.kind == "conflict"
-    }
+
+    result.failed |= {key: _contended_error(key, error) for key, error in conflicts.items()}
     return result
 
 
@@ -203,8 +232,9 @@ def _note_former(former: FormerTtls, zone: Name, change: PushReplacement, open_t
         former[key] = max(ttl, former.get(key, 0))
 
 
-def _contended_error(change: PushReplacement, error: PushError) -> PushError:
-    text = f"{error}; if another writer changes {to_text(change.name)} there, let only one of them write it"
+def _contended_error(key: Key, error: PushError) -> PushError:
+    name, _ = key
+    text = f"{error}; if another writer changes {to_text(name)} there, let only one of them write it"
     return PushError("retryable", "contended", text, scope="records")
 
 
@@ -215,6 +245,7 @@ async def differences(client: PushClient, zone_plan: ZonePlan, own: Own) -> tupl
     failed: dict[Key, PushError] = {}
     present = await _read(client, zone_plan.zone, rrsets, options, failed)
     due = _replacements(zone_plan.zone, rrsets, present, options, failed)
+
     blocked = []
     for desired in rrsets:
         if desired.key in failed:
@@ -228,7 +259,7 @@ Batch = list[list[PushReplacement]]
 
 
 class _Sender:
-    """Sends replacements in few messages and finds the refused ones."""
+    """Sends replacements in few messages and finds the refused ones (rule 5)."""
 
     def __init__(
         self,
@@ -255,6 +286,7 @@ class _Sender:
         accepted: list[PushReplacement] = []
         refused: list[tuple[PushReplacement, PushError]] = []
         waiting, previously_refused = self._batches(due)
+
         while waiting or previously_refused:
             batch = (waiting or previously_refused).popleft()
             if refusals >= REFUSED_MAX:
@@ -262,6 +294,7 @@ class _Sender:
                     last_error = self._suspects.get(change.key, _postponed_error())
                     refused.append((change, last_error))
                 continue
+
             fence = [_sentinel_replacement(self._zone, present, self._options)] if self._options.fence else []
             changes = [*itertools.chain.from_iterable(batch), *fence]
             await self._check_current()
@@ -279,13 +312,17 @@ class _Sender:
                     refused += [(change, error) for change in suspects]
                     refusals += len(suspects)
                 continue
-            for change in changes:
-                self._suspects.pop(change.key, None)
-                present.pop(change.key, None)
-                if change.after is not None:
-                    present[change.key] = change.after
+
+            self._note_accepted(changes, present)
             accepted += changes
         return accepted, refused
+
+    def _note_accepted(self, changes: list[PushReplacement], present: dict[Key, RRset]) -> None:
+        for change in changes:
+            self._suspects.pop(change.key, None)
+            present.pop(change.key, None)
+            if change.after is not None:
+                present[change.key] = change.after
 
     def _suspect(self, changes: list[PushReplacement], error: PushError) -> list[PushReplacement]:
         for change in changes:
@@ -295,13 +332,13 @@ class _Sender:
 
     def _batches(self, due: Sequence[PushReplacement]) -> tuple[deque[Batch], deque[Batch]]:
         """Return messages of groups that must change together, and one message for each suspect."""
-        fence = sentinel_name(self._zone) if self._options.fence else None
         positions = {key: position for position, key in enumerate(self._suspects)}
         batches: deque[Batch] = deque()
         previously_refused: list[tuple[int, Batch]] = []
         limit = self._client.batch_max - (1 if self._options.fence else 0)
         size = limit  # as if a message were full, so that the first group begins one
-        for group in _groups(change for change in due if change.name != fence):
+
+        for group in _groups(_without_sentinel(due, self._zone, self._options)):
             position = min((positions[change.key] for change in group if change.key in positions), default=None)
             if position is not None:
                 previously_refused.append((position, [group]))
@@ -311,6 +348,7 @@ class _Sender:
                 size = 0
             batches[-1].append(group)
             size += len(group)
+
         if due and not batches and not previously_refused:
             batches.append([])  # only the sentinel
         return batches, deque(batch for _, batch in sorted(previously_refused, key=itemgetter(0)))
@@ -342,6 +380,7 @@ async def _read(
     keys = {desired.key for desired in rrsets}
     fence = sentinel_name(zone) if options.fence else None
     received = await client.read(zone, keys | {(fence, TXT)} if fence is not None else keys)
+
     wanted = {desired.key for desired in rrsets if desired.rdatas}
     present = {}
     for key, outcome in received.items():
@@ -359,32 +398,30 @@ def _replacements(
     options: DeliveryOptions,
     failed: dict[Key, PushError],
 ) -> tuple[PushReplacement, ...]:
-    """Return the necessary replacements; a CNAME is removed before other records are added (RFC 2136 section 3.4.2.2)."""
+    """Return the necessary replacements; add the RRsets that are blocked to ``failed``."""
     due: dict[Key, PushReplacement] = {}
-    aliases = {desired.name: desired for desired in rrsets if desired.type == CNAME}
-    cuts = {key for key in present if key[1] in (NS, DNAME)} - {
-        (zone, NS),
-        *(desired.key for desired in rrsets),
-    }
+    own_cnames = {desired.name: desired for desired in rrsets if desired.type == CNAME}
+    cuts = _find_foreign_cuts(zone, rrsets, present)
     for desired in rrsets:
         if desired.key in failed:
             continue
-        cut = next(filter(cuts.__contains__, _iter_possible_cuts(desired.name)), None) if cuts else None
-        if cut is not None and desired.rdatas:
+        if cut := _find_hiding_cut(desired, cuts):
             failed[desired.key] = _cut_in_the_way(desired, *cut)
             continue
-        alias = present.get((desired.name, CNAME))
-        if alias is not None and desired.rdatas and desired.type != CNAME:
-            removal = PushReplacement(desired.name, CNAME, alias, None)
-            own_alias = aliases.get(desired.name)
-            is_ours_to_remove = own_alias is not None and replacement(own_alias, alias, options.own) == removal
-            if options.own != "name" and not is_ours_to_remove:
+
+        # Rule 3. The CNAME is removed before other records are added (RFC 2136 section 3.4.2.2).
+        cname = present.get((desired.name, CNAME))
+        if cname is not None and desired.rdatas and desired.type != CNAME:
+            removal = PushReplacement(desired.name, CNAME, cname, None)
+            if not _may_remove_cname(removal, own_cnames.get(desired.name), options.own):
                 failed[desired.key] = _alias_in_the_way(desired)
                 continue
             due.setdefault(removal.key, removal)
+
         change = replacement(desired, present.get(desired.key), options.own)
         if change is not None:
             due.setdefault(desired.key, change)
+
     if options.fence:
         _check_sentinel(zone, present, options)
         if not due and options.raise_fence:
@@ -392,6 +429,24 @@ def _replacements(
             if fence.after != fence.before:
                 due[fence.key] = fence
     return tuple(due.values())
+
+
+def _may_remove_cname(removal: PushReplacement, desired: DesiredRRset | None, own: Own) -> bool:
+    """Return whether we own the whole name, or the plan removes this CNAME anyway (rule 3)."""
+    return own == "name" or (desired is not None and replacement(desired, removal.before, own) == removal)
+
+
+def _find_foreign_cuts(zone: Name, rrsets: Iterable[DesiredRRset], present: Iterable[Key]) -> set[Key]:
+    """Return the delegations and DNAMEs of other writers."""
+    cuts = {(name, type_) for name, type_ in present if type_ in (NS, DNAME)}
+    return cuts - {(zone, NS)} - {desired.key for desired in rrsets}
+
+
+def _find_hiding_cut(desired: DesiredRRset, cuts: set[Key]) -> Key | None:
+    """Return the nearest of these cuts that would hide the desired records (rule 2)."""
+    if not cuts or not desired.rdatas:
+        return None
+    return next((key for key in _iter_possible_cuts(desired.name) if key in cuts), None)
 
 
 def _iter_possible_cuts(name: Name) -> Iterator[Key]:
@@ -420,12 +475,13 @@ def _alias_in_the_way(desired: DesiredRRset) -> PushError:
 async def _not_shown(
     client: PushClient, zone: Name, accepted: Sequence[PushReplacement]
 ) -> dict[Key, PushError]:
-    """Read the replaced RRsets; return errors for those that the server does not show."""
+    """Read the replaced RRsets; return errors for those that the server does not show (rule 6)."""
     if not accepted:
         return {}
     seen = await client.read(zone, [change.key for change in accepted])
     failed = {key: error for key, error in seen.items() if isinstance(error, PushError)}
     shown = {key: rrset for key, rrset in seen.items() if not isinstance(rrset, PushError)}
+
     wrong = [
         change
         for change in accepted
@@ -468,7 +524,7 @@ def _plan_number(rdata: bytes) -> int:
 
 
 def _check_sentinel(zone: Name, present: Mapping[Key, RRset], options: DeliveryOptions) -> None:
-    """Raise ``PushError`` if the server has a newer plan than the one to deliver."""
+    """Raise ``PushError`` if the server has a newer plan than the one to deliver (rule 7)."""
     name = sentinel_name(zone)
     present_plan = plan_of(present.get((name, TXT)))
     if present_plan > options.plan:
@@ -479,6 +535,13 @@ def _check_sentinel(zone: Name, present: Mapping[Key, RRset], options: DeliveryO
             f"cluster was created again; in the second case delete {to_text(name)} TXT there",
             scope="zone",
         )
+
+
+def _without_sentinel(
+    due: Iterable[PushReplacement], zone: Name, options: DeliveryOptions
+) -> list[PushReplacement]:
+    fence = sentinel_name(zone) if options.fence else None
+    return [change for change in due if change.name != fence]
 
 
 def _sentinel_replacement(
@@ -518,25 +581,27 @@ def collect_zone_errors(failed: dict[RecordKey, PushError], zone: Name) -> Itera
     except PushError as error:
         if error.scope == "target":
             raise
-        failed[zone, zone, 0] = error
+        failed[whole_zone(zone)] = error
 
 
 async def compare(client: PushClient, state: State, target: Target) -> tuple[tuple[Name, PushReplacement], ...]:
     """Return the replacements that a delivery would make or could not make, with their zones. Raises ``PushError``."""
     changes: list[tuple[Name, PushReplacement]] = []
-    failed = {(zone, zone, 0): too_large_error(state.zones[zone]) for zone in too_large(state, target)}
+    failed = find_size_errors(state, target)
     zone_plans = await plan_zones(state, target, 0)
     for zone_plan in zone_plans:
         with collect_zone_errors(failed, zone_plan.zone):
             changes += [
                 (zone_plan.zone, change) for change in await differences(client, zone_plan, target.ownership)
             ]
+
     if not failed and not any(zone_plan.rrsets for zone_plan in zone_plans):
         await _check_reachable(client, state, target)
     if failed and not changes:
         raise next(iter(failed.values()))
     changes += [
-        (zone, PushReplacement(zone, 0, None, None, str(error))) for (zone, _, _), error in failed.items()
+        (key.zone, PushReplacement(key.zone, WHOLE_ZONE, None, None, str(error)))
+        for key, error in failed.items()
     ]
     return tuple(changes)
 
@@ -566,7 +631,11 @@ async def plan_zones(
     return desired_rrsets(state, target, since, again)
 
 
-def too_large_error(zone: Zone) -> PushError:
-    """Return the error for a zone with more RRsets than can be pushed."""
+def find_size_errors(state: State, target: Target) -> dict[RecordKey, PushError]:
+    """Return an error for each zone with more RRsets than can be pushed."""
+    return {whole_zone(zone): _too_large_error(state.zones[zone]) for zone in too_large(state, target)}
+
+
+def _too_large_error(zone: Zone) -> PushError:
     text = f"the zone has {zone.rrset_count} RRsets, but at most {RRSETS_MAX} can be pushed; use a zone transfer instead"
     return PushError("permanent", "too-many", text, scope="zone")

@@ -1,10 +1,16 @@
 """Computes the RRsets that a push target should hold, from the replicated State alone.
 
-A plan's number is the log index of the latest change that affects the target. So all nodes give the same number to the
-same contents, and unrelated log entries do not outdate a target.
+Other writers may have records at the same name. So a desired RRset lists the rdatas to publish, and the rdatas known to
+be ours, which may be removed.
 
-Other writers may have records at the same name. A desired RRset lists the rdatas to publish, and the rdatas known to be
-ours, which may be removed. Others are kept, unless the target's ownership is ``name``.
+1. A plan's number is the log index of the latest change that affects the target. So all nodes give the same number to
+   the same contents, and unrelated log entries do not outdate a target.
+2. A record that we have removed stays in the plan as ours, until a report says that the target has lost it.
+3. A target with ``records = "all"`` gets whole zones, unless they have more than ``RRSETS_MAX`` RRsets.
+4. Each target gets the published records of the services and ALIAS records in its zones. Withdrawn ones are still ours.
+
+If several rules give an RRset its records, the last one wins. For example, a service has the endpoints A and B, of which
+B is down, and C was just deleted. Its desired RRset publishes A, and owns A, B (rule 4) and C (rule 2).
 """
 
 import weakref
@@ -32,6 +38,9 @@ from node.zone.rrset import ALIAS, DNAME, NS, RRset, served_rrset
 from node.zone.zone import Zone
 
 Key = tuple[Name, int]
+"""The name and type of an RRset."""
+_RemovedRdatas = dict[Name, dict[Key, set[bytes]]]
+"""The rdatas that a target has yet to lose, by zone and RRset."""
 
 RRSETS_MAX = 100_000
 """Maximum number of RRsets in a zone that is pushed; larger zones need zone transfers."""
@@ -60,7 +69,7 @@ class ZonePlan(msgspec.Struct, frozen=True):
 
 
 def latest_change_index(state: State, target: Target) -> int:
-    """Return the log index of the latest change that affects the target; at least the delivered one."""
+    """Return the log index of the latest change that affects the target (rule 1); at least the delivered one."""
     delivery = state.deliveries.get(target.name, Delivery())
     indexes = [delivery.applied_index, delivery.refresh_index, TARGET.index_of(state, target.name)]
     return max(*indexes, *(index for _, index in change_indexes(state, target)))
@@ -101,27 +110,23 @@ def desired_rrsets(
 
     ``again`` are names whose RRsets are always included. Zones that are too large are left out.
     """
-    removed: dict[Name, dict[Key, set[bytes]]] = {}
+    removed: _RemovedRdatas = {}
     names = set(again)
     for record in state.deliveries.get(target.name, Delivery()).removed_records:
         if record.index:
             removed.setdefault(record.zone, {}).setdefault((record.name, record.type), set()).add(record.rdata)
         if record.index > since:
             names.add(record.name)
-    # Three sources fill the plan, and a later one wins: removed records, whole zones, publishers.
-    rrsets: dict[Name, dict[Key, DesiredRRset]] = {}
-    for apex, keys in removed.items():
-        zone = state.zones.get(apex) if target.records == "all" or target.ownership == "name" else None
-        for key in keys:
-            if key[0] in names and not target.leaves_out(apex, *key):  # the name may have other records by now
-                rrsets.setdefault(apex, {})[key] = _desired_rrset(None if zone is None else zone.get(*key), key)
-    for zone in _whole_zones(state, target):
+
+    rrsets = _rrsets_after_removal(state, target, removed, names)
+    for zone in _whole_zones(state, target):  # rule 3
         if zone.rrset_count <= RRSETS_MAX:
             rrsets.setdefault(zone.name, {}).update(_zone_rrsets(state, target, zone, since, names))
-    for publisher in _publishers(state, target):
+    for publisher in _publishers(state, target):  # rule 4
         if publisher_change_index(publisher) > since or publisher.definition.fqdn in names:
             published = {desired.key: desired for desired in _publisher_rrsets(publisher, target)}
             rrsets.setdefault(publisher.zone, {}).update(published)
+
     plans = []
     for apex, by_key in sorted(rrsets.items()):
         removed_in_zone = removed.get(apex, {})
@@ -130,8 +135,24 @@ def desired_rrsets(
     return tuple(plans)
 
 
+def _rrsets_after_removal(
+    state: State, target: Target, removed: _RemovedRdatas, names: Collection[Name]
+) -> dict[Name, dict[Key, DesiredRRset]]:
+    """Return by zone the RRsets at these names that have lost records (rule 2). They may have others by now."""
+    gets_plain_records = target.records == "all" or target.ownership == "name"
+    rrsets: dict[Name, dict[Key, DesiredRRset]] = {}
+    for apex, keys in removed.items():
+        zone = state.zones.get(apex) if gets_plain_records else None
+        for key in keys:
+            name, type_ = key
+            if name in names and not target.leaves_out(apex, name, type_):
+                present = None if zone is None else zone.get(name, type_)
+                rrsets.setdefault(apex, {})[key] = _desired_rrset(present, key)
+    return rrsets
+
+
 def _with_removed(desired: DesiredRRset, removed: set[bytes] | None) -> DesiredRRset:
-    """Mark records that we have removed as ours, so that the target loses them, too."""
+    """Mark records that we have removed as ours, so that the target loses them, too (rule 2)."""
     if not removed:
         return desired
     return msgspec.structs.replace(desired, owned=tuple(sorted(removed.union(desired.owned))))
@@ -152,11 +173,13 @@ def _publisher_rrsets(publisher: Publisher, target: Target) -> Iterator[DesiredR
         rrset.type: rrset.rdatas
         for rrset in selection.address_rrsets(definition, record_values(publisher), publisher.ttl)
     }
+
     owned: dict[int, list[bytes]] = {}
     if target.ownership == "name":
         owned = {type_: [] for type_ in selection.managed_types(definition)}
     for type_, rdata in sorted(map(selection.record_of, owned_values(publisher))):
         owned.setdefault(type_, []).append(rdata)
+
     for type_, rdatas in owned.items():
         yield DesiredRRset(definition.fqdn, type_, publisher.ttl, rrsets.get(type_, ()), tuple(rdatas))
 
@@ -219,6 +242,7 @@ def _changed(zone: Zone, since: int, again: Collection[Name]) -> set[Key]:
     for name in again:
         node = zone.nodes.get(name)
         changed.update((name, rrset.type) for rrset in (node.rrsets if node is not None else ()))
+
     for name in {*again, *(name for name, _ in changed)}:
         for above in iter_ancestors(name):
             if zone.get(above, DNAME) is not None:

@@ -1,7 +1,16 @@
 """Keeps push targets up to date, with one attempt at a time for each target.
 
-Every node runs a pusher. The State determines the assigned node (``node.push.schedule``). Before it sends, a node
-confirms by a linearizable read that it belongs to the majority, so an isolated node never pushes an old state.
+Every node runs a pusher.
+
+1. The assigned node pushes. The State determines which one that is; see ``node.push.schedule``.
+2. Before it sends, a node confirms by a linearizable read that it belongs to the majority, and that no other node has
+   pushed newer records. So an isolated or slow node does not push an old state.
+3. An attempt reads only the RRsets that changed since the last one, unless there is a reason to doubt the others.
+4. A zone that fails does not stop the others. The attempt fails if all zones do, or the server itself.
+5. The result is reported in the log. A report that is lost is repeated.
+
+For example, an address of www is withdrawn. The assigned node (rule 1) confirms its majority (2), finds the target's
+serials unchanged, and so reads and replaces only www (3). Its report (5) tells the other nodes that nothing is due.
 """
 
 import asyncio
@@ -16,6 +25,7 @@ import structlog
 from node.push.clients import create_threaded_client, credential
 from node.push.delivery import (
     FORMER_MAX,
+    WHOLE_ZONE,
     CheckCurrent,
     DeliveryOptions,
     PushClient,
@@ -24,10 +34,11 @@ from node.push.delivery import (
     collect_zone_errors,
     compare,
     deliver,
+    find_size_errors,
     plan_zones,
-    too_large_error,
+    whole_zone,
 )
-from node.push.desired_rrsets import ZonePlan, latest_change_index, too_large, zones_of
+from node.push.desired_rrsets import ZonePlan, latest_change_index, zones_of
 from node.push.errors import PushError
 from node.push.schedule import (
     TargetSchedule,
@@ -210,7 +221,7 @@ class Pusher:
                     await wake.wait()
 
     async def _step(self, schedule: TargetSchedule) -> float:
-        """Run the next step if it is due; return the seconds to wait otherwise."""
+        """Run the next step if it is due on this node (rule 1); return the seconds to wait otherwise."""
         now = _now()
         reachable = None if self._reachable is None else self._reachable()
         action, at = next_step(schedule, self._state(), self._node, reachable, self._settings, now)
@@ -218,6 +229,7 @@ class Pusher:
             return _POLL_S
         if at > now:
             return min(at - now, _POLL_S)
+
         if action == "report":
             await self._report_success(schedule, "delivered earlier")
             return 0.0
@@ -231,6 +243,7 @@ class Pusher:
         if schedule.refresh:
             schedule.reset()
         schedule.next_serial_at = started + self._settings.serial_every_s * self._jitter()
+
         failure: PushError | None = None
         replaced = 0
         try:
@@ -241,6 +254,7 @@ class Pusher:
             failure = PushError("retryable", "deadline", self._timeout_text())
         except PushError as error:
             failure = error
+
         took_s = _now() - started
         if failure is None or failure.kind != "cut-off":
             self._on_attempt(schedule.target.name, failure is None, took_s)
@@ -252,80 +266,49 @@ class Pusher:
     async def _synchronize(self, schedule: TargetSchedule, client: PushClient, *, verifying: bool) -> int:
         """Make the target hold the records of the newest State; return the number of replaced RRsets.
 
-        Verified records are not read again while the zones' serials are unchanged. Raises ``PushError`` if no zone of the
-        target can be changed.
+        Raises ``PushError`` if no zone of the target can be changed (rule 4).
         """
         check_current = self._check_current(schedule)
         await check_current()
         schedule.sent_plan = None  # not earlier: a node that is cut off has yet to learn of newer pushes
-        now, state, target = _now(), self._state(), schedule.target
-        delivery = state.deliveries.get(target.name, Delivery())
-        plan, zones = latest_change_index(state, target), zones_of(state, target)
-        failed = {(zone, zone, 0): too_large_error(state.zones[zone]) for zone in too_large(state, target)}
-        serials: dict[Name, int | None] = {}
-        for zone in zones:
-            with collect_zone_errors(failed, zone):
-                serials[zone] = await client.serial(zone)
-        retried = set(schedule.failed) if now >= schedule.failed_retry_at else set()
-        # Usually only the changes since the verified plan are read. All RRsets are read at first, on request, at the
-        # regular time, after somebody else changed a zone, and when a whole zone (type 0) is tried again. After a failure
-        # of any node, the serials alone must not make the target synced.
-        is_doubted = delivery.has_latest_failed or schedule.problem is not None
-        reads_all = (
-            not schedule.verified
-            or schedule.verified < delivery.refresh_index
-            or (verifying and (is_doubted or now >= schedule.next_verify_at))
-            or serials != schedule.serials
-            or any(not type_ for _, _, type_ in retried)
-        )
-        retried_names = {name for _, name, _ in retried}
-        options = DeliveryOptions(
-            plan + delivery.fence_base, target.ownership, target.fence, raise_fence=not verifying
-        )
-        replaced, tried = 0, set(retried)
 
-        async def check_before_sending() -> None:
+        target = schedule.target
+        attempt = _Attempt(schedule, client, self._state(), verifying=verifying)
+
+        async def check_before_sending() -> None:  # rule 2
             await check_current()
-            if self._state().deliveries.get(target.name, _NO_DELIVERY).applied_index > plan:
+            if self._state().deliveries.get(target.name, _NO_DELIVERY).applied_index > attempt.plan:
                 raise PushError("cut-off", "overtaken", "another node has pushed newer records in the meantime")
-            schedule.sent_plan = plan
+            schedule.sent_plan = attempt.plan
 
-        zone_plans = await plan_zones(state, target, 0 if reads_all else schedule.verified, retried_names)
+        def is_change_due() -> bool:
+            return latest_change_index(self._state(), target) > attempt.plan
+
+        await attempt.read_serials()
+        zone_plans = await attempt.choose_rrsets()
         for zone_plan in zone_plans:
-            zone = zone_plan.zone
-            if (zone, zone, 0) in failed:
-                continue
-            tried |= {(zone, *desired.key) for desired in zone_plan.rrsets}
-            with collect_zone_errors(failed, zone):
-                suspects = schedule.suspects.setdefault(zone, {})
-                delivered = await deliver(
-                    client, zone_plan, options, check_before_sending, suspects, schedule.former
-                )
-                replaced += len(delivered.replaced)
-                failed |= {(zone, *key): error for key, error in delivered.failed.items()}
-                schedule.created_names |= _find_created_names(state, delivery, zone_plan, delivered.replaced)
-                if delivered.replaced:
-                    serials[zone] = await client.serial(zone)
+            await attempt.deliver_zone(zone_plan, check_before_sending)
+
         # This comes last, so that it delays no failover. The error of a real change says more than that of a proof.
-        readable_plans = [
-            zone_plan for zone_plan in zone_plans if (zone_plan.zone, zone_plan.zone, 0) not in failed
-        ]
-        await _look_ahead(schedule, client, state, readable_plans, reads_all=reads_all)
-        refusals = await schedule.proofs.run(client, lambda: latest_change_index(self._state(), target) > plan)
-        failed = refusals | failed
-        if zones and all((zone, zone, 0) in failed for zone in zones):
-            raise failed[zones[0], zones[0], 0]
-        if reads_all:
+        await attempt.look_ahead(zone_plans)
+        refusals = await schedule.proofs.run(client, is_change_due)
+        failed = refusals | attempt.failed
+        if attempt.zones and all(whole_zone(zone) in failed for zone in attempt.zones):
+            raise failed[whole_zone(attempt.zones[0])]
+
+        if attempt.reads_all:
             schedule.next_verify_at = _now() + verify_every_s(schedule, self._settings) * self._jitter()
         else:  # records that were not tried this time still count as refused
-            failed |= {key: error for key, error in schedule.failed.items() if key not in tried}
-        if retried or reads_all or failed != schedule.failed:
+            failed |= {key: error for key, error in schedule.failed.items() if key not in attempt.tried}
+        if attempt.retried or attempt.reads_all or failed != schedule.failed:
             self._record_failures(schedule, failed)
-        schedule.verified, schedule.serials = plan, serials
-        return replaced
+
+        schedule.verified = attempt.plan
+        schedule.serials = attempt.serials
+        return attempt.replaced_count
 
     def _check_current(self, schedule: TargetSchedule) -> CheckCurrent:
-        """Return a check that raises ``PushError`` if this node may not send to the target now."""
+        """Return a check that raises ``PushError`` if this node may not send to the target now (rule 2)."""
         asked_at = -CURRENT_FOR_S
 
         async def check_current() -> None:
@@ -350,6 +333,7 @@ class Pusher:
             schedule.sent_at = _now()
             event = "push.repaired" if verifying else "push.sent"
             logger.info(event, target=name, plan=plan, rrsets=replaced, took_ms=_ms(took_s))
+
         delivery = self._state().deliveries.get(name, Delivery())
         if (replaced and schedule.former) or should_report_success(schedule, delivery, self._node, plan):
             schedule.unreported = plan
@@ -369,6 +353,7 @@ class Pusher:
         is_glitch = verifying and error.kind == "retryable" and schedule.failures == 1
         if error.kind == "cut-off" or is_glitch:
             return
+
         state = self._state()
         delivery = state.deliveries.get(schedule.target.name, Delivery())
         # The node whose success follows our failure in the log may be dead by now. Or it only has a better route,
@@ -392,6 +377,7 @@ class Pusher:
     # --- reports ----------------------------------------------------------------------------------
 
     async def _report_success(self, schedule: TargetSchedule, detail: str) -> None:
+        """Report the delivered plan. It stays ``unreported`` until the log has the report (rule 5)."""
         plan = schedule.unreported
         if plan is None:
             return
@@ -416,6 +402,7 @@ class Pusher:
                 negative_ttls=negative_ttls_of(schedule),
                 created_names=tuple(islice(schedule.created_names.items(), NAMES_MAX)),
             )
+
         outcome = await self._propose(report)
         return isinstance(outcome, Committed) and isinstance(outcome.result, Accepted | Refused)
 
@@ -427,28 +414,105 @@ class Pusher:
         return f"the attempt took longer than {self._settings.attempt_s:g} s"
 
 
-async def _look_ahead(
-    schedule: TargetSchedule,
-    client: PushClient,
-    state: State,
-    zone_plans: Sequence[ZonePlan],
-    *,
-    reads_all: bool,
-) -> None:
-    """Queue the proofs that a failover would be accepted, and read the negative TTLs."""
-    keys = dict.fromkeys(key for plan in zone_plans for key in iter_failover_keys(state, schedule.target, plan))
-    zones = dict.fromkeys(zone for zone, _, _ in keys)
-    if reads_all:
-        schedule.proofs.begin_round(keys)
-        schedule.negative_ttls = {zone: ttl for zone, ttl in schedule.negative_ttls.items() if zone in zones}
-    if schedule.problem is not None:
-        schedule.proofs.retry_refused()
-    schedule.proofs.add(keys)
+class _Attempt:
+    """The steps that bring one target to one State, and their results."""
 
-    for zone in zones if reads_all else ():
-        with contextlib.suppress(PushError):  # it is only for advice
-            if (ttl := await client.negative_ttl(zone)) is not None:
-                schedule.negative_ttls[zone] = ttl
+    def __init__(self, schedule: TargetSchedule, client: PushClient, state: State, *, verifying: bool) -> None:
+        self._schedule = schedule
+        self._target = schedule.target
+        self._client = client
+        self._state = state
+        self._verifying = verifying
+        self._started_at = _now()
+        self._delivery = state.deliveries.get(self._target.name, _NO_DELIVERY)
+
+        self.plan = latest_change_index(state, self._target)
+        self.zones = zones_of(state, self._target)
+        self.failed = find_size_errors(state, self._target)
+        self.serials: dict[Name, int | None] = {}
+        self.reads_all = False
+        self.retried: set[RecordKey] = set()
+        """Records that the target has refused before, and that are due again."""
+        self.tried: set[tuple[Name, Name, int]] = set()
+        """A plain tuple equals its ``RecordKey``, and is quicker to make for each RRset of a large zone."""
+        self.replaced_count = 0
+
+    async def read_serials(self) -> None:
+        for zone in self.zones:
+            with collect_zone_errors(self.failed, zone):
+                self.serials[zone] = await self._client.serial(zone)
+
+    async def choose_rrsets(self) -> tuple[ZonePlan, ...]:
+        """Return the RRsets to compare with the target (rule 3). Call it after ``read_serials``."""
+        if self._started_at >= self._schedule.failed_retry_at:
+            self.retried.update(self._schedule.failed)
+            self.tried.update(self.retried)
+
+        self.reads_all = self._must_read_all()
+        since = 0 if self.reads_all else self._schedule.verified
+        return await plan_zones(self._state, self._target, since, {key.name for key in self.retried})
+
+    def _must_read_all(self) -> bool:
+        schedule = self._schedule
+        is_first = not schedule.verified
+        is_requested = schedule.verified < self._delivery.refresh_index
+        # After a failure of any node, the serials alone must not make the target synced.
+        is_doubted = self._delivery.has_latest_failed or schedule.problem is not None
+        is_due = self._verifying and (is_doubted or self._started_at >= schedule.next_verify_at)
+        is_changed_by_others = self.serials != schedule.serials
+        retries_zone = any(key.type == WHOLE_ZONE for key in self.retried)
+        return is_first or is_requested or is_due or is_changed_by_others or retries_zone
+
+    async def deliver_zone(self, zone_plan: ZonePlan, check_current: CheckCurrent) -> None:
+        """Replace the RRsets that differ. Errors of the zone or its records go to ``failed`` (rule 4)."""
+        zone = zone_plan.zone
+        if whole_zone(zone) in self.failed:
+            return
+
+        schedule = self._schedule
+        suspects = schedule.suspects.setdefault(zone, {})
+        options = DeliveryOptions(
+            self.plan + self._delivery.fence_base,
+            self._target.ownership,
+            self._target.fence,
+            raise_fence=not self._verifying,
+        )
+        self.tried |= {(zone, *desired.key) for desired in zone_plan.rrsets}
+
+        with collect_zone_errors(self.failed, zone):
+            result = await deliver(self._client, zone_plan, options, check_current, suspects, schedule.former)
+            self.replaced_count += len(result.replaced)
+            self.failed |= {RecordKey(zone, *key): error for key, error in result.failed.items()}
+            schedule.created_names |= _find_created_names(
+                self._state, self._delivery, zone_plan, result.replaced
+            )
+            if result.replaced:  # or the next attempt would take our change for that of another writer
+                self.serials[zone] = await self._client.serial(zone)
+
+    async def look_ahead(self, zone_plans: Sequence[ZonePlan]) -> None:
+        """Queue the proofs that a failover would be accepted, and read the negative TTLs."""
+        keys: dict[RecordKey, None] = {}
+        for zone_plan in zone_plans:
+            if whole_zone(zone_plan.zone) not in self.failed:
+                keys |= dict.fromkeys(iter_failover_keys(self._state, self._target, zone_plan))
+
+        proofs = self._schedule.proofs
+        if self.reads_all:
+            proofs.begin_round(keys)
+        if self._schedule.problem is not None:
+            proofs.retry_refused()
+        proofs.add(keys)
+
+        if self.reads_all:
+            await self._read_negative_ttls(dict.fromkeys(key.zone for key in keys))
+
+    async def _read_negative_ttls(self, zones: Collection[Name]) -> None:
+        schedule = self._schedule
+        schedule.negative_ttls = {zone: ttl for zone, ttl in schedule.negative_ttls.items() if zone in zones}
+        for zone in zones:
+            with contextlib.suppress(PushError):  # it is only for advice
+                if (ttl := await self._client.negative_ttl(zone)) is not None:
+                    schedule.negative_ttls[zone] = ttl
 
 
 def _find_created_names(
@@ -459,6 +523,7 @@ def _find_created_names(
     names = {name for name, _ in added}
     names -= {change.name for change in replaced if change.before is not None}
     names -= {desired.name for desired in zone_plan.rrsets if desired.rdatas and desired.key not in added}
+
     zone, created = state.zones.get(zone_plan.zone), {}
     for name in sorted(names):
         source = find_publisher(state, name) or (None if zone is None else zone.node(name))

@@ -162,7 +162,7 @@ class Rfc2136:
             try:
                 await self._send_change(zone, message)
             except PushError as error:
-                errors[zone, name, type_] = explain_proof(error, self._server, zone)
+                errors[RecordKey(zone, name, type_)] = explain_proof(error, self._server, zone)
 
         await _run_parallel(prove(*key) for key in keys)
         return errors

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 
-from node.push.delivery import PushClient, RecordKey, sentinel_name
+from node.push.delivery import PushClient, RecordKey, sentinel_name, whole_zone
 from node.push.desired_rrsets import ZonePlan
 from node.push.errors import PushError
 from node.state.model.command_types import Target
@@ -27,9 +27,9 @@ def iter_failover_keys(state: State, target: Target, zone_plan: ZonePlan) -> Ite
     zone = zone_plan.zone
     for desired in zone_plan.rrsets:
         if desired.owned and desired.type in (A, AAAA, CNAME) and has_publisher(state, desired.name):
-            yield zone, *desired.key
+            yield RecordKey(zone, *desired.key)
             if target.fence:
-                yield zone, sentinel_name(zone), TXT
+                yield RecordKey(zone, sentinel_name(zone), TXT)
 
 
 class WriteProofs:
@@ -53,16 +53,16 @@ class WriteProofs:
         self._due = {key: None for key in self._due if key in all_keys}
         self._proved = {key: None for key in self._proved if key in all_keys}
         self._refused = {key: error for key, error in self._refused.items() if key in all_keys}
-        busy_zones: set[Name] = {zone for zone, _, _ in (*self._due, *self._refused)}
+        busy_zones: set[Name] = {key.zone for key in (*self._due, *self._refused)}
         for key in list(self._proved):
-            if key[0] not in busy_zones:
-                busy_zones.add(key[0])
+            if key.zone not in busy_zones:
+                busy_zones.add(key.zone)
                 del self._proved[key]
 
     async def run(self, client: PushClient, is_change_due: Callable[[], bool]) -> dict[RecordKey, PushError]:
         """Send queued proofs until a change is due, and return all refusals.
 
-        That of a whole zone has the zone's name and the type 0.
+        That of a whole zone has the key ``whole_zone(zone)``.
         """
         loop = asyncio.get_running_loop()
         ends_at = loop.time() + SENDING_S_MAX
@@ -79,15 +79,14 @@ class WriteProofs:
                     self._refused.pop(key, None)
                     self._proved[key] = None
             # The other names of a frozen zone would only be refused, too.
-            closed_zones = {key[0] for key, error in errors.items() if error.scope != "records"}
-            for key in [key for key in self._due if key[0] in closed_zones]:
+            closed_zones = {key.zone for key, error in errors.items() if error.scope != "records"}
+            for key in [key for key in self._due if key.zone in closed_zones]:
                 del self._due[key]
                 self._refused.pop(key, None)
 
         refusals = {}
         for key, error in self._refused.items():
-            zone = key[0]
-            refusals[key if error.scope == "records" else (zone, zone, 0)] = error
+            refusals[key if error.scope == "records" else whole_zone(key.zone)] = error
         return refusals
 
 

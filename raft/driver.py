@@ -238,7 +238,7 @@ class Driver:
             self._tick()
             if self._stop_at_s is not None and (now_s() >= self._stop_at_s or self._may_stop()):
                 self._ended.set_result(None)
-            elif self.core.is_behind:
+            elif self.core.has_entries_to_apply:
                 self.wake()
             elif not self._is_woken:
                 self._timer = self._loop.call_later(self._pause_s(), self._turn)

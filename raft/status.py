@@ -220,7 +220,7 @@ class StatusBuilder:
 
     def _halt(self) -> Halt | None:
         core = self._core
-        if not core.halts.reason or core.is_behind:
+        if not core.halts.reason or core.has_entries_to_apply:
             return None
         return Halt(core.engine.applied_index, core.halts.reason)
 

@@ -1,8 +1,24 @@
 """Decide whether this node answers DNS queries from its data.
 
-A node that starts waits a few seconds to catch up with a leader. Then it answers from the committed entries that it
-has, with or without a leader. It stops only when it has had no leader for ``serve_stale_for``, or while it is
-*behind*: it has known for ``BEHIND_S`` that a majority works without it.
+========  ========================================================  ===================
+state     meaning                                                   DNS queries get
+========  ========================================================  ===================
+starting  its State is not complete enough yet                      SERVFAIL
+current   it has caught up, and follows a leader                    answers
+outdated  it has no leader, is still catching up, or has halted     answers, maybe old
+expired   it has been outdated for longer than ``serve_stale_for``  SERVFAIL
+behind    a majority works without it                               SERVFAIL
+========  ========================================================  ===================
+
+1. A node that starts waits a few seconds to catch up with a leader. Then it answers from the committed entries that it
+   has, with or without a leader.
+2. A new node has no such entries, so it waits until it has caught up.
+3. The data expires ``serve_stale_for`` after the node was last current.
+4. A node is behind when it has known for ``BEHIND_S`` that a majority works without it. Resolvers then ask the others.
+5. It stays behind until it has caught up, or no longer hears of that majority.
+
+For example, ns3 halts with a full disk while ns1 and ns2 work. It is outdated, and soon behind (rule 4). If the other
+two then fail, ns3 answers again (5), as old answers are better than none, until its data expires (3).
 """
 
 import time
@@ -69,21 +85,24 @@ class Freshness:
         return self._has_data
 
     def _has_waited_enough(self, status: RaftStatus) -> bool:
+        """Return whether a starting node may answer although it has not caught up (rules 1 and 2)."""
         if status.stored_commit_index is None:  # a new node would answer from the beginning of the log
             return False
         if status.halt is not None:  # it gets no more entries, so there is no leader to wait for
             return self._cluster.has_applied(status.halt.applied_index)
+
         wait_s = CATCH_UP_WAIT_S if status.has_quorum else LEADER_WAIT_S
         is_late = time.monotonic() - self._started_s >= wait_s
         return is_late and self._cluster.has_applied(status.stored_commit_index)
 
     def is_expired(self) -> bool:
-        """Return whether the data is older than ``serve_stale_for``, or this node is behind."""
+        """Return whether the data is older than ``serve_stale_for`` (rule 3), or this node is behind (rule 4)."""
         if self.is_behind:
             return True
         limit_s = self._limit_s()
         if limit_s is None or self._contact.age_s() <= limit_s:
             return False
+
         self._note_contact()  # the event loop may only have been busy
         return self._contact.age_s() > limit_s and self.has_data()
 
@@ -112,6 +131,7 @@ class Freshness:
         status = self._cluster.status()
         if is_in_contact(status) or not self.has_data() or self.is_expired():
             return ""
+
         why = "still catching up with the leader" if status.has_quorum else "no contact with a leader"
         if status.stuck_s:
             why = f"no progress in catching up with the leader for {format_seconds(round(status.stuck_s))}"
@@ -122,12 +142,12 @@ class Freshness:
         status = self._cluster.status()
         if is_in_contact(status):
             return ""
+
         why = "is catching up" if status.has_quorum else "has no quorum"
         if status.halt is not None:
             why = "has halted"
-        since = datetime.fromtimestamp(time.time() - self._contact.age_s(), UTC).strftime(
-            "%Y-%m-%d %H:%M:%S UTC"
-        )
+        current_at = datetime.fromtimestamp(time.time() - self._contact.age_s(), UTC)
+        since = current_at.strftime("%Y-%m-%d %H:%M:%S UTC")
         return f"{status.node} {why}: its verdicts have been frozen since {since}, so an endpoint shown as up may be down"
 
     def update(self) -> None:
@@ -135,6 +155,7 @@ class Freshness:
         self._note_contact()
         self._note_delays()
         self._note_majority()
+
         reason = self.expiry_reason()
         if reason and not self._was_expired:
             logger.error("dns.expired", detail=f"DNS queries get SERVFAIL: {reason}")
@@ -148,7 +169,8 @@ class Freshness:
         Until then, this node or its UDP workers gave the former answers.
         """
         after_index = self._noted_index or self._cluster.status().stored_commit_index or state.index
-        oldest, now_ms = next(iter_events_after(state, after_index), None), self._cluster.now_ms()
+        oldest = next(iter_events_after(state, after_index), None)
+        now_ms = self._cluster.now_ms()
         if oldest is None or now_ms - oldest.at_ms <= LATE_MS:
             return self._contact.delays
         return [*self._contact.delays, Delay(after_index, state.index, now_ms)]
@@ -157,18 +179,23 @@ class Freshness:
         state = self._cluster.state
         if self.has_data() and state.index != self._noted_index:
             delays = self.find_delays(state)
-            if len(delays) > DELAYS_MAX:
+            if len(delays) > DELAYS_MAX:  # merge the oldest two
                 delays = [delays[1]._replace(after_index=delays[0].after_index), *delays[2:]]
-            self._contact.delays, self._noted_index = delays, state.index
+            self._contact.delays = delays
+            self._noted_index = state.index
 
     def _note_majority(self) -> None:
-        status, now_s = self._cluster.status(), time.monotonic()
+        """Decide whether this node is behind (rules 4 and 5)."""
+        status = self._cluster.status()
+        now_s = time.monotonic()
         is_catching_up = self.is_behind and status.applied_index < status.commit_index
         is_left_out = not is_in_contact(status) or status.stuck_s > 0 or is_catching_up
         # A Raft thread that hangs would not learn that the majority is lost.
         is_known = status.hears_of_majority and (self._cluster.blocked_s() or 0.0) < BELIEVED_S
+
         if not (is_left_out and is_known):
-            self._left_out_since_s, self.is_behind = None, False
+            self._left_out_since_s = None
+            self.is_behind = False
         elif self._left_out_since_s is None:
             self._left_out_since_s = now_s
         else:

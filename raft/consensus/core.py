@@ -171,7 +171,7 @@ class Core:
             raise self.fault
         if not self.halts.disk_fault:
             self._run_engine()
-        if self.is_behind:
+        if self.has_entries_to_apply:
             self.transport.push()
             try:
                 self._apply_committed()
@@ -220,7 +220,7 @@ class Core:
                 self._host.apply(index, term, command[1:] if command[:1] == REGULAR else None)
 
     @property
-    def is_behind(self) -> bool:
+    def has_entries_to_apply(self) -> bool:
         """Whether committed entries wait to be applied."""
         if self.is_applying_paused:
             return False

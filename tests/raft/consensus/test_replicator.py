@@ -175,7 +175,7 @@ def test_slow_applying_is_split_over_turns(clock: Clock) -> None:
     harness.host.on_apply = take_long
     harness.tick()
     harness.acknowledge("n2", harness.core.engine.last_index)
-    assert harness.core.is_behind
+    assert harness.core.has_entries_to_apply
     applied = len(harness.host.applied)
     harness.tick()
     assert applied + 2 == len(harness.host.applied)

@@ -1,66 +1,120 @@
-"""One delivery to a server that refuses, hides or changes records."""
+"""The numbered rules of ``node.push.delivery``, with a server in memory."""
 
+import asyncio
+from collections.abc import Collection, Sequence
+from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 
-from node.push.delivery import READINGS_MAX, DeliveryOptions, deliver
-from node.push.desired_rrsets import DesiredRRset, ZonePlan
+from node.push.delivery import READINGS_MAX, DeliveryOptions, PushReplacement, ServerRRsets, deliver
+from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
 from node.zone.name import Name, from_text
-from tests.node.push.memory_target import (
-    WWW,
-    ZONE,
-    A,
-    MemoryClient,
-    MemoryServer,
-    addresses,
-    rrset,
-    run_virtually,
-)
+from node.zone.rrset import CNAME, A, RRset
+from tests.node.push.memory_target import WWW, ZONE, MemoryClient, MemoryServer, addresses, rrset
 
-ADDRESS = addresses("192.0.2.1")
+OURS = "192.0.2.1"
+WITHDRAWN = "192.0.2.2"
+FOREIGN = "192.0.2.3"
+DESIRED = DesiredRRset(WWW, A, 60, addresses(OURS), owned=addresses(OURS, WITHDRAWN))
 
 
-@pytest.fixture(name="client")
-def _client() -> MemoryClient:
-    return MemoryServer().client_for("ns1")
+class Client(MemoryClient):
+    """Reads the whole zone, so that it sees CNAMEs and delegations, as real clients do."""
+
+    def __init__(self, *present: RRset) -> None:
+        super().__init__(MemoryServer(), "ns1")
+        for records in present:
+            self.server.put(records)
+
+    async def read(self, zone: Name, keys: Collection[Key]) -> ServerRRsets:
+        return dict(self.server.rrsets)
 
 
-def push(client: MemoryClient, *names: Name, rdatas: tuple[bytes, ...] = ADDRESS) -> dict[Name, str]:
-    """Deliver A records; return the error code of each name that failed."""
-    plan = ZonePlan(ZONE, tuple(DesiredRRset(name, A, 60, rdatas) for name in names))
-    result = run_virtually(deliver(client, plan, DeliveryOptions(1), check_current=AsyncMock()))
+def push(client: Client, *rrsets: DesiredRRset, plan: int = 1, **options: Any) -> dict[Name, str]:
+    """Deliver the RRsets, and return the error codes of those that failed."""
+
+    async def check_current() -> None:
+        pass
+
+    delivery = deliver(client, ZonePlan(ZONE, rrsets), DeliveryOptions(plan, **options), check_current)
+    result = asyncio.run(delivery)
     return {name: error.code for (name, _), error in result.failed.items()}
 
 
-def test_refused_name_fails_alone(client: MemoryClient) -> None:
+@pytest.mark.parametrize(("own", "expected"), [("addresses", [OURS, FOREIGN]), ("name", [OURS])])
+def test_foreign_records_stay_unless_we_own_the_name(own: str, expected: list[str]) -> None:
+    client = Client(rrset("www", "A", WITHDRAWN, FOREIGN))
+    assert push(client, DESIRED, own=own) == {}
+    assert client.server.rdatas() == addresses(*expected)
+
+
+@pytest.mark.parametrize(
+    ("name", "type_", "code"), [("www", "NS", "delegated"), ("@", "DNAME", "dname"), ("www", "CNAME", "cname")]
+)
+def test_record_fails_if_a_foreign_one_is_in_its_way(name: str, type_: str, code: str) -> None:
+    client = Client(rrset(name, type_, "example.net."))
+    assert push(client, DESIRED) == {WWW: code}
+    assert client.server.updates == []
+
+
+def test_our_cname_is_replaced_in_one_message() -> None:
+    cname = rrset("www", "CNAME", "example.net.")
+    client = Client(cname)
+    client.batch_max = 1
+    assert push(client, DESIRED, DesiredRRset(WWW, CNAME, 0, (), owned=cname.rdatas)) == {}
+    assert client.server.history == [{(WWW, A): rrset("www", "A", OURS)}]
+
+
+def test_rrset_is_read_again_after_a_conflict() -> None:
+    class OvertakenClient(Client):
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+            self.server.put(rrset("www", "A", FOREIGN))
+            await super().replace(zone, replacements)
+
+    client = OvertakenClient()
+    assert push(client, DESIRED) == {}
+    assert client.server.rdatas() == addresses(OURS, FOREIGN)
+
+
+def test_refused_message_is_split() -> None:
     mail = from_text("mail", ZONE)
-    client.server.refused = {mail}
-    assert push(client, mail, WWW) == {mail: "refused"}
-    assert client.server.rdatas(WWW) == ADDRESS
+    client = Client()
+    client.server.refused.add(mail)
+    assert push(client, DesiredRRset(mail, A, 60, addresses(OURS)), DESIRED) == {mail: "refused"}
+    assert client.server.rdatas() == addresses(OURS)
 
 
-def test_attempts_after_conflicts_are_limited(client: MemoryClient) -> None:
+def test_ignored_change_fails() -> None:
+    class IgnoredClient(Client):
+        async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:
+            pass
+
+    assert push(IgnoredClient(), DESIRED) == {WWW: "not-applied"}
+
+
+def test_fence_stops_an_older_plan() -> None:
+    client = Client()
+    assert push(client, DESIRED, plan=2, fence=True) == {}
+    with pytest.raises(PushError, match="has plan 2, newer than 1"):
+        push(client, DESIRED, plan=1, fence=True)
+
+
+def test_attempts_after_conflicts_are_limited() -> None:
+    client = Client()
     client.replace = AsyncMock(side_effect=PushError("conflict", "conflict", "somebody was faster"))
-    assert list(push(client, WWW)) == [WWW]
+    assert list(push(client, DESIRED)) == [WWW]
     assert client.replace.await_count == READINGS_MAX
 
 
 @pytest.mark.parametrize(
     ("code", "rdatas", "failed"),
-    [("type", ADDRESS, {WWW: "type"}), ("type", (), {}), ("refused", (), {WWW: "refused"})],
+    [("type", addresses(OURS), {WWW: "type"}), ("type", (), {}), ("refused", (), {WWW: "refused"})],
 )
 def test_unreadable_rrset_fails_unless_an_unknown_type_is_removed(
-    client: MemoryClient, code: str, rdatas: tuple[bytes, ...], failed: dict[Name, str]
+    code: str, rdatas: tuple[bytes, ...], failed: dict[Name, str]
 ) -> None:
+    client = Client()
     client.read = AsyncMock(return_value={(WWW, A): PushError("permanent", code, "no", scope="records")})
-    assert push(client, WWW, rdatas=rdatas) == failed
-
-
-@pytest.mark.parametrize(("type_", "code"), [("NS", "delegated"), ("DNAME", "dname")])
-def test_hidden_name_is_not_written(client: MemoryClient, type_: str, code: str) -> None:
-    cut, hidden = rrset("sub", type_, "example.net."), from_text("www.sub", ZONE)
-    client.read = AsyncMock(return_value={(cut.name, cut.type): cut})
-    assert push(client, hidden) == {hidden: code}
-    assert client.server.updates == []
+    assert push(client, DesiredRRset(WWW, A, 60, rdatas)) == failed

@@ -16,6 +16,7 @@ from node.dns_client import (
     BadResponse,
     ReceivedResponse,
     ResponseRecord,
+    Sections,
     ServerAddress,
     ask,
     rcode_to_text,
@@ -128,36 +129,58 @@ async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s
     Only records of the names in the chain count (RFC 5452 section 6). A chain that comes back to one of its names, or is
     too long, has no addresses. Raises ``OSError``, ``TimeoutError``, ``BadResponse`` or ``_NoResult``.
     """
-    chain, ttl_s = [name], _NO_TTL
+    chain = [name]
+    ttl_s = _NO_TTL
     while True:
         asked = chain[-1]
         response = await ask(server, asked, type_, timeout_s, edns=True)
-        if response.record_count > RECORDS_MAX:
-            raise _NoResult(f"the response has more than {RECORDS_MAX} records")
-        sections = response.read_sections()
-        if sections.rcode not in (NOERROR, NXDOMAIN):
-            raise _NoResult(rcode_to_text(sections.rcode))
-        if not response.has_question or response.is_truncated:
-            raise _NoResult("the response is incomplete")
-        records = [record for record in sections.answer if record.class_ == _IN]
-        cnames = {record.name: record for record in records if record.type == CNAME}
+        sections = _read_result(response)
+
+        cnames = {record.name: record for record in _records_of(sections, CNAME)}
         while cname := cnames.get(chain[-1]):
-            target, ttl_s = Name(cname.rdata.lower()), min(ttl_s, cname.ttl)
+            target = Name(cname.rdata.lower())
+            ttl_s = min(ttl_s, cname.ttl)
             if target in chain or len(chain) > CNAMES_MAX:
                 return AddressAnswer((), ttl_s, (*chain[1:], target), is_loop=True)
             chain.append(target)
-        matching = [record for record in records if (record.name, record.type) == (chain[-1], type_)]
+
+        matching = [record for record in _records_of(sections, type_) if record.name == chain[-1]]
         if matching:
             ttl_s = min(ttl_s, *(record.ttl for record in matching))
             return AddressAnswer(_read_addresses(matching), ttl_s, tuple(chain[1:]))
-        soa = next((record for record in sections.authority if record.type == SOA), None)
+
+        negative_ttl_s = _find_negative_ttl(sections.authority)
         is_nxdomain = sections.rcode == NXDOMAIN
-        if soa is None and not is_nxdomain and chain[-1] != asked:
-            continue
-        if soa is None and not is_nxdomain and _is_referral(response, sections.authority):
-            raise _NoResult("the server does not resolve names")
-        negative_ttl_s = 0 if soa is None else min(soa.ttl, int.from_bytes(soa.rdata[-4:]))
-        return AddressAnswer((), min(ttl_s, negative_ttl_s), tuple(chain[1:]), is_nxdomain)
+        if negative_ttl_s is None and not is_nxdomain:  # the server does not say that there are no addresses
+            if chain[-1] != asked:
+                continue
+            if _is_referral(response, sections.authority):
+                raise _NoResult("the server does not resolve names")
+        return AddressAnswer((), min(ttl_s, negative_ttl_s or 0), tuple(chain[1:]), is_nxdomain)
+
+
+def _read_result(response: ReceivedResponse) -> Sections:
+    """Return the sections of a complete answer or negative response. Raises ``BadResponse`` or ``_NoResult``."""
+    if response.record_count > RECORDS_MAX:
+        raise _NoResult(f"the response has more than {RECORDS_MAX} records")
+    sections = response.read_sections()
+    if sections.rcode not in (NOERROR, NXDOMAIN):
+        raise _NoResult(rcode_to_text(sections.rcode))
+    if not response.has_question or response.is_truncated:
+        raise _NoResult("the response is incomplete")
+    return sections
+
+
+def _records_of(sections: Sections, type_: int) -> list[ResponseRecord]:
+    return [record for record in sections.answer if record.class_ == _IN and record.type == type_]
+
+
+def _find_negative_ttl(authority: list[ResponseRecord]) -> int | None:
+    """Return the lower of the SOA's TTL and its minimum field (RFC 2308 section 5); None without an SOA."""
+    for record in authority:
+        if record.type == SOA:
+            return min(record.ttl, int.from_bytes(record.rdata[-4:]))
+    return None
 
 
 def _is_referral(response: ReceivedResponse, authority: list[ResponseRecord]) -> bool:

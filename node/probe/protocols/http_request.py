@@ -1,7 +1,7 @@
 """Requests of HTTP checks, and the requests that follow from redirects (RFC 9110 section 15.4)."""
 
 import re
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
 import msgspec
@@ -71,61 +71,78 @@ def follow_redirect(request: HttpRequest, status: int, location: str, address: s
     A check tests one endpoint. If it connected to another host, that host's health would count, and an endpoint could
     make the nodes send requests, and secrets, to any address that they reach.
     """
-    if len(location) > URL_CHARACTERS_MAX:
-        raise ProbeFailed(_URL_TOO_LONG)
-    check = request.check
-    host = quote(
-        _host_header(check), safe=_PRINTABLE
-    )  # ``urlsplit`` would normalize other characters in quadratic time
     try:
-        origin = urlsplit(f"{check.kind}://{host or authority(request.host, check.port, _PORTS[check.kind])}")
-        url = urljoin(origin.geturl() + check.path, _quote_location(location))
-        if len(url) > URL_CHARACTERS_MAX:
-            raise ProbeFailed(_URL_TOO_LONG)
-        target = urlsplit(url)
-        if target.scheme not in _PORTS:
-            raise ProbeFailed("not an HTTP URL")
+        origin, target = _resolve_location(request, location)
         is_same_port = (target.scheme, _port_of(target)) == (origin.scheme, _port_of(origin))
     except ValueError:
         raise ProbeFailed("not a valid URL") from None
-    name, next_name = origin.hostname or address, (target.hostname or "").removesuffix(".")
-    is_same_name = next_name in (name, address)
-    if not is_same_name and not _may_ask_for(
-        next_name, name, is_verified=target.scheme == "https" and check.verify
-    ):
-        raise ProbeFailed("redirects to other hosts are not followed")
 
+    name = origin.hostname or address
+    next_name = (target.hostname or "").removesuffix(".")
+    check = _redirected_check(request.check, status, target)
+
+    if next_name not in (name, address):
+        if not _may_ask_for(next_name, name, is_verified=target.scheme == "https" and check.verify):
+            raise ProbeFailed("redirects to other hosts are not followed")
+        check = _with_origin(_without_secrets(check, "name"), target)
+        needs_listed_name = request.needs_listed_name or not _is_same_site(next_name, name)
+        return HttpRequest(check, next_name, needs_listed_name=needs_listed_name)
+
+    if is_same_port:
+        return request._replace(check=check)
+    if (origin.scheme, target.scheme) == ("http", "https"):  # the only change of port that keeps the secrets
+        return request._replace(check=_with_origin(check, target), host=name)
+
+    check = _with_origin(_without_secrets(check, "port"), target)
+    return request._replace(check=check, host=name, authorization="")
+
+
+def _resolve_location(request: HttpRequest, location: str) -> tuple[SplitResult, SplitResult]:
+    """Return the origin of the request and the URL of the redirect. Raises ``ProbeFailed`` or ``ValueError``."""
+    if len(location) > URL_CHARACTERS_MAX:
+        raise ProbeFailed(_URL_TOO_LONG)
+
+    check = request.check
+    # ``urlsplit`` would normalize other characters in quadratic time.
+    host = quote(_host_header(check), safe=_PRINTABLE)
+    origin = urlsplit(f"{check.kind}://{host or authority(request.host, check.port, _PORTS[check.kind])}")
+    url = urljoin(origin.geturl() + check.path, _quote_location(location))
+    if len(url) > URL_CHARACTERS_MAX:
+        raise ProbeFailed(_URL_TOO_LONG)
+
+    target = urlsplit(url)
+    if target.scheme not in _PORTS:
+        raise ProbeFailed("not an HTTP URL")
+    return origin, target
+
+
+def _redirected_check(check: Check, status: int, target: SplitResult) -> Check:
+    """Return the check with the path and method that the redirect asks for."""
     path = (target.path or "/") + (f"?{target.query}" if target.query else "")
     check = msgspec.structs.replace(check, path=path)
-    method = check.method.upper()
+
     # Like browsers, turn a POST into a GET, except after 307 and 308 (RFC 9110 sections 15.4.2 to 15.4.4).
+    method = check.method.upper()
     if (status == 303 and method != "HEAD") or (status in (301, 302) and method == "POST"):
         headers = tuple(pair for pair in check.headers if not pair[0].lower().startswith("content-"))
         check = msgspec.structs.replace(check, method="GET", body="", headers=headers)
-    if is_same_name and is_same_port:
-        return request._replace(check=check)
+    return check
 
-    # Another name or port may be another program, which gets no secrets. The step to HTTPS alone is the exception.
-    is_upgrade = is_same_name and (origin.scheme, target.scheme) == ("http", "https")
-    other = "port" if is_same_name else "name"
-    if check.body and not is_upgrade:
+
+def _without_secrets(check: Check, other: Literal["name", "port"]) -> Check:
+    """Return the check for another name or port, which may be another program. Raises ``ProbeFailed``."""
+    if check.body:
         raise ProbeFailed(f"the body is not sent to another {other}")
-    if check.method.upper() not in _SAFE_METHODS and not is_upgrade:
+    if check.method.upper() not in _SAFE_METHODS:
         raise ProbeFailed(f"{check.method.upper()} is not sent to another {other}")
-    headers = tuple(pair for pair in check.headers if is_upgrade and pair[0].lower() != "host")
-    check = msgspec.structs.replace(
-        check,
-        kind="https" if target.scheme == "https" else "http",
-        port=_port_of(target),
-        headers=headers,
-        credentials=check.credentials if is_upgrade else "",
-    )
-    if is_same_name:
-        return request._replace(
-            check=check, host=name, authorization=request.authorization if is_upgrade else ""
-        )
-    return HttpRequest(
-        check, next_name, needs_listed_name=request.needs_listed_name or not _is_same_site(next_name, name)
+    return msgspec.structs.replace(check, headers=(), credentials="")
+
+
+def _with_origin(check: Check, target: SplitResult) -> Check:
+    """Return the check with the scheme and port of a URL, and without its own Host header."""
+    headers = tuple(pair for pair in check.headers if pair[0].lower() != "host")
+    return msgspec.structs.replace(
+        check, kind="https" if target.scheme == "https" else "http", port=_port_of(target), headers=headers
     )
 
 

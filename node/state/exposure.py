@@ -45,7 +45,8 @@ def find_exposure(state: State, server: str) -> Exposure:
     A host name counts where records or services lead to it, and where other names have one of its addresses. Its own
     records do not count. Raises ``ValueError``.
     """
-    parsed, wanted = parse_endpoint(server), server_bytes(server)
+    parsed = parse_endpoint(server)
+    wanted = server_bytes(server)
     host = Name(wanted) if isinstance(parsed, HostName) else None
     own = _find_addresses(state, host) if host else {}
     twins = {} if host else _find_twins(state, str(parsed))
@@ -57,20 +58,46 @@ def find_exposure(state: State, server: str) -> Exposure:
     publications = find_publications(state, {wanted, *others})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
     named = [(apex, row) for apex, row in iter_former_records(state) if counts(row.name, row.server)]
-    former, former_names = [row for _, row in named], {row.name for _, row in named}
-    services = {}
-    for fqdn, stored in until_cancelled(state.services.items()):
-        if (keys := keys_of_server(stored, {str(parsed), *others.values()})) or fqdn in former_names:
-            services[fqdn] = keys
+    former = [row for _, row in named]
+
+    services = _find_services(state, {str(parsed), *others.values()}, former)
     endpoints = ((state.services[fqdn], str(parsed)) for fqdn in services)
     former += (find_bypasses(state, endpoints) | find_earlier_redirections(state, former)).difference(former)
-    folded = [row for _, row in iter_former_records(state) if row.type == ANY]
-    zones = {apex for apex, _ in named} | {state.services[fqdn].zone for fqdn in services}
-    zones.update(apex for rows in publications.values() for row in rows if (apex := _zone_of(state, row.name)))
-    zones.update(row.name for row in folded if any(has_server(row, data) for data in (wanted, *others)))
-    former += (row for row in folded if row.name in zones or not row.server)
+
+    zones = {apex for apex, _ in named} | _find_zones(state, services, publications)
+    zones, folded = _find_folded(state, {wanted, *others}, zones)
+    former += folded
+
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
     return Exposure(sorted(published), former, zones, services, list(own.values()), sorted(twins.values()))
+
+
+def _find_services(state: State, servers: set[str], former: list[FormerRecord]) -> dict[Name, set[str]]:
+    """Return the services that have or had one of these servers, with the keys of its present endpoints."""
+    former_names = {row.name for row in former}
+    services = {}
+    for fqdn, stored in until_cancelled(state.services.items()):
+        if (keys := keys_of_server(stored, servers)) or fqdn in former_names:
+            services[fqdn] = keys
+    return services
+
+
+def _find_zones(
+    state: State, services: Iterable[Name], publications: dict[bytes, set[Publication]]
+) -> set[Name]:
+    zones = {state.services[fqdn].zone for fqdn in services}
+    zones.update(apex for rows in publications.values() for row in rows if (apex := _zone_of(state, row.name)))
+    return zones
+
+
+def _find_folded(state: State, servers: set[bytes], zones: set[Name]) -> tuple[set[Name], list[FormerRecord]]:
+    """Search the rows that stand for many former records of a zone.
+
+    Return ``zones`` with those whose row has one of the servers, and the rows that may be about the servers.
+    """
+    folded = [row for _, row in iter_former_records(state) if row.type == ANY]
+    zones = zones | {row.name for row in folded if any(has_server(row, server) for server in servers)}
+    return zones, [row for row in folded if row.name in zones or not row.server]
 
 
 def _find_twins(state: State, address: str) -> dict[bytes, str]:

@@ -6,7 +6,7 @@ RRset, wildcard or negative response resolvers got before.
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import chain, takewhile
 
 from node.health.selection import record_of
 from node.state.exposure import find_bypasses, find_earlier_redirections, server_bytes
@@ -109,10 +109,21 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             if row.server in servers or row.index == scope.index or (row.type == ANY and apex in scope.zones)
         ]
         return [*rows, *_find_redirections(state, scope, rows)]
+
     rows = [*_iter_replaced_answers(state, scope, now_ms), *_iter_varying_answers(state, scope, now_ms)]
     rows += _iter_uncovered_wildcards(state, scope, now_ms)
     for row in rows:
         scope.add(row.name, row.type)
+    servers |= _extend_by_losses(state, scope)
+    servers.discard(b"")
+
+    rows += _find_former_rows(state, scope, servers, now_ms)
+    return [*rows, *_find_redirections(state, scope, rows)]
+
+
+def _extend_by_losses(state: State, scope: WriteScope) -> set[bytes]:
+    """Add the RRsets that lost records through the write to its scope, and return the servers of those records."""
+    servers = set()
     services = set(filter(state.services.__contains__, scope.types)) if scope.index else ()
     for former in filter(None, map(state.former_records.get, scope.zones)):
         for row in former.rows:
@@ -120,7 +131,12 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             if row.index == scope.index or (row.index > scope.index and row.name in services):
                 servers.add(row.server)
                 scope.add(row.name, row.type)
-    servers.discard(b"")
+    return servers
+
+
+def _find_former_rows(state: State, scope: WriteScope, servers: set[bytes], now_ms: int) -> list[FormerRecord]:
+    """Return the stored rows that are about the RRsets of the write, or about these servers."""
+    rows: list[FormerRecord] = []
     # A drain may change no record, because the check has just withdrawn the endpoint. So rows match by server.
     for apex, former in state.former_records.items():
         if apex in scope.imported_zones:
@@ -133,7 +149,7 @@ def find_write_records(state: State, scope: WriteScope, now_ms: int) -> list[For
             )
         elif servers and former.until_ms > now_ms:
             rows += (row for row in former.rows if row.server in servers or row.index == scope.index)
-    return [*rows, *_find_redirections(state, scope, rows)]
+    return rows
 
 
 def _find_redirections(state: State, scope: WriteScope, rows: list[FormerRecord]) -> set[FormerRecord]:
@@ -247,40 +263,71 @@ def _iter_varying_answers(state: State, scope: WriteScope, now_ms: int) -> Itera
     index = scope.index
     if not index:
         return
+
+    # If the write changed a class, any client may belong to another one now.
     events = takewhile(lambda event: event.index == index, iter_events_after(state, index - 1))
     has_other_clients = any(event.kind.startswith("class.") and not event.zone for event in events)
+
+    answers = chain(
+        _iter_service_answers(state, scope, has_other_clients=has_other_clients),
+        _iter_empty_publisher_answers(state, scope),
+        _iter_class_answers(state, scope, has_other_clients=has_other_clients),
+    )
+    for name, type_, ttl in answers:
+        yield _make_row(name, type_, ttl, index, now_ms)
+
+
+def _has_other_answers(stored: ServiceState, scope: WriteScope) -> bool:
+    undrains = (endpoint.undrained_index for _, endpoint in stored.endpoints)  # they change answers later
+    if scope.index in (stored.index, stored.published_index, *undrains):
+        return True
+    # "Force up" and the end of a maintenance can change which sites are healthy, while the records stay.
+    return stored.service.prefer != "none" and scope.has(stored.service.fqdn, ANY)
+
+
+def _iter_service_answers(
+    state: State, scope: WriteScope, *, has_other_clients: bool
+) -> Iterator[tuple[Name, int, int]]:
+    """Yield name, type and TTL of the answers of services that the write changes, now or later."""
     for fqdn in state.services if has_other_clients else filter(state.services.__contains__, scope.types):
         stored = state.services[fqdn]
-        undrains = (endpoint.undrained_index for _, endpoint in stored.endpoints)  # they change answers later
-        is_changed = index in (stored.index, stored.published_index, *undrains)
-        # "Force up" and the end of a maintenance can change which sites are healthy, while the records stay.
-        is_changed = is_changed or (stored.service.prefer != "none" and scope.has(fqdn, ANY))
-        if is_changed or (has_other_clients and stored.service.prefer == "nearest"):
-            yield _make_row(fqdn, CNAME if stored.service.answer == "cname" else A, stored.ttl, index, now_ms)
+        if _has_other_answers(stored, scope) or (has_other_clients and stored.service.prefer == "nearest"):
+            yield fqdn, CNAME if stored.service.answer == "cname" else A, stored.ttl
+
         zone = state.zones.get(stored.zone)
-        if zone is not None and stored.index == index:
+        if zone is not None and stored.index == scope.index:
             # A new endpoint is published later, and may be the first of its family.
             new_keys = [
                 key for key, endpoint in stored.endpoints if endpoint.is_new and key not in stored.hosts
             ]
             if any(zone.get(fqdn, record_of(key)[0]) is None for key in new_keys):
-                yield _make_row(zone.name, SOA, _negative_ttl(zone), index, now_ms)
+                yield zone.name, SOA, _negative_ttl(zone)
+
+
+def _iter_empty_publisher_answers(state: State, scope: WriteScope) -> Iterator[tuple[Name, int, int]]:
+    """Yield name, type and TTL of the answers that a service or ALIAS without records replaces.
+
+    Its name exists nevertheless, so a wildcard no longer answers for it.
+    """
     for publisher in filter(None, (find_publisher(state, name) for name in scope.types)):
-        # Its name exists also while it has no records, so a wildcard no longer answers for it.
-        if publisher.index == index and publisher.zone in state.zones and not record_values(publisher):
-            for owner, type_, ttl in _iter_absent_answers(
-                state.zones[publisher.zone], publisher.definition.fqdn, A
-            ):
-                yield _make_row(owner, type_, ttl, index, now_ms)
+        if publisher.index == scope.index and publisher.zone in state.zones and not record_values(publisher):
+            yield from _iter_absent_answers(state.zones[publisher.zone], publisher.definition.fqdn, A)
+
+
+def _iter_class_answers(
+    state: State, scope: WriteScope, *, has_other_clients: bool
+) -> Iterator[tuple[Name, int, int]]:
+    """Yield name, type and TTL of the affected class records, and of what clients outside the class get."""
     for name in state.class_rrsets if has_other_clients else scope.types:
         for row in state.class_rrsets.get(name, ()):
-            zone, rrset = state.zones.get(row.zone), row.rrset
-            if zone is not None and (has_other_clients or row.index == index):
-                common = zone.get(name, rrset.type)
-                answers = (
-                    _iter_absent_answers(zone, name, rrset.type)
-                    if common is None
-                    else [(name, rrset.type, common.ttl)]
-                )
-                for owner, type_, ttl in ((name, rrset.type, rrset.ttl), *answers):
-                    yield _make_row(owner, type_, ttl, index, now_ms)
+            zone = state.zones.get(row.zone)
+            if zone is None or not (has_other_clients or row.index == scope.index):
+                continue
+
+            type_ = row.rrset.type
+            yield name, type_, row.rrset.ttl
+            common = zone.get(name, type_)
+            if common is None:
+                yield from _iter_absent_answers(zone, name, type_)
+            else:
+                yield name, type_, common.ttl

@@ -54,26 +54,17 @@ def setup_refusal(state: State, link_sha256: str) -> str | None:
 @applies(PutUser)
 def put_user(draft: Draft, command: PutUser) -> Result:
     """Create or change the user; another password or second factor ends the sessions."""
-    state, name = draft.state, command.name
+    state = draft.state
+    name = command.name
     if command.setup_link:
         if used := setup_refusal(state, command.setup_link):
             return draft.refused("conflict", used)
         draft.update(used_setup_links=state.used_setup_links.set(command.setup_link, name))
-    if command.oidc_index is not None and command.oidc_index != oidc_index(state):
-        return draft.refused("conflict", "single sign-on was changed during this login", "log in again")
+
     old = state.users.get(name)
-    error = check_index(draft, "user", command.if_index, old.index if old is not None else 0)
-    if error:
-        return error
-    if old is None and command.scopes is None:
-        return USER.not_found(draft, name)
-    if name in state.tokens or any(name == member.name for member in state.members):
-        return draft.refused("conflict", f"{name} is the name of a token or node", "choose another name")
-    if old is None and len(state.users) >= USERS_MAX:
-        return draft.refused("conflict", f"there are {USERS_MAX} users, which is the limit", "qdns user list")
-    if old is not None and command.subject not in (None, old.subject):
-        text = f"{name} already exists and is not linked to this account at the identity provider"
-        return draft.refused("conflict", text, f"qdns user delete {name}")
+    if conflict := _find_conflict(draft, command, old):
+        return conflict
+
     before = old or UserState(name, (), subject=command.subject or "")
     after = msgspec.structs.replace(
         before,
@@ -86,21 +77,50 @@ def put_user(draft: Draft, command: PutUser) -> Result:
         return draft.refused("invalid", reason)
     if after == old:
         return draft.accepted()
+
+    _store_change(draft, before, after, command, is_new=old is None)
+    refusal = lockout(draft, name) if command.keeps_administrator else None
+    return refusal or draft.accepted()
+
+
+def _find_conflict(draft: Draft, command: PutUser, old: UserState | None) -> Result | None:
+    """Return the refusal if the command does not fit the present users, tokens, nodes or single sign-on."""
+    state = draft.state
+    name = command.name
+    if command.oidc_index is not None and command.oidc_index != oidc_index(state):
+        return draft.refused("conflict", "single sign-on was changed during this login", "log in again")
+    error = check_index(draft, "user", command.if_index, old.index if old is not None else 0)
+    if error:
+        return error
+
+    if old is None and command.scopes is None:
+        return USER.not_found(draft, name)
+    if name in state.tokens or any(name == member.name for member in state.members):
+        return draft.refused("conflict", f"{name} is the name of a token or node", "choose another name")
+    if old is None and len(state.users) >= USERS_MAX:
+        return draft.refused("conflict", f"there are {USERS_MAX} users, which is the limit", "qdns user list")
+    if old is not None and command.subject not in (None, old.subject):
+        text = f"{name} already exists and is not linked to this account at the identity provider"
+        return draft.refused("conflict", text, f"qdns user delete {name}")
+    return None
+
+
+def _store_change(draft: Draft, before: UserState, after: UserState, command: PutUser, *, is_new: bool) -> None:
+    """Store the user without the sessions that the change ends, and add the event."""
     has_new_password = after.password != before.password
     has_new_totp = after.spec.totp != before.spec.totp
     if has_new_password or has_new_totp:
         kept = tuple(row for row in after.tokens if row.spec.scopes or row.spec.name == command.kept_session)
         after = msgspec.structs.replace(after, tokens=kept)
+
     _store(draft, after, is_definition=True)
     draft.add_event(
-        "user.changed" if old else "user.created",
-        name,
+        "user.created" if is_new else "user.changed",
+        command.name,
         scopes=", ".join(after.scopes) if after.scopes != before.scopes else "",
         password_changed="true" if has_new_password else "",
         second_factor=("set" if after.totp else "removed") if has_new_totp else "",
     )
-    refusal = lockout(draft, name) if command.keeps_administrator else None
-    return refusal or draft.accepted()
 
 
 def _changed_totp(user: UserState, command: PutUser) -> Totp | None:

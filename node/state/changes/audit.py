@@ -308,12 +308,8 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
     names = _imported_names(before, after, changed)
     if names is None:
         return (), TOO_LARGE
-    for apex, name in changed.names:
-        names.setdefault(apex, set()).add(name)
-    for fqdn in changed.publishers:  # the same addresses may be ordinary records on one side
-        for publisher in (find_publisher(before, fqdn), find_publisher(after, fqdn)):
-            if publisher is not None and has_publisher(before, fqdn) != has_publisher(after, fqdn):
-                names.setdefault(publisher.zone, set()).add(fqdn)
+    _add_changed_names(names, before, after, changed)
+
     pairs: list[RecordPair] = []
     fqdns = set(changed.publishers)
     size = 0
@@ -327,22 +323,50 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
         steps = 20 + _NAME_STEPS * len(touched)
         if not can_afford(steps) or not try_charge(steps + sum(map(len, touched)) // 8):
             return (), TOO_LARGE
-        edited = [name for name in touched if name in fqdns or not _has_same_index(old, new, name)]
-        for name in sorted(edited, key=sort_key) if len(edited) > 1 else edited:
+
+        for name in _edited_names(old, new, touched, fqdns):
             is_signed_below = name in before.signing or name in after.signing
             former, present = _own_rrsets(before, old, name), _own_rrsets(after, new, name)
             if len(former) > 1 and not try_charge(len(former)):
                 return (), TOO_LARGE
-            for type_, was, now in _differences(former, present):
-                if type_ == DS and is_signed_below:
-                    continue  # it comes and goes with the signatures
-                # Every change moves the serial, so an SOA is kept only if more changed, or if the zone was deleted.
-                if type_ != SOA or new is None or _is_other_soa(was, now):
-                    pairs.append((apex, was, now))
-                    size += _RECORD_BYTES + _data_bytes(was) + _data_bytes(now)
+            for was, now in _iter_edits(
+                former, present, is_signed_below=is_signed_below, is_zone_deleted=new is None
+            ):
+                pairs.append((apex, was, now))
+                size += _RECORD_BYTES + _data_bytes(was) + _data_bytes(now)
             if size > ENTRY_BYTES_MAX:
                 return (), TOO_LARGE
     return tuple(pairs), ""
+
+
+def _add_changed_names(names: dict[Name, set[Name]], before: State, after: State, changed: Changed) -> None:
+    """Add by zone the names that the entry wrote, and those where a service or ALIAS came or went."""
+    for apex, name in changed.names:
+        names.setdefault(apex, set()).add(name)
+    for fqdn in changed.publishers:  # the same addresses may be ordinary records on one side
+        for publisher in (find_publisher(before, fqdn), find_publisher(after, fqdn)):
+            if publisher is not None and has_publisher(before, fqdn) != has_publisher(after, fqdn):
+                names.setdefault(publisher.zone, set()).add(fqdn)
+
+
+def _edited_names(
+    old: Zone | None, new: Zone | None, touched: Collection[Name], publishers: set[Name]
+) -> list[Name]:
+    """Return the touched names whose own records may differ, in canonical order."""
+    edited = [name for name in touched if name in publishers or not _has_same_index(old, new, name)]
+    return sorted(edited, key=sort_key) if len(edited) > 1 else edited
+
+
+def _iter_edits(
+    former: dict[int, RRset], present: dict[int, RRset], *, is_signed_below: bool, is_zone_deleted: bool
+) -> Iterator[tuple[RRset | None, RRset | None]]:
+    """Yield the changed RRsets of a name, before and after, except those that the cluster changes by itself."""
+    for type_, was, now in _differences(former, present):
+        if type_ == DS and is_signed_below:
+            continue  # it comes and goes with the signatures
+        # Every change moves the serial, so an SOA is kept only if more changed, or if the zone was deleted.
+        if type_ != SOA or is_zone_deleted or _is_other_soa(was, now):
+            yield was, now
 
 
 def _data_bytes(rrset: RRset | None) -> int:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from node.imports.errors import ImportRefused
 from node.state.apply.signing import find_own_rrset
 from node.state.draft import KEY_TTL
-from node.state.state import State
+from node.state.state import State, ZoneSigning
 from node.zone.dnssec.key_algorithms import BadKey
 from node.zone.dnssec.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
 from node.zone.dnssec.signer import SIGNING_TYPES, has_signed
@@ -118,39 +118,63 @@ def without_signatures(
 
     The keys of the old server stay published: as long as it answers, resolvers need them for its signatures.
     """
-    signing, zone = state.signing[apex], state.zones[apex]
+    signing = state.signing[apex]
+    zone = state.zones[apex]
     at_apex = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
-    keys, warnings = at_apex.get(DNSKEY), []
+    keys = at_apex.get(DNSKEY)
+
+    warnings: list[str] = []
     if any(rrset.type == RRSIG for rrset in rrsets):
-        rrsets = tuple(rrset for rrset in rrsets if rrset.type not in SIGNING_TYPES)
-        warnings.append("warning: the file's signatures are left out: this cluster signs the zone")
-        if SIGNING_STATE in at_apex:
-            rrsets = tuple(rrset for rrset in rrsets if rrset is not at_apex[SIGNING_STATE])
-            warnings.append("warning: BIND's signing state records (TYPE65534) are left out")
+        rrsets, warnings = _without_signing_records(rrsets, at_apex.get(SIGNING_STATE))
     elif keys is not None or not signing.is_imported:
         return rrsets, []
+
     present = find_own_rrset(state, zone, apex, DNSKEY)
     others = set(present.rdatas if present else ())
-    # Only a signature by the zone's own KSK shows that the keys in the file are not a stranger's.
-    if keys is not None and any(
-        has_signed(key, keys, at_apex.get(RRSIG)) for key in signing.published_keys if key in signing.ksks
-    ):
+    if keys is not None and _is_signed_by_own_ksk(signing, keys, at_apex.get(RRSIG)):
         if signing.step != "signing":  # until then, the zone has signatures of the present ones
             others.clear()
-        # Strict resolvers want signatures for each algorithm of the DNSKEY records (RFC 4035 section 2.2).
-        algorithms = {key.algorithm for key in signing.published_keys}
-        usable = {dnskey for dnskey in keys.rdatas if dnskey[3] in algorithms}
-        others |= usable - {key.dnskey for key in signing.keys}
-        if len(usable) < len(keys.rdatas):
-            warnings.append(
-                "warning: the old server is changing its algorithm, and its keys for the other algorithm are left out; "
-                "stop that roll-over before the DS changes"
-            )
-        if signing.has_zsk and signing.keys[0].dnskey not in keys.rdatas:
-            warnings.append(
-                f"warning: the old server no longer publishes the ZSK {signing.keys[0].tag}, which signs the zone here; "
-                "publish it there again, or resolvers that ask both servers reject answers"
-            )
+        usable, key_warnings = _find_usable_keys(signing, keys)
+        others |= usable
+        warnings += key_warnings
     elif keys is not None:
         warnings.append("warning: the file's keys are left out: the zone's key has not signed them")
-    return (*rrsets, make_rrset(apex, DNSKEY, KEY_TTL, sorted(others))) if others else rrsets, warnings
+
+    if others:
+        rrsets = (*rrsets, make_rrset(apex, DNSKEY, KEY_TTL, sorted(others)))
+    return rrsets, warnings
+
+
+def _without_signing_records(
+    rrsets: tuple[RRset, ...], bind_state: RRset | None
+) -> tuple[tuple[RRset, ...], list[str]]:
+    kept = tuple(rrset for rrset in rrsets if rrset.type not in SIGNING_TYPES and rrset is not bind_state)
+    warnings = ["warning: the file's signatures are left out: this cluster signs the zone"]
+    if bind_state is not None:
+        warnings.append("warning: BIND's signing state records (TYPE65534) are left out")
+    return kept, warnings
+
+
+def _is_signed_by_own_ksk(signing: ZoneSigning, keys: RRset, signatures: RRset | None) -> bool:
+    """Return whether the zone's KSK has signed the keys in a file. Only that shows that they are not a stranger's."""
+    return any(has_signed(key, keys, signatures) for key in signing.published_keys if key in signing.ksks)
+
+
+def _find_usable_keys(signing: ZoneSigning, keys: RRset) -> tuple[set[bytes], list[str]]:
+    """Return the old server's keys that can be published beside ours, and warnings."""
+    # Strict resolvers want signatures for each algorithm of the DNSKEY records (RFC 4035 section 2.2).
+    algorithms = {key.algorithm for key in signing.published_keys}
+    usable = {dnskey for dnskey in keys.rdatas if dnskey[3] in algorithms}
+
+    warnings = []
+    if len(usable) < len(keys.rdatas):
+        warnings.append(
+            "warning: the old server is changing its algorithm, and its keys for the other algorithm are left out; "
+            "stop that roll-over before the DS changes"
+        )
+    if signing.has_zsk and signing.keys[0].dnskey not in keys.rdatas:
+        warnings.append(
+            f"warning: the old server no longer publishes the ZSK {signing.keys[0].tag}, which signs the zone here; "
+            "publish it there again, or resolvers that ask both servers reject answers"
+        )
+    return usable - {key.dnskey for key in signing.keys}, warnings

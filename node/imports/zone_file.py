@@ -316,14 +316,14 @@ def _findings(
 
 def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[str, ...]) -> ImportPlan:
     zone = state.zones.get(apex)
-    soa = next((rrset for rrset in rrsets if rrset.type == SOA and rrset.name == apex), None)
-    # An SOA record ends with five 32-bit numbers, of which the serial is the first (RFC 1035 section 3.3.13).
-    serial = int.from_bytes(soa.rdatas[0][-20:-16], "big") if soa is not None else None
+    serial = _find_serial(rrsets, apex)
     create = None if zone is not None else _new_zone_settings(rrsets, apex)
     is_signed = any(rrset.type == RRSIG and rrset.name == apex for rrset in rrsets)
-    answered = [rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and _service_at(state, rrset.name)]
+
+    answered = _find_answered(state, rrsets)
     checked = _find_checked_names(state, answered)
     is_left_alone = _unmanaged_filter(state, apex, checked, is_signed=is_signed)
+
     present = Zone(apex, 0) if zone is None else _with_own_records(state, zone)
     kept = [] if zone is None or is_signed else _kept_rrsets(state, zone, rrsets)
     differences = zone_differences(present, [*rrsets, *kept], is_left_alone, pause, is_signed=is_signed)
@@ -331,12 +331,9 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
-    left_out = [rrset for rrset in answered if rrset.name in state.services or rrset.name in checked]
-    shadowed = tuple(rrset for rrset in left_out if rrset.name not in checked)
-    findings = (*map(describe_shadowed, left_out[:FINDINGS_SHOWN_MAX]), *findings)
-    unchecked = [rrset for rrset in answered if rrset.name in state.aliases and rrset.name not in checked]
-    warnings = (Finding("warning", rrset.name, rrset.type, _LOSES_FAILOVER) for rrset in unchecked)
-    findings = (*map(str, islice(warnings, FINDINGS_SHOWN_MAX)), *findings)
+
+    shadowed, warnings = _review_answered(state, answered, checked)
+    findings = (*warnings, *findings)
     records = sum(len(rrset.rdatas) for rrset in rrsets)
     base_serial = None if zone is None else zone.serial
     return ImportPlan(
@@ -350,6 +347,35 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         state.signing.get(apex),
         shadowed,
     )
+
+
+def _find_serial(rrsets: tuple[RRset, ...], apex: Name) -> int | None:
+    for rrset in rrsets:
+        if rrset.type == SOA and rrset.name == apex:
+            # An SOA record ends with five 32-bit numbers, of which the serial is the first (RFC 1035 section 3.3.13).
+            return int.from_bytes(rrset.rdatas[0][-20:-16], "big")
+    return None
+
+
+def _find_answered(state: State, rrsets: tuple[RRset, ...]) -> list[RRset]:
+    """Return the RRsets of the file whose names a service answers, also through an ALIAS."""
+    return [rrset for rrset in rrsets if rrset.type in SERVICE_TYPES and _service_at(state, rrset.name)]
+
+
+def _review_answered(
+    state: State, answered: list[RRset], checked: set[Name]
+) -> tuple[tuple[RRset, ...], list[str]]:
+    """Return the RRsets that a service shadows, and the findings about those that are left out or end a failover."""
+    left_out = [rrset for rrset in answered if rrset.name in state.services or rrset.name in checked]
+    shadowed = tuple(rrset for rrset in left_out if rrset.name not in checked)
+    unchecked = [rrset for rrset in answered if rrset.name in state.aliases and rrset.name not in checked]
+
+    findings = [
+        str(Finding("warning", rrset.name, rrset.type, _LOSES_FAILOVER))
+        for rrset in unchecked[:FINDINGS_SHOWN_MAX]
+    ]
+    findings += map(describe_shadowed, left_out[:FINDINGS_SHOWN_MAX])
+    return shadowed, findings
 
 
 def _find_checked_names(state: State, rrsets: list[RRset]) -> set[Name]:

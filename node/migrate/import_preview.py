@@ -187,48 +187,72 @@ def _convert(
     contents, problems = _parse(zone, apex, before_generate)
     if zone.needs_soa and not (outline(zone.text).has_soa or any(iter_included_files(zone.text))):
         # Its lines are not listed as losses: it may be any file, also one with secrets.
-        preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))
+        preview.skipped.append(Skipped(name, _describe_missing_soa(zone)))
         return None
-    losses = list(zone.losses)
+
     servers = _nameservers_of(contents.rrsets if contents else (), apex)
     lines = [] if zone.place or zone.line_places else zone.text.split("\n")
-    for problem in problems:
-        place = _place_of(problem.place, zone, lines)
-        # Records outside the zone suggest a wrong guess. Addresses of name servers do not: many programs export them.
-        if problem.kind is ProblemKind.OUTSIDE and zone.is_name_guessed and problem.name not in servers:
-            losses.append(Loss(_OUTSIDE_GUESSED_ZONE, place, problem.describe()))
-        elif problem.kind is ProblemKind.UNQUOTED_TEXT and zone.needs_soa:
-            preview.add_note(
-                place, str(problem.kind)
-            )  # the file is from a server that reads it in the same way
-        elif problem.kind.is_loss:
-            losses.append(Loss(str(problem.kind), place, problem.describe()))
-        else:
-            preview.add_note(place, str(problem.kind))
+    losses = [*zone.losses, *_sort_out_problems(problems, zone, servers, lines, preview)]
     rrsets, further_losses = _check_rrsets(contents, apex, zone, lines) if contents else ([], [])
     losses += further_losses
     if losses:
         preview.losses.setdefault(name, []).extend(losses)
-    if contents is None:
-        preview.skipped.append(Skipped(name, "its errors are not limited to individual records"))
+
+    if reason := _why_skipped(zone, contents, rrsets):
+        preview.skipped.append(Skipped(name, reason))
         return None
-    if zone.needs_soa and not any(rrset.type == SOA for rrset in rrsets):
-        preview.skipped.append(Skipped(name, f"{zone.place or 'it'} has no SOA record"))
-        return None
-    if not rrsets and not zone.services:  # with --ns, it would replace all records of the zone
-        preview.skipped.append(Skipped(name, "it has no records"))
-        return None
+
     # Name servers that are not the provider's were put into its export on purpose.
     if zone.is_provider_export and not nameservers and (not servers or any(map(is_provider_server, servers))):
         preview.with_cluster_servers.add(name)
         notes: list[str] = []
     else:
         rrsets, notes = _adapt_apex(rrsets, apex, nameservers)
+
     if zone.is_name_guessed:
         notes.append(_GUESSED)
     for note in (*notes, *zone.notes):
         preview.add_note(name, note)
     return format_zone_file(rrsets, apex)
+
+
+def _sort_out_problems(
+    problems: Iterable[ZoneFileProblem],
+    zone: SourceZone,
+    servers: list[bytes],
+    lines: list[str],
+    preview: Preview,
+) -> list[Loss]:
+    """Return the problems that are losses, and add the others to the preview as notes."""
+    losses = []
+    for problem in problems:
+        place = _place_of(problem.place, zone, lines)
+        # Such a file is from a server that reads unquoted text in the same way.
+        is_read_alike = problem.kind is ProblemKind.UNQUOTED_TEXT and zone.needs_soa
+
+        # Records outside the zone suggest a wrong guess. Addresses of name servers do not: many programs export them.
+        if problem.kind is ProblemKind.OUTSIDE and zone.is_name_guessed and problem.name not in servers:
+            losses.append(Loss(_OUTSIDE_GUESSED_ZONE, place, problem.describe()))
+        elif problem.kind.is_loss and not is_read_alike:
+            losses.append(Loss(str(problem.kind), place, problem.describe()))
+        else:
+            preview.add_note(place, str(problem.kind))
+    return losses
+
+
+def _why_skipped(zone: SourceZone, contents: ZoneFileContents | None, rrsets: list[RRset]) -> str:
+    """Return why a zone with these valid RRsets is not imported; an empty text if it is."""
+    if contents is None:
+        return "its errors are not limited to individual records"
+    if zone.needs_soa and not any(rrset.type == SOA for rrset in rrsets):
+        return _describe_missing_soa(zone)
+    if not rrsets and not zone.services:  # with --ns, it would replace all records of the zone
+        return "it has no records"
+    return ""
+
+
+def _describe_missing_soa(zone: SourceZone) -> str:
+    return f"{zone.place or 'it'} has no SOA record"
 
 
 def _adapt_apex(rrsets: list[RRset], apex: Name, nameservers: tuple[str, ...]) -> tuple[list[RRset], list[str]]:

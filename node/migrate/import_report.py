@@ -43,15 +43,25 @@ COLUMNS: Sequence[Column[ImportReport]] = (
 
 def show_preview(session: Session, preview: Preview) -> None:
     """Print the changes of each zone, what is not imported, and totals."""
-    out, skipped = session.out, preview.skipped
+    out = session.out
     if not out.is_for_people:
         out.document(_document(preview))
         return
+
+    _show_changes(session, preview)
+    _show_remarks(session, preview)
+    _show_losses(session, preview)
+    out.line(_describe_totals(preview))
+
+
+def _show_changes(session: Session, preview: Preview) -> None:
+    out = session.out
     rows = [
         row for row in preview.rows if len(preview.rows) <= ZONES_SHOWN_MAX or change_of(row) != "unchanged"
     ]
     if rows:
         out.table(rows, COLUMNS)
+
     lines = []
     for row in preview.rows:
         lines += [f"{row.zone}: {line}" for line in (*(row.service_diff or ()), *row.diff)]
@@ -59,30 +69,40 @@ def show_preview(session: Session, preview: Preview) -> None:
         out.line(f"  {line}")
     if len(lines) > DIFF_SHOWN_MAX:
         out.line(f"  ... {len(lines) - DIFF_SHOWN_MAX} more: -o json")
+
     if session.settings.dry_run:
         show_answers(out, [answer for row in preview.rows for answer in row.answers or ()])
+
+
+def _show_remarks(session: Session, preview: Preview) -> None:
+    """Print the skipped zones, the notes, and the commands that the operator has to run."""
+    out = session.out
     by_reason: dict[str, list[str]] = {}
-    for zone in skipped:
+    for zone in preview.skipped:
         sign = "!" if zone.is_error else "-"
         by_reason.setdefault(f"{sign} skipped: {zone.reason}", []).append(zone.name)
     for text, names in sorted(by_reason.items()):
         out.line(f"{text}: {_listed(names)}")
+
     for text, subjects in preview.notes.items():
         out.line(f"# {text}: {_listed(subjects)}")
+
     if preview.commands:
         out.line(f"! {_LOAD_MAPS}" if preview.missing_maps else f"# {_RELOAD_MAPS}")
         for command in preview.commands:
             out.line(f"    {command}")
         out.line(f"# {_DATABASES}")
-    _show_losses(session, preview)
+
+
+def _describe_totals(preview: Preview) -> str:
     changes = [change_of(row) for row in preview.rows]
     counts = [f"{changes.count(what)} {what}" for what in ("new", "changed", "unchanged") if what in changes]
     records = sum(row.records for row in preview.rows)
     if preview.refused:
         counts.append(f"{len(preview.refused)} refused")
-    if skipped:
-        counts.append(f"{len(skipped)} skipped")
-    out.line(f"{pluralize(len(changes), 'zone')}: {', '.join(counts) or 'none'}; {grouped(records)} records")
+    if preview.skipped:
+        counts.append(f"{len(preview.skipped)} skipped")
+    return f"{pluralize(len(changes), 'zone')}: {', '.join(counts) or 'none'}; {grouped(records)} records"
 
 
 def _show_losses(session: Session, preview: Preview) -> None:

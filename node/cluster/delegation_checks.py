@@ -38,6 +38,7 @@ from node.dns_client import (
     exchange_udp,
     resolve_addresses,
 )
+from node.health.terms import is_ipv6
 from node.state.name_servers import (
     ADDRESSES_MAX,
     SERVERS_MAX,
@@ -314,13 +315,8 @@ class DelegationChecks:
         """Add the addresses of the name servers, and which of them are dead."""
         own = name_servers_at(state.zones[apex], apex)
         servers = {*own, *view.glue}
-        outside = [server for server in servers if view.glue and own_addresses(state, server) is None]
-        answers = zip(outside, await self._resolve(map(plain, outside)), strict=True)
-        hosts = node_addresses(state).values()
-        nodes = {host for host in hosts if not is_host_name(host)}
-        nodes.update(*filter(None, await self._resolve(filter(is_host_name, hosts))))
-        resolved = {server: addresses for server, addresses in answers if addresses is not None}
-        view = replace(view, resolved=resolved, nodes=frozenset(nodes))
+        view = await self._add_addresses(state, view, servers)
+
         is_in_use = not view.error and not view.glue.keys().isdisjoint(own)
         if not is_in_use:
             # The servers of another provider are not our problem, but our own should work before the registrar names them.
@@ -328,13 +324,44 @@ class DelegationChecks:
         by_server = {server: view.addresses(state, server) for server in servers}
         current = set(chain.from_iterable(filter(None, by_server.values())))
         published = current.union(*view.glue.values()) if is_in_use else current
+
         probed = [address for address in sorted(published) if _may_probe(address, egress)][:PROBES_MAX]
         results = await asyncio.gather(*(self._probe(address, apex) for address in probed))
+        dead = self._find_dead(zip(probed, results, strict=True), current, view.nodes, is_in_use=is_in_use)
+
+        faulty = tuple(
+            server
+            for server, addresses in by_server.items()
+            if addresses == [] or not dead.keys().isdisjoint(chain(addresses or (), view.glue.get(server, ())))
+        )
+        return replace(view, dead=dead, faulty=faulty)
+
+    async def _add_addresses(self, state: State, view: ParentView, servers: Iterable[Name]) -> ParentView:
+        """Add the addresses of the nodes, and of those servers whose names are not in our zones."""
+        outside = [server for server in servers if view.glue and own_addresses(state, server) is None]
+        answers = zip(outside, await self._resolve(map(plain, outside)), strict=True)
+
+        hosts = node_addresses(state).values()
+        nodes = {host for host in hosts if not is_host_name(host)}
+        nodes.update(*filter(None, await self._resolve(filter(is_host_name, hosts))))
+
+        resolved = {server: addresses for server, addresses in answers if addresses is not None}
+        return replace(view, resolved=resolved, nodes=frozenset(nodes))
+
+    def _find_dead(
+        self,
+        results: Iterable[tuple[str, ProbeResult]],
+        current: set[str],
+        nodes: frozenset[str],
+        *,
+        is_in_use: bool,
+    ) -> dict[str, ProbeResult]:
+        """Return the addresses that count as dead, and remember those that have answered."""
         dead: dict[str, ProbeResult] = {}
-        for address, result in zip(probed, results, strict=True):
+        for address, result in results:
             # Silence may be the fault of this machine: many cannot reach their own public address through NAT, or
             # have a broken route for IPv6. And the status knows by itself whether a node runs.
-            is_doubtful = address in current and (":" in address or _is_behind_nat(address))
+            is_doubtful = address in current and (is_ipv6(address) or _is_behind_nat(address))
             counts_silence = (
                 is_in_use and address not in nodes and (not is_doubtful or address in self._has_answered)
             )
@@ -342,12 +369,7 @@ class DelegationChecks:
                 self._has_answered.add(address)
             elif result == "refuses" or (result == "silent" and counts_silence):
                 dead[address] = result
-        faulty = tuple(
-            server
-            for server, addresses in by_server.items()
-            if addresses == [] or not dead.keys().isdisjoint(chain(addresses or (), view.glue.get(server, ())))
-        )
-        return replace(view, dead=dead, faulty=faulty)
+        return dead
 
 
 async def _find_parents(apex: Name) -> list[str]:

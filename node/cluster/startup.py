@@ -34,14 +34,8 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
     if replica.halt is not None:
         return replica.halt.reason
     if replica.leader is None or not replica.has_quorum:
-        if replica.survey.empty_voters:
-            return describe_empty_majority(replica)
-        if replica.survey.has_data_vanished:
-            return (
-                "no node has data now, but one had it since this node started. Mount the data directories and "
-                "restart their nodes. Only for a restore or a new cluster, restart the nodes that show this message"
-            )
-        return _describe_bootstrap_wait(replica) if replica.survey.awaited else _majority_problem(replica)
+        return _describe_leader_wait(replica)
+
     if replica.stuck_s:
         return f"no progress in catching up with the leader {replica.leader}; check the logs of both"
     received, total = replica.snapshot_bytes
@@ -49,27 +43,49 @@ def waits_for(state: State, replica: RaftStatus, own: NodeTags) -> str:
         return f"received {100 * received // total}% of the leader's snapshot"
     if state.seeded:
         return f"applied {replica.applied_index} of {replica.commit_index} log entries"
+
+    # The cluster has a leader, but no data yet.
+    if reason := _describe_restore_wait(state, replica, own):
+        return reason
+    missing = [peer.name for peer in replica.voting_peers if not peer.connected]
+    if missing:
+        return f"the leader {replica.leader} is waiting a few seconds for {', '.join(missing)}"
+    return f"the leader {replica.leader} has not created the cluster yet; check its log if this takes long"
+
+
+def _describe_leader_wait(replica: RaftStatus) -> str:
+    if replica.survey.empty_voters:
+        return describe_empty_majority(replica)
+    if replica.survey.has_data_vanished:
+        return (
+            "no node has data now, but one had it since this node started. Mount the data directories and "
+            "restart their nodes. Only for a restore or a new cluster, restart the nodes that show this message"
+        )
+    return _describe_bootstrap_wait(replica) if replica.survey.awaited else _majority_problem(replica)
+
+
+def _describe_restore_wait(state: State, replica: RaftStatus, own: NodeTags) -> str:
+    """Return how far the restore of a backup is, or what holds it up; an empty text if neither applies."""
     others = {peer.name: decode(peer.tags) for peer in replica.voting_peers if peer.connected}
-    needed = max(own.restore_format, *(tags.restore_format for tags in others.values()), 0)
+    backup_format = max(own.restore_format, *(tags.restore_format for tags in others.values()), 0)
     if state.restoring is not None:
         progress = f"{pluralize(state.restoring.next, 'piece')} so far"
-        if needed:
+        if backup_format:
             return f"the backup {state.restoring.source} is being restored, {progress}"
         return (
             f"the restore of the backup {state.restoring.source} has stopped, {progress}: no connected node has the file; "
             "start the node that had it with qdns restore again"
         )
+
     deciding = others if replica.node in replica.replica_names else {replica.node: own} | others
-    too_old = [name for name, tags in deciding.items() if tags.reads_format < needed]
+    too_old = [name for name, tags in deciding.items() if tags.reads_format < backup_format]
     if too_old:
         return f"a backup cannot be restored before {', '.join(too_old)} runs the version that wrote it: upgrade it"
+
     for peer in replica.voting_peers:
         if not peer.connected and decode(peer.last_tags).restore_format:
             return f"{peer.name} was to restore a backup, and has stopped; start it with qdns restore again"
-    missing = [peer.name for peer in replica.voting_peers if not peer.connected]
-    if missing:
-        return f"the leader {replica.leader} is waiting a few seconds for {', '.join(missing)}"
-    return f"the leader {replica.leader} has not created the cluster yet; check its log if this takes long"
+    return ""
 
 
 def describe_empty_majority(status: RaftStatus) -> str:

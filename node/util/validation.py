@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, TypeVar, Union, get_args, get_origin
 
 import msgspec
 
@@ -257,33 +257,61 @@ def _dict(value_readers: Readers, value: dict[str, Any], path: Path, faults: Doc
     return {key: item for key, item in parsed.items() if item is not INVALID}
 
 
+class _MetaLimit(NamedTuple):
+    is_within: Callable[[Any, Any], Any]
+    limit: Any
+    words: str
+    shows_length: bool
+
+
+def _find_meta_limits(marks: tuple[Any, ...]) -> list[_MetaLimit]:
+    limits = []
+    for mark in marks:
+        if isinstance(mark, msgspec.Meta):
+            for name, (is_within, words) in _LIMITS.items():
+                limit = getattr(mark, name)
+                if limit is not None:
+                    limits.append(_MetaLimit(is_within, limit, words, shows_length=name == "max_length"))
+    return limits
+
+
 def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
     """Return a reader that also checks ``msgspec.Meta``, ``ValueLimits`` and what ``Parse`` and ``Require`` say."""
-    limits = []
-    for meta in (mark for mark in marks if isinstance(mark, msgspec.Meta)):
-        for name, (is_within, words) in _LIMITS.items():
-            limit = getattr(meta, name)
-            if limit is not None:
-                limits.append((is_within, limit, words, name == "max_length"))
+    limits = _find_meta_limits(marks)
     steps = [mark for mark in marks if isinstance(mark, Parse | Require)]
     stored_limits = next((mark for mark in marks if isinstance(mark, ValueLimits) and mark.has_limits), None)
     write = next((mark.write for mark in marks if isinstance(mark, Text)), str)
     if not limits and not steps and stored_limits is None:
         return reader
 
+    return _checking_reader(reader, limits, steps, stored_limits, write)
+
+
+def _checking_reader(
+    reader: Reader,
+    limits: list[_MetaLimit],
+    steps: list[Parse | Require],
+    stored_limits: ValueLimits | None,
+    write: Callable[[Any], Any],
+) -> Reader:
+    """Return a reader that checks ``limits`` on the value as written, and ``stored_limits`` after the ``steps``."""
+
     def read_marked(value: Any, path: Path, faults: DocumentErrors) -> Any:
         # A list that is too long is refused before its items cost time.
         if stored_limits is not None and isinstance(value, list) and (problem := stored_limits.problem(value)):
             faults.append(DocumentError(path, problem))
             return INVALID
+
         parsed = reader(value, path, faults)
         if parsed is INVALID:
             return INVALID
+
         for is_within, limit, words, shows_length in limits:
             if not is_within(value, limit):
                 length = f", not {len(value)}" if shows_length else ""
                 faults.append(DocumentError(path, f"must {words} {limit}{length}"))
                 return INVALID
+
         try:
             for step in steps:
                 if isinstance(step, Parse):
@@ -293,6 +321,7 @@ def _marked(reader: Reader, marks: tuple[Any, ...]) -> Reader:
         except ValueError as error:
             faults.append(DocumentError(path, str(error)))
             return INVALID
+
         if (
             stored_limits is not None
             and not isinstance(value, list)

@@ -27,7 +27,7 @@ from node.state.changes.own_write import services_after_write
 from node.state.endpoints import counted_states, effective_overrides, iter_endpoints, unhealthy_keys
 from node.state.model.command import BatchCommand, Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
-from node.state.state import Accepted, ServiceState, State
+from node.state.state import Accepted, EndpointState, ServiceState, State
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.util.validation import Require
@@ -316,45 +316,64 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     """Publish only some endpoints of a service."""
     body = read_model(FailoverBody, request)
     stored = find_service(context.state(), request.values["fqdn"])
-    service, rows = (
-        stored.service,
-        {key: health for key, health in stored.endpoints if health.presence != "gone"},
-    )
-    chosen = {key for key in _matching_keys(stored, body.to) if key in rows}
-    if not chosen:
-        listing = ", ".join(f"{endpoint.key} {endpoint.name}".strip() for endpoint in service.endpoints)
-        detail = f"{plain(service.fqdn)} has no endpoint {body.to}; it has {listing or 'none'}"
-        raise Problem("not_found", detail, "qdns service show NAME")
-    # A drained server may be switched off, so its drain ends only if the failover has no other target.
+    service = stored.service
+    rows = {key: health for key, health in stored.endpoints if health.presence != "gone"}
     drained = {key for key, override in effective_overrides(stored).items() if override.kind == "drain"}
-    chosen = chosen - drained or chosen
-    # Of a host name with a chosen address, the other addresses are forced down. A chosen host name gets back those that
-    # an earlier failover has forced down.
-    partly_chosen = {rows[key].host for key in chosen} - chosen - {""}
-    for key, override in stored.overrides:
-        if key in partly_chosen and override.kind == "drain":  # ending it would bring back all its addresses
-            detail = f"{body.to} is an address of {key}, which is drained as a whole"
-            raise Problem("conflict", detail, f"qdns endpoint undrain {plain(service.fqdn)}/{key}")
-    forced_down = (key for key, override in stored.overrides if override.kind == "down" and key in rows)
-    chosen |= {key for key in forced_down if rows[key].host in chosen} | partly_chosen
+
+    # A drained server may be switched off, so its drain ends only if the failover has no other target.
+    matching = _find_failover_targets(stored, rows, body.to)
+    chosen, unchosen = _split_for_failover(stored, rows, matching - drained or matching, body.to)
     chosen_keys = tuple(EndpointKey(service.fqdn, key) for key in rows if key in chosen)
-    unchosen = [
-        key
-        for key, health in rows.items()
-        if key not in chosen and (not health.host or health.host in partly_chosen)
-    ]
+
     # "Forced down" must not replace a drain: the end of the failover would bring the server back.
     others = tuple(EndpointKey(service.fqdn, key) for key in unchosen if key not in drained)
     if still_drained := [key for key in unchosen if key in drained]:
         request.warnings.append(
             f"still drained: {format_some(still_drained)}; when a drain ends, the failover does not keep its endpoint out of DNS"
         )
+
     if not others:
         return _overrides_proposal(context, ClearOverrides(chosen_keys), chosen_keys)
     until_ms = body.until_ms(context.cluster.now_ms())
     # The chosen endpoints are not forced up: they lose their overrides, and their health checks still decide.
     command = SetOverrides(others, "down", until_ms, cleared=chosen_keys)
     return _overrides_proposal(context, command, (*chosen_keys, *others))
+
+
+def _find_failover_targets(stored: ServiceState, rows: dict[str, EndpointState], pattern: str) -> set[str]:
+    """Return the keys of the rows that match. Raises ``Problem`` if there are none."""
+    if matching := {key for key in _matching_keys(stored, pattern) if key in rows}:
+        return matching
+
+    service = stored.service
+    listing = ", ".join(f"{endpoint.key} {endpoint.name}".strip() for endpoint in service.endpoints)
+    detail = f"{plain(service.fqdn)} has no endpoint {pattern}; it has {listing or 'none'}"
+    raise Problem("not_found", detail, "qdns service show NAME")
+
+
+def _split_for_failover(
+    stored: ServiceState, rows: dict[str, EndpointState], targets: set[str], pattern: str
+) -> tuple[set[str], list[str]]:
+    """Return the keys that lose their overrides, and those that are to leave DNS.
+
+    Of a host name with a chosen address, the other addresses are forced down. A chosen host name gets back those that
+    an earlier failover has forced down.
+    """
+    partly_chosen = {rows[key].host for key in targets} - targets - {""}
+    chosen = targets | partly_chosen
+    for key, override in stored.overrides:
+        if override.kind == "drain" and key in partly_chosen:  # ending it would bring back all its addresses
+            detail = f"{pattern} is an address of {key}, which is drained as a whole"
+            raise Problem("conflict", detail, f"qdns endpoint undrain {plain(stored.service.fqdn)}/{key}")
+        if override.kind == "down" and key in rows and rows[key].host in targets:
+            chosen.add(key)
+
+    unchosen = [
+        key
+        for key, health in rows.items()
+        if key not in chosen and (not health.host or health.host in partly_chosen)
+    ]
+    return chosen, unchosen
 
 
 @Route(

@@ -170,28 +170,20 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset 
         return DeleteRRset(name, type_)
     if present is None and not _USUAL_NAME.fullmatch(to_text(name)):  # such as a blank, which is a typo
         raise Problem("invalid", f"Name '{to_text(name)}' contains unsupported characters")
+
     if present is not None and present.is_marked_deleted:
         if change_type == "PRUNE":
             return DeleteRRset(name, type_)
         present = None
         change_type = "REPLACE" if change_type == "EXTEND" else change_type
     if change_type == "REPLACE" and not rrset_change.records:
-        # Without the key ``records``, only the comments change. An empty list deletes the RRset.
-        if rrset_change.records is None and rrset_change.comments is None:
-            raise Problem("invalid", f"No change for RRset {_title(rrset_change)}", "send records or comments")
-        if rrset_change.records is None and present is not None:
-            return PutRRset(_with_comments(present, rrset_change, present))
-        if any(comment.content for comment in rrset_change.comments or ()):
-            is_own_key = type_ in KEY_TYPES and name == zone and zone in state.signing
-            hint = "the zone's own keys are cryptokeys, which take no comments" if is_own_key else ""
-            raise Problem(
-                "invalid", f"{_title(rrset_change)}: an RRset without records cannot have comments", hint
-            )
-        return DeleteRRset(name, type_)
+        return _replace_without_records(state, zone, (name, type_), rrset_change, present)
+
     ttl = rrset_change.ttl
     if ttl is None:
         ttl = default_ttl(state, zone) if present is None else present.ttl
     rrset = _with_contents(RRset(name, type_, ttl, ()), rrset_change, where)
+
     if change_type == "REPLACE":
         return PutRRset(_with_comments(rrset, rrset_change, present))
     if rrset_change.comments:
@@ -199,6 +191,23 @@ def _change(state: State, zone: Name, rrset_change: RRsetChange, present: RRset 
     if change_type == "EXTEND":
         return AddRdatas(replace(rrset, comments=_shared_comment(present)))
     return RemoveRdatas(RRset(name, type_, ttl, rrset.rdatas + rrset.disabled_rdatas))
+
+
+def _replace_without_records(
+    state: State, zone: Name, key: tuple[Name, int], rrset_change: RRsetChange, present: RRset | None
+) -> Change:
+    """Change only the comments if the key ``records`` is missing, and delete the RRset if it is an empty list."""
+    if rrset_change.records is None and rrset_change.comments is None:
+        raise Problem("invalid", f"No change for RRset {_title(rrset_change)}", "send records or comments")
+    if rrset_change.records is None and present is not None:
+        return PutRRset(_with_comments(present, rrset_change, present))
+
+    name, type_ = key
+    if any(comment.content for comment in rrset_change.comments or ()):
+        is_own_key = type_ in KEY_TYPES and name == zone and zone in state.signing
+        hint = "the zone's own keys are cryptokeys, which take no comments" if is_own_key else ""
+        raise Problem("invalid", f"{_title(rrset_change)}: an RRset without records cannot have comments", hint)
+    return DeleteRRset(name, type_)
 
 
 def _with_contents(rrset: RRset, rrset_change: RRsetChange, where: str) -> RRset:

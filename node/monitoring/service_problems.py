@@ -79,20 +79,32 @@ def find_service_problems(
         yield _maintenance_note(row, maintenance)
     for endpoint_row in row.endpoints:
         yield from _endpoint_notes(fqdn, endpoint_row, is_manual=stored.service.failback.kind == "manual")
+
     for text in _iter_idle_settings(state, stored.service):
         yield problem_row("setting_without_effect", "warning", f"{fqdn}: {text}", "qdns service edit", fqdn)
     if warnings := find_certificate_warnings(stored):
         texts = [f"{address}: {warning}" for address, warning in warnings.items()]
         text = f"{fqdn}: renew the certificate, or the check will fail ({format_some(texts)})"
         yield problem_row("endpoint_certificate_ends", "warning", text, "qdns service show", fqdn)
+
     if stored.is_in_maintenance:
         if dead := dead_published(stored):
             text = f"{fqdn}: maintenance keeps endpoints in DNS that are down: {format_some(dead)}"
             yield problem_row("down_in_maintenance", "critical", text, "qdns service show", fqdn)
         return  # other failures are expected during maintenance
+
+    yield from _health_problems(state, row, stored, now_ms)
+
+
+def _health_problems(
+    state: State, row: ServiceSummary, stored: ServiceState, now_ms: int
+) -> Iterator[StatusProblem]:
+    """Yield the problems with the verdicts of a service that is not in maintenance."""
+    fqdn = row.fqdn
     judged = [endpoint for endpoint in row.counted_endpoints if endpoint.override is None]
     down = [endpoint for endpoint in judged if endpoint.verdict == "down"]
     since_at = max((endpoint.since_at for endpoint in down if endpoint.since_at), default=None)
+
     if stored.is_down:
         # Endpoints that an operator has withdrawn may be up.
         which = "every endpoint" if len(judged) == len(row.counted_endpoints) else "every endpoint in use"
@@ -102,27 +114,37 @@ def find_service_problems(
         text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; fail-open keeps {format_some(dead_published(stored))} in DNS"
         yield problem_row("fail_open", "critical", text, "qdns service show", fqdn, since_at=since_at)
     else:
-        for endpoint in _without_addresses_of_dead_hosts(row, down):
-            against = sum(not vote.up for vote in endpoint.votes)
-            voters = len(endpoint.probe_from) or len(state.members)
-            why = f"{against} of {voters} nodes voted down" if against else "it is down"
-            host = stored.hosts.get(endpoint.address)
-            if host is not None and host.is_gone:
-                continue  # host_unresolved says so, with the cause
-            if host is not None and host.is_down:
-                why = "all endpoints of that service are down"
-            elif host is not None and not host.addresses:
-                why = "it has no address"
-            elif row.addresses_of(endpoint) and not endpoint.voted_on:
-                why = "all its addresses are down"
-            text = f"{fqdn} {endpoint.label} is withdrawn: {why}"
-            if stored.replaced:
-                text = f"{fqdn} {endpoint.label} is down: {why}; {describe_replacement(stored)}"
-            yield problem_row(
-                "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
-            )
+        yield from _endpoint_problems(state, row, stored, down)
+
     yield from _frozen_problems(state, stored, fqdn)
     yield from _undecided_problems(state, stored, fqdn, judged, now_ms)
+
+
+def _endpoint_problems(
+    state: State, row: ServiceSummary, stored: ServiceState, down: list[EndpointRow]
+) -> Iterator[StatusProblem]:
+    """Yield a warning with the reason for each endpoint that is down."""
+    fqdn = row.fqdn
+    for endpoint in _without_addresses_of_dead_hosts(row, down):
+        against = sum(not vote.up for vote in endpoint.votes)
+        voters = len(endpoint.probe_from) or len(state.members)
+        why = f"{against} of {voters} nodes voted down" if against else "it is down"
+        host = stored.hosts.get(endpoint.address)
+        if host is not None and host.is_gone:
+            continue  # host_unresolved says so, with the cause
+        if host is not None and host.is_down:
+            why = "all endpoints of that service are down"
+        elif host is not None and not host.addresses:
+            why = "it has no address"
+        elif row.addresses_of(endpoint) and not endpoint.voted_on:
+            why = "all its addresses are down"
+
+        text = f"{fqdn} {endpoint.label} is withdrawn: {why}"
+        if stored.replaced:
+            text = f"{fqdn} {endpoint.label} is down: {why}; {describe_replacement(stored)}"
+        yield problem_row(
+            "endpoint_down", "warning", text, "qdns service show", fqdn, since_at=endpoint.since_at
+        )
 
 
 def _undecided_problems(

@@ -252,6 +252,7 @@ class StateComparison:
             by_digest[comparison.digests[name]].append(name)
         sides = tuple(map(tuple, by_digest.values()))
         largest = max(sides, key=len, default=())
+
         # Nodes that cannot compute a digest may be damaged in different ways: nobody may take their state.
         has_majority = 2 * len(largest) > len(voters) and comparison.digests[largest[0]] != _NO_DIGEST
         if has_majority:
@@ -259,14 +260,17 @@ class StateComparison:
         has_own = self._name in comparison.digests
         if has_majority and len(largest) == len(voters) and comparison.digests.get(self._name) in by_digest:
             self._compaction.note_unanimous(comparison.index)
+
         is_complete = has_majority or self._witnesses() <= comparison.digests.keys()
         if not has_own or not (is_complete or now_s() >= comparison.wait_until_s):
             return
+
         comparison.is_concluded = True
         # An older comparison that ends late must not replace the result of a newer one.
         if number < self._concluded:
             return
         self._concluded = number
+
         # A voter that a majority has found wrong casts no doubt on the others.
         credible = tuple(side for side in sides if not self._differing.keys() >= set(side))
         if has_majority:
@@ -275,6 +279,7 @@ class StateComparison:
             self._note_sides(credible, comparison.index)
         elif not self._is_opponent_silent(comparison):
             self._sides = ()
+
         if not self.is_disputed:
             # A late or repeated digest, such as a replica's, must not make an old comparison recent.
             self._undisputed_index, self._undisputed_s = comparison.index, min(now_s(), comparison.wait_until_s)

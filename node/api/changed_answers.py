@@ -72,6 +72,7 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
     publisher = find_publisher(state, name)
     answers: _Answers = {}
     sources = [name]
+
     if publisher is not None and publisher.zone == zone:
         answers |= _published_answers(publisher)
         answering = answering_publisher(state, publisher)
@@ -127,6 +128,7 @@ def _site_answers(visible: State, state: State, service_state: ServiceState, ttl
     else:
         classes = visible.classes if isinstance(visible, ZoneView) else state.classes
         preferences = {f"class {name}": row.spec.sites for name, row in classes.items()}
+
     rule = make_rule(service_state, ())
     answers: _Answers = {}
     for clients, sites in preferences.items():

@@ -59,12 +59,15 @@ async def add_first_addresses(
     state, writable_zones = context.state().whole, whole_zones(identity.scopes)
     if identity.has_small_budget:
         _require_few_aliases(state, steps)
+
     changes = list(_iter_new_names(state, steps, writable_zones))
     if not changes:
         return command, []
+
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + DEADLINE_S
     lookups = await _look_up_all(context, changes, is_limited=identity.is_limited)
+
     # The zones of the same write will answer for their names, which no resolver knows yet.
     new_zones = {zone for step in steps for zone in step.own_zones() if zone not in state.zones}
     missing: list[MissingAddresses] = []
@@ -80,11 +83,13 @@ async def add_first_addresses(
         missing += failures
         if refusal := _find_refusal(state, change, results, failures, writable_zones):
             refusals.append(refusal)
+
     if identity.is_limited and (missing or refusals):
         # An internal name is answered sooner than one that does not exist. The client must not see that.
         await asyncio.sleep(deadline_s - loop.time())
     if refusals:
         raise refusals[0]
+
     for position, results in first.items():
         addresses = tuple((name, result.addresses) for name, result in results.items())
         ttls = tuple((name, result.ttl) for name, result in results.items() if result.ttl is not None)

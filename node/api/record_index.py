@@ -296,9 +296,11 @@ def _matching_lines(block: _Block, spellings: list[tuple[str, str]], type_: int 
     for word, short_name in spellings:
         if word not in block.text and not (short_name and short_name in block.text):
             return ()
+
     numbers: Sequence[int] = range(len(block.types))
     if type_ is not None and block.types.count(type_) < len(numbers):
         numbers = [number for number, line_type in enumerate(block.types) if line_type == type_]
+
     lines = block.text.split("\n") if spellings else []
     for word, short_name in spellings:
         if short_name:

@@ -55,8 +55,10 @@ def change_table(keyring: Keyring, sealed: SealedTable, changes: Mapping[str, An
         plaintext = keyring.decrypt(purpose(sealed.kind, sealed.name), sealed.sealed)
     except CannotDecrypt as error:
         raise Problem("conflict", f"this node cannot decrypt it: {error}", "create it again") from None
+
     present = msgspec.json.decode(plaintext)
     changed_keys = {key for key, value in changes.items() if value != present.get(key)}
+
     # A client cannot read the secrets. So it must not be able to send them elsewhere, or make a secret URL a visible one.
     for key in sorted(changed_keys & {"name", "type"}):
         raise invalid_body([(f"/{key}", "cannot be changed")])
@@ -66,6 +68,7 @@ def change_table(keyring: Keyring, sealed: SealedTable, changes: Mapping[str, An
         )
     if sealed.kind == "receiver" and "secret" in present and "secret" not in changes and "url" in changes:
         raise invalid_body([("/secret", "enter the signing secret again when you set the URL")])
+
     # A secret always counts as a change, or a dry run would tell whether a guess is right.
     has_secret = any(
         changes.get(key) is not None for key in SECRET_KEYS[TsigTable if sealed.kind == "tsig" else NotifyTable]

@@ -119,6 +119,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
     services = set(map(to_text, named_services(command)))
     if not services:
         return
+
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
     yield from _iter_definition_warnings(state, steps)
     for step in steps:
@@ -129,6 +130,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
             for stored in filter(None, map(state.services.get, dict.fromkeys(step.own_services()))):
                 texts = describe_families(stored, stored.published)
                 yield from (f"{plain(stored.service.fqdn)}: {text}" for text in texts)
+
     unchecked, drained = [], []
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         service = event.data.get("service", "")
@@ -141,6 +143,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
             yield f"{service.removesuffix('.')}: {event_text(event)}; remove dead ones with qdns record delete"
         elif event.kind == "endpoint.drained" and "site" in event.data:
             drained.append(f"{service.removesuffix('.')}/{event.data['endpoint']}")
+
     if unchecked:
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: {PUBLISHED_UNCHECKED}"
     if drained:
@@ -223,10 +226,12 @@ def iter_wildcard_warnings(
     written = {zone_and_name for step in steps for zone_and_name in _iter_publishers_and_wildcards(state, step)}
     if not written:
         return
+
     fqdns = {name for _, name in written}
     if zones := {zone for zone, name in written if name.startswith(_WILDCARD_LABEL)}:
         fqdns.update(fqdn for fqdn, publisher in iter_publishers(state) if publisher.zone in zones)
     publishers = [*filter(None, (find_publisher(state, fqdn) for fqdn in sorted(fqdns)))]
+
     for publisher in publishers:
         is_redefined = publisher.index >= index  # a drain does not change what can happen
         if is_redefined and can_lose_family(publisher):
@@ -234,6 +239,7 @@ def iter_wildcard_warnings(
             if warning:
                 yield warning
                 break  # one is enough, as the remedy is for the whole zone
+
     for publisher, wildcard in iter_fallthroughs(state, publishers):
         zone, fqdn = publisher.zone, publisher.definition.fqdn
         is_affected = (zone, fqdn) in written or (zone, wildcard) in written

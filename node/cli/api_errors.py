@@ -56,16 +56,19 @@ def send_until_known(
     doubt: Failure | None = None
     refusal: Failure | None = None
     tries = position = 0
+
     while tries < TRIES_MAX:
         # One round through the nodes is enough, unless an attempt may have been applied. Then it is worth asking
         # them again, as one of them may have a leader by now and know the result.
         requests_max = len(urls) if doubt is None else 2 * len(urls) + 1
         if position >= requests_max:
             break
+
         if position >= len(urls):
             pause(PAUSE_S)
         url = urls[position % len(urls)]
         position += 1
+
         try:
             return send(url)
         except RetryLater as reason:
@@ -80,6 +83,7 @@ def send_until_known(
                 refusal = refusal or failure
             elif doubt is None or failure.code in _SETTLED:
                 raise
+
     # Doubt goes first: "no quorum" from a later attempt does not mean that the earlier one failed.
     raise doubt or refusal or unreachable(passed)
 

@@ -322,6 +322,7 @@ def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | 
     """Read lines that begin with ``NETWORK`` or ``FIRST,LAST``. A heading may say which column has the value."""
     ranges: list[Range] = []
     columns, location_column, is_database = _Columns([], grouping.by), None, False
+
     for line, cells in _iter_rows(path):
         if line == 1 and not re.search("[.:0-9]", cells[0]):
             heading = [cell.lower() for cell in cells]
@@ -334,6 +335,7 @@ def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | 
             elif is_database and not columns.positions and grouping.by == "region":
                 return []
             continue
+
         try:
             width, first, end, value = _read_row([*cells, "", "", ""], grouping.by, location_column)
             if locations is not None and location_column is not None:
@@ -346,6 +348,7 @@ def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | 
             raise ValueError(f"line {line}: {text}") from None
         except ValueError as error:
             raise ValueError(f"line {line}: {str(error)[:200]}") from None
+
         # A database has millions of networks, and none inside another one. Joining them early saves memory.
         if is_database and ranges and (ranges[-1][0], *ranges[-1][2:]) == (width, first, number):
             first = ranges.pop()[1]

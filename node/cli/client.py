@@ -517,11 +517,13 @@ class Client:
         """Send a request. Raises ``RetryLater``, or ``Failure`` for a write that may have arrived."""
         connect_s, read_s = self._timeout
         read_s = max(read_s, read_timeout_s, DOWNLOAD_TIMEOUT_S if stream else 0)
+
         if self._writes.allows_empty and (method in WRITE_METHODS or url.endswith("/undo")):
             params = {**(params or {}), "allow_empty": "true"}
         if method in WRITE_METHODS:
             params = {**(params or {}), **self._write_params}
             headers = {**(headers or {}), **_reason_header(self._writes.reason)}
+
         token, ca = self._token, self._ca
         if self._login is not None and any(url.startswith(f"{base}/") for base in self._login.urls):
             token, ca = self._login.token, self._login.ca
@@ -529,6 +531,7 @@ class Client:
             headers = {**(headers or {}), "Authorization": f"Bearer {token}"}
         # --ca has priority over the variables for all servers.
         ca = ca or self._environ.get("REQUESTS_CA_BUNDLE") or self._environ.get("SSL_CERT_FILE")
+
         try:
             return self._session.request(
                 method,

@@ -27,12 +27,14 @@ def show_first_results(session: Session, fqdn: str, *, must_pass: bool = False) 
     """
     if not session.out.is_for_people and not must_pass:
         return
+
     try:
         test = request_test(session, fqdn)
     except Failure as failure:
         if failure.code is not ExitCode.USAGE:  # a service without probes or endpoints has nothing to test
             session.warnings.append(f"the check was not tested: {failure.message}")
         return
+
     nodes_by_result: dict[str, list[str]] = {}
     for node in test.nodes:
         if node.error:
@@ -40,10 +42,12 @@ def show_first_results(session: Session, fqdn: str, *, must_pass: bool = False) 
         for probe in node.probes:
             result = f"{probe.label} {RESULTS.get(probe.result, probe.result)}: {probe.evidence}"
             nodes_by_result.setdefault(result, []).append(node.name)
+
     for result, nodes in sorted(nodes_by_result.items()):
         session.remark(f"  {result} ({', '.join(nodes)})")
     if nodes_by_result:
         session.warnings[:] = [text for text in session.warnings if not text.endswith(PUBLISHED_UNCHECKED)]
+
     results = {probe.result for node in test.nodes for probe in node.probes}
     if must_pass and "down" in results and "up" not in results:
         message = f"the change is saved, but the check fails on all endpoints of {fqdn}"

@@ -50,21 +50,25 @@ async def follow_nodes(
     checked_index = -1
     seen: dict[str, str] = {}
     periods = 0
+
     while True:
         await next_period(PERIOD_S)
         status, state = cluster.status(), cluster.state
         if status.has_quorum and state.index != checked_index:
             checked_index = state.index
             await mark_first_zone(cluster, has_tenant)
+
         if status.role != "leader" or not status.has_quorum or not status.ready:
             seen = {}
             continue
+
         # A new machine counts once it votes, as it has all zones then.
         running = {status.node, *(peer.name for peer in status.peers if peer.connected)}
         addresses = {node: address for node, address in node_addresses(state).items() if node in running}
         periods += 1
         if addresses == seen and periods < RESCAN_PERIODS:
             continue
+
         seen, periods = addresses, 0
         for server, command in await run_in_own_thread(follow_nodes, partial(plan_changes, state, addresses)):
             if not may_follow(state, command.zone, server, is_writable):

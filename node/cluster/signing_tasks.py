@@ -127,6 +127,7 @@ class SigningTasks:
         now_s, wall_s = self._monotonic_s(), self._wall_s()
         for zone in [zone for zone in self._zones if zone not in signing]:
             del self._zones[zone]
+
         due = []
         for zone, present in signing.items():
             progress = self._zones.get(zone)
@@ -139,10 +140,12 @@ class SigningTasks:
             ):
                 progress = self._zones[zone] = _Progress((present.index, present.next_s))
             progress.is_ahead, progress.is_late = is_ahead, is_late
+
             is_step_due = 0 < present.next_s <= wall_s
             if is_step_due and not progress.is_step_due and progress.work is None:
                 progress.sign_at_s = 0.0  # the wait was by the monotonic clock, which does not jump
             progress.is_step_due = is_step_due
+
             if time_of(progress) <= now_s:
                 due.append((zone, progress))
         return due
@@ -162,23 +165,27 @@ class SigningTasks:
         if zone not in state.signing:
             return False
         signing = state.signing[zone]
+
         # An urgent pass proposes one entry after the other. A routine renewal has days, so it pauses between
         # entries.
         is_urgent = progress.is_late or progress.is_ahead or signing.step in PASS_STEPS
         # If the old DS returns during "resign", names lack signatures of an algorithm that is published again.
         is_urgent = is_urgent or (signing.changes_algorithm and signing.step == "replace-ds")
+
         # The pass is taken out of ``progress``, and put back only after the command is accepted. So after a refusal or
         # an error a new pass starts, RETRY_S later.
         work = progress.work or signing_work(state, zone, self._wall_s())
         command, rest = progress.rest, None
         progress.work = progress.rest = None
         progress.sign_at_s = self._monotonic_s() + RETRY_S
+
         if command is None:
             command = await run_in_own_thread(self, partial(_next_command, work))
         if self._is_busy() and is_urgent:
             command, rest = _split(command, max(1, BUSY_NAMES_MAX // signing.name_weight))
         if command.names:  # other changes would queue behind parts that the answer table does not have yet
             await self._cluster.wait_answered(RETRY_S, None)
+
         if not self._is_leader():  # the next leader makes a pass of its own
             progress.sign_at_s = 0.0
             return False
@@ -186,6 +193,7 @@ class SigningTasks:
         command = msgspec.structs.replace(command, now_s=self._wall_s())
         if not await self._propose(command, zone):
             return False
+
         wait_s = 0.0
         if command.complete:
             wait_s = self._until_next_step(zone)
@@ -279,9 +287,11 @@ class SigningTasks:
         signing = self._cluster.state.signing.get(zone)
         if signing is None:
             return
+
         # A roll-over, the removal of DNSSEC and a zone without a DS all wait for the parent, so ask more often.
         is_waiting = signing.step in ("replace-ds", "withdraw-ds") or not signing.ds_tags
         progress.ds_at_s = self._monotonic_s() + (DS_INTERVAL_S if is_waiting else HOUR_S)
+
         ds = _own_parent_ds(self._cluster.state, zone)
         if ds is None:
             settings = self._configured.get(zone, ZoneDnssecTable())
@@ -295,6 +305,7 @@ class SigningTasks:
             if signing is None or signing.index != asked_in or not self._is_leader():
                 progress.ds_at_s = 0.0
                 return
+
         # Applying an entry cannot query the parent. So the leader puts what it saw into the log: the tags of
         # our keys that have a DS there. In a roll-over they change from the old key's to the new key's.
         tags = tuple(sorted({key.tag for key in signing.ksks if _is_named(zone, key, ds.rdatas)}))
@@ -303,6 +314,7 @@ class SigningTasks:
         has_old_algorithm = any(rdata[2] == signing.keys[0].algorithm for rdata in ds.rdatas)
         if signing.changes_algorithm and has_old_algorithm and signing.ksks[0].tag not in tags:
             return  # a DS of another key of that algorithm also keeps the algorithm from going
+
         now_s = self._wall_s()
         is_first = signing.ds_s <= signing.since_s  # the step may wait for this
         if is_first or tags != signing.ds_tags or abs(now_s - signing.ds_s) >= DAY_S:

@@ -145,6 +145,7 @@ def choose(
         return _named(nodes, in_file, "local_node"), "file"
     if len(nodes) == 1:
         return nodes[0], "only"
+
     matches = [node for node in nodes if _has_name_of_machine(node)]  # first, as it needs no resolver
     named = [node for node in nodes if is_host_name(host_of(node.raft))]
     matches = matches or [node for node in nodes if node not in named and is_own(host_of(node.raft))]
@@ -154,8 +155,10 @@ def choose(
         if len(owners) == 1:
             return owners[0], "data"
         matches = [node for node in named if is_own(host_of(node.raft))]
+
     if len(matches) == 1:
         return matches[0], "address"
+
     candidates = ", ".join(f"{node.name} ({node.raft})" for node in matches or nodes)
     count = f"{len(matches)} nodes have" if matches else "no node has"
     name = (matches or nodes)[0].name
@@ -264,11 +267,13 @@ def _check_api(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
         draft.error(
             ("api", "acme"), "set either acme or public_tls: a node has one public certificate", code="https"
         )
+
     remote = next(
         (number for number, node in enumerate(nodes) if not is_loopback(host_of(node.api_listen))), None
     )
     if remote is None or not draft.is_whole("api"):
         return
+
     node = nodes[remote]
     if not api.tokens:
         paths = [(*path, "api" if table.api else "raft") for path, table in draft.tables("nodes")]

@@ -71,6 +71,7 @@ class _Dump:
     def _key(self, field: Field, value: Any, path: KeyPath) -> Iterator[Origin]:
         inner = field.nested
         variable = _LOG_VARIABLES.get(path, "")
+
         if variable and self.environ.get(variable):
             yield Origin(path_text(path), toml_value(self.environ[variable]), "environment", variable)
         elif inner is not None and isinstance(value, dict):

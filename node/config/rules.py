@@ -82,8 +82,10 @@ def check_dns(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
             check_key(draft, ("dns", key, number), entry.key)
     for number, (_, key_name) in enumerate((draft.root.settings or ClusterSettings()).secondaries):
         check_key(draft, ("settings", "also_notify", number), key_name)
+
     _check_grants(draft)
     _check_dnstap(draft)
+
     if dns.tls_listen and dns.tls is None and draft.is_whole("dns", "tls"):
         draft.error(
             ("dns", "tls_listen"),
@@ -102,6 +104,7 @@ def check_dns(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
             code="unused",
             suggestion='add to [dns]: tls_listen = ["0.0.0.0:853"]',
         )
+
     for number, server in enumerate(dns.forward):
         own = next((node for node in nodes if answers_at(node, server)), None)
         if own is not None or is_any(host_of(server)):

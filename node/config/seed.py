@@ -219,17 +219,20 @@ def _settings(
         if soa is not None and getattr(table, key) is not None:
             message = f"the records contain an SOA record; remove {key}"
             draft.error((*path, key), message, code="conflict")
+
     servers = tuple(table.nameservers or ())
     if ns is not None and servers and set(servers) != set(nameservers_of(ns)):
         message = "the NS records at the top of the zone name other servers"
         draft.error((*path, "nameservers"), message, code="conflict")
     if not servers:
         servers = default_servers if ns is None else nameservers_of(ns)
+
     zone = to_text(table.name)
     if not servers:
         suggestion = f'add: nameservers = ["ns1.{zone[:-1]}"]'
         draft.error(path, f"the zone {zone} has no name servers", code="missing-key", suggestion=suggestion)
         return None
+
     if soa is not None:
         return settings_of(soa, servers)
     return ZoneSettings(

@@ -21,6 +21,7 @@ def build_services(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Serv
     zones = {zone.name for zone in draft.root.zones}
     for target in draft.root.push:
         zones.update(target.zones)
+
     built = []
     for path, table in draft.tables("services"):
         zone = table.zone or next((name for name in iter_ancestors(table.fqdn) if name in zones), None)
@@ -33,6 +34,7 @@ def build_services(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Serv
         elif table.zone and table.zone not in zones and draft.is_complete:
             message = f"the zone {to_text(table.zone)} is neither in [[zones]] nor in a [[push]]"
             draft.warning((*path, "zone"), f"{message}: the service is not published", code="unused")
+
         # Without a zone, the service stands in for it, so that one mistake gives one error.
         service = msgspec.structs.replace(table, zone=zone or table.fqdn)
         service = with_default_priorities(service, draft.data["services"][path[-1]])
@@ -40,6 +42,7 @@ def build_services(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Serv
         _check_credentials(draft, service, path)
         _check_combinations(draft, service, path, nodes)
         built.append((service, path))
+
     voters = sum(node.role == "voter" for node in nodes) or 1
     rate = sum(len(service.endpoints) * 1000 / service.interval_ms for service, _ in built) / voters
     if rate > PROBES_PER_SECOND_MAX:

@@ -117,6 +117,7 @@ class ProblemMonitor:
             logger.exception("problem_check.failed")
             rows, is_complete = [self._failure_row()], False
         context.findings.counts = Counter((row.code, row.severity) for row in rows)
+
         reported_here = {(row.code, row.subject) for row in rows}
         relayed = [
             row
@@ -131,6 +132,7 @@ class ProblemMonitor:
         self._tracker.update(problems, is_complete=is_complete, now_ms=context.cluster.now_ms())
         if context.state().seeded:  # the first node of a new cluster may wait long for the second
             self.alarms.update(self._view(answers, is_replica=is_replica))
+
         own_problems = [row for row in rows if is_replica and row.subject == context.node]
         await self._ask_replicas()
         shared = [*own_problems, *chain.from_iterable(self._of_replicas.values())]
@@ -169,12 +171,14 @@ class ProblemMonitor:
             connected = {
                 name for name in connected if self._of_replicas.get(name) and self.alarms.is_raised(name)
             }
+
         # The dictionary is a queue: new replicas go to its front, and one that was asked goes to its end.
         kept = {name: rows for name, rows in self._of_replicas.items() if name in connected}
         self._of_replicas = {name: [] for name in sorted(connected) if name not in kept} | kept
         names = list(self._of_replicas)[:REPLICAS_PER_ROUND]
         if not names:
             return
+
         answers = await self._replicas.ask(PEER_PATH, names)
         for name in names:
             former = self._of_replicas.pop(name)

@@ -281,11 +281,13 @@ def _endpoints(
             }
             for node in ((endpoint.probe_from or voters) if endpoint.voted_on else ())
         ]
+
         latencies = [view["latency_ms"] for view in views if view["latency_ms"] is not None]
         agreeing = sum(vote.up == (endpoint.verdict == "up") for vote in endpoint.votes)
         follows_votes = (
             endpoint.voted_on and endpoint.reason != "unresolved" and endpoint.verdict != "undecided"
         )
+
         endpoints.append(
             {
                 "row": endpoint,

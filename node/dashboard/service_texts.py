@@ -38,12 +38,14 @@ def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> Endpoi
     _, badge, tone, _ = words_of(state)
     failures = [vote for vote in endpoint.votes if not vote.up]
     cause = Counter(vote.evidence for vote in failures).most_common(1)[0][0] if failures else ""
+
     if endpoint.override is not None:
         note = f"down: {cause}" if endpoint.verdict == "down" and cause else _PRESENCE_NOTES[endpoint.presence]
         if endpoint.inherits_override:
             return EndpointSummary(badge, tone, "with its host name", None, note)
         by_whom = describe_author(endpoint.override.author, "").lstrip()
         return EndpointSummary(badge, tone, by_whom, endpoint.override.since_at, note)
+
     if state == "unresolved":
         return EndpointSummary(badge, tone, "the name has no address", None, "")
     if not service.checked:
@@ -52,6 +54,7 @@ def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> Endpoi
         verdicts = [row.verdict for row in service.addresses_of(endpoint)]
         tone = "warn" if tone == "ok" and "down" in verdicts else tone
         return EndpointSummary(badge, tone, describe_addresses(verdicts) if verdicts else "", None, "")
+
     if endpoint.verdict == "down":
         note = "kept in DNS" if endpoint.published else ""
         return EndpointSummary(STATES["down"].badge, STATES["down"].tone, cause, endpoint.since_at, note)

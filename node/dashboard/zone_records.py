@@ -78,10 +78,12 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     listing = context.record_indexes.list_records(apex, context.state)
     if listing is None:
         raise Problem("not_found", f"there is no zone {plain(apex)}")
+
     state, zone, view = listing.state, listing.zone, _read_view(request)
     type_ = read_type(view["type"]) if "type" in view else None
     matches = listing.search(view.get("q", ""), type_)
     paging = read_page(view, matches.count)
+
     scopes = () if is_read_only(state, zone) else request.identity.scopes
     records = list(matches.records(paging.start, paging.size))
     rows = [_row(state, zone, record, scopes) for record in records]
@@ -89,10 +91,12 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     for row, record in zip(rows, records, strict=True):
         at_name = (finding for finding in findings if finding.name == record.rrset.name)
         row["findings"] = [finding for finding in at_name if finding.type in (0, record.rrset.type)]
+
     types = sorted(map(type_to_text, {*listing.type_counts, *([] if type_ is None else [type_])}))
     class_rrsets = sorted(
         (stored for stored in iter_class_rrsets(state) if stored.zone == apex), key=lambda stored: stored.key
     )
+
     return render_zone_page(
         "zone.html.j2", context, request, state, zone, tab="records", command=f"qdns record list {quote(plain(apex))}",
         findings=findings,

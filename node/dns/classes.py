@@ -130,22 +130,26 @@ class ClassView:
         zone = zone_for(zones, name, type_)
         if zone is None or enabled_rrset(zone.node(zone.name), SOA) is None:
             return classes
+
         asked_type = type_
         for _ in range(STEPS_MAX + 1):
             place = locate(zone, name, type_)
             if place.status is NameStatus.CUT:
                 break
+
             if place.status in (NameStatus.WILDCARD, NameStatus.MISSING):
                 # A class that has the next closer name, or a name below it, has another closest encloser.
                 next_closer = next(above for above in iter_ancestors(name) if parent(above) == place.encloser)
                 classes |= self.creating(zone, next_closer)
             if place.status is NameStatus.MISSING:
                 return classes | self.creating(zone, Name(b"\x01*" + place.encloser))
+
             is_dname = place.status is NameStatus.DNAME
             alias = enabled_rrset(place.node, DNAME if is_dname else CNAME)
             own = {} if is_dname else self.own_types(zone.name, place.owner)
             if alias or type_ == ANY or type_ in own or CNAME in own:
                 classes.update(*own.values())
+
             if alias is None or (not is_dname and (zone.name, place.owner) in self.services):
                 break
             kept_labels = name[: -len(place.owner)] if is_dname else b""
@@ -199,6 +203,7 @@ class _ClassNodes:
         own = {rrset.type: rrset for rrset in self._iter_class_rrsets(name)}
         choices: dict[int, Choice] = {}
         is_selected_alias = False
+
         rule = view.services.get((zone.name, name))
         # A signature covers a whole RRset, and only its signer can sign a part (RFC 4035 section 2.2).
         if rule is not None and (zone.name in view.keys or node.get(RRSIG) is None):
@@ -207,6 +212,7 @@ class _ClassNodes:
             self._apply_rule(rule, node, own, choices)
         if not is_varying and not own:
             return zone.node(name)
+
         rrsets = {rrset.type: rrset for rrset in node.rrsets} | own
         if own and RRSIG in rrsets and zone.name in view.keys:
             # An RRSIG starts with the type that it covers (RFC 4034 section 3.1).
@@ -214,6 +220,7 @@ class _ClassNodes:
             for rrset in own.values():
                 rdatas += self._sign(node, rrset)
             rrsets[RRSIG] = make_rrset(name, RRSIG, rrsets[RRSIG].ttl, rdatas)
+
         exists = int(node.is_visible or self._number in view.creating(zone, name))
         by_type = tuple(rrsets[type_] for type_ in sorted(rrsets))
         fields = by_type, node.children, node.index, exists
@@ -295,6 +302,7 @@ class ClassViews:
                     if class_state.spec.sites
                 },
             )
+
         aliases = self._aliases
         own_sites = self._own_sites
         if before.members is not state.members or before.learners is not state.learners:
@@ -302,19 +310,23 @@ class ClassViews:
             self._own_sites = tuple(member.site for member in members if member.name == self._node)
         if own_sites != self._own_sites:
             self._rules = {}
+
         has_new_rows = before.services is not state.services or before.aliases is not state.aliases
         if has_new_rows or own_sites != self._own_sites:
             services = self._find_rules(state)
             if services != view.services:
                 view = replace(view, services=services)
+
         if before.class_rrsets is not state.class_rrsets or (state.class_rrsets and aliases != self._aliases):
             rrsets = _with_aliases(state.class_rrsets, self._aliases)
             view = replace(view, rrsets=rrsets, below=_classes_below(state.classes, rrsets))
+
         if before.signing is not state.signing or view is not self._view:
             zones = {zone for zone, _ in (*view.below, *view.services)}
             keys = {zone: state.signing[zone].keys for zone in zones if zone in state.signing}
             if keys != view.keys:
                 view = replace(view, keys=keys)
+
         self._state, self._view = state, view
         return view
 

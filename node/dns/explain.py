@@ -60,19 +60,23 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
     home = zone_for(state.zones, name, type_)
     if home is not None and not is_served(state, home.name):
         return _explain_unserved(state, home.name, name, type_)
+
     zones = state.zones
     for apex, names in names_without_records(state).items():
         zones = zones.set(apex, with_served_rrsets(zones[apex], (), names))
     state = msgspec.structs.replace(state, zones=zones)
+
     view = ClassViews(node).of(state)
     match = match_client(state, client) if client else None
     number = match.known.number if match and match.known else 0
     lines = [Line(1, f"{client} is in {match.describe()}")] if match else []
+
     common = state
     address = read_plain(client).packed if client else None
     answer, seen_zones, _, _ = look_up_for_client(zones, view, name, type_, lambda: address)
     # From here on, the state has the zones as the client's class sees them.
     state = msgspec.structs.replace(state, zones=seen_zones)
+
     records, ttls = [], []
     for rrset in map(served_rrset, _possible_rrsets(answer, address)):
         for rdata in rrset.rdatas:
@@ -80,10 +84,12 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
                 f"{to_text(rrset.name)} {type_to_text(rrset.type)} {rdata_to_text(rrset.type, rdata)}"
             )
             ttls.append(rrset.ttl)
+
     last = _walk(state, name, type_, lines)
     lines.extend(_class_lines(common, view, number, name, type_, answer.answer, last))
     if answer.choice is not None:
         lines.extend(_share_lines(common, answer.choice, client))
+
     endpoints: list[EndpointExplanation] = []
     owners = (name, *(rrset.name for rrset in answer.answer))
     for publisher in _deciding_publishers(state, owners, last, type_):
@@ -95,6 +101,7 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
         lines.extend(_publisher_lines(state, publisher))
         lines.extend(_warning_lines(state, publisher))
         lines.extend(delivery_lines(state, publisher))
+
     amount = pluralize(len(records), "record") if records else "no records"
     if answer.choice is not None and len(answer.choice.answered) > 1:
         amount = f"one of {len(answer.choice.answered)} endpoints"
@@ -149,6 +156,7 @@ def _class_lines(
     if differing:
         names = sorted(class_name for class_name in view.numbers if view.numbers[class_name] in differing)
         yield Line(1, f"the answer depends on the client's class: {format_some(names)}")
+
     is_replaced = False
     for owner in dict.fromkeys((*(rrset.name for rrset in answer), last)):
         for own in state.class_rrsets.get(owner, ()):
@@ -157,10 +165,12 @@ def _class_lines(
                 is_replaced = owner == last and not reason
                 text = f"the class {own.class_name} has its own {plain(owner)} {type_to_text(own.rrset.type)}"
                 yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
+
     publisher = find_publisher(state, last)
     rule = view.services.get((publisher.zone, last)) if publisher else None
     if rule is None or is_replaced or not answer or answer[-1].type not in (A, AAAA, CNAME):
         return
+
     site = rule.first_site(answer[-1].type, view.orders.get(number, ()))
     if rule.sites is None and number in view.orders:
         result = f"{site} is the first with a healthy endpoint" if site else "none has a healthy endpoint"

@@ -208,17 +208,20 @@ def _http_conflicts(check: Check) -> Iterator[str]:
     statuses: set[int] = set()
     for low, high in check.expect_status:
         statuses.update(range(low, high + 1))
+
     # Codes below 200 are interim responses, except for 101 Switching Protocols.
     if not statuses - {100, *range(102, 200)}:
         yield "expect_status has no final status code, so the check never passes"
     elif check.expect_body and statuses <= {204, 304}:
         yield "expect_body cannot match: responses with status 204 or 304 have no body"
+
     if check.expect_body and method == "HEAD":
         yield "expect_body cannot match: responses to HEAD have no body; use GET"
     if check.body and method in ("GET", "HEAD"):
         yield f"servers ignore the body of a {method} request; set method to POST"
     if check.body and headers & {"content-length", "transfer-encoding"}:
         yield "the body sets its own length; remove the headers Content-Length and Transfer-Encoding"
+
     if check.kind == "http" and check.host and "host" in headers:
         yield "host has no effect beside the header Host; remove one of them"
     if check.kind == "http" and not check.verify and not check.follow_redirects:

@@ -23,10 +23,12 @@ def describe_uneven_families(
     """
     if service.answer == "cname":
         return
+
     in_dns = {key: [address for address in own if address in published] for key, own in addresses.items()}
     answered = [endpoint for endpoint in service.endpoints if in_dns[endpoint.key]]
     if not answered:
         return
+
     by_family = {family: _having(family, answered, in_dns) for family in _TYPES}
     for family, type_ in _TYPES.items():
         unused = _having(family, service.endpoints, addresses)
@@ -36,6 +38,7 @@ def describe_uneven_families(
             address = next(address for address in addresses[key] if _is_of(family, address))
             label = endpoint_label(address, "" if key == address else key)
             yield f"{type_} queries get no address: no published endpoint has {family}, and {label} is not published"
+
     if service.selection != "all" and all(by_family.values()):
         yield from _describe_shares(answered, by_family)
 

@@ -138,6 +138,7 @@ def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over:
     majority = len(voters) // 2 + 1
     if len(reports) < majority:
         return replace(host, disputed_ms=0)
+
     host = replace(host, lookup_ttl=_agree_on_ttl(host.lookup_ttl, reports, majority))
     ((addresses, count),) = Counter(report.addresses for report in reports).most_common(1)
     if count >= majority and addresses:
@@ -145,6 +146,7 @@ def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over:
     if count >= majority:
         problem = next((report.problem for report in reports if report.problem), NO_ADDRESS)
         return unresolved(host, problem, "majority", at_ms)
+
     if host.basis != "differing":
         has_silent_voter = len(reports) < len(voters)
         if has_silent_voter and _is_confirmed(host) and not host.unresolved_ms:
@@ -154,6 +156,7 @@ def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over:
         may_be_starting = host.basis == "first" and has_silent_voter
         if (may_be_starting or may_be_changing) and not is_wait_over:
             return replace(host, disputed_ms=host.disputed_ms or max(1, at_ms))
+
     return resolved(host, _combine([report.addresses for report in reports], majority), "differing")
 
 

@@ -38,6 +38,7 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
     """
     published = zone.get(zone.name, DNSKEY) if zone.is_signed else None
     dnskeys = published.rdatas if published else ()
+
     names: dict[ZoneKey, str] = {}
     for file in files:
         try:
@@ -45,6 +46,7 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
         except BadKey as error:
             raise ImportRefused("invalid", f"{file.name} cannot sign {plain(zone.name)}: {error}") from None
         names[key] = file.name
+
     ksks = [key for key in names if key.flags == KSK_FLAGS and _is_signing(zone, key, DNSKEY)]
     zsks = [key for key in names if key.flags != KSK_FLAGS and _is_signing(zone, key, SOA)]
     if len(ksks) > 1:
@@ -54,11 +56,13 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
         raise ImportRefused(
             "invalid", f"{' and '.join(names[key] for key in ksks)} could each be the KSK", hint
         )
+
     if not ksks:
         # Some zones have only a key without the flag of a KSK. In any other zone, applying refuses this key and
         # names the right one.
         ksks, zsks = zsks[:1] or [next(iter(names))], []
     ksk, zsk = ksks[0], zsks[0] if zsks else None
+
     warnings = [
         f"{name} is not imported: the key {key.tag} is not needed to sign {plain(zone.name)}"
         for key, name in names.items()

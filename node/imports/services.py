@@ -119,16 +119,19 @@ class ServicePlanner:
         )
         first_difference = len(builder.differences)
         builder.steps.clear()  # a refused zone may have left some
+
         try:
             for table in classes:
                 self._plan_class(_read_class(table), plan)
             plan.conflicts += iter_service_conflicts(self._services.get(apex, ()), services, plan.obsolete)
             for fqdn in sorted(plan.obsolete):
                 builder.add_change(kinds.Change(SERVICE, fqdn, SERVICE.find(self._state, fqdn), None))
+
             aliases = [change for change in records if change.after and change.after.type == ALIAS]
             others = [change for change in records if not change.after or change.after.type != ALIAS]
             builder.change_records(apex, [(change.before, change.after) for change in others])
             plan.first_steps = self._take_steps()
+
             for service in _sort_targets_first(services):
                 self._plan_service(service, is_deleted=service.fqdn in plan.obsolete)
                 plan.service_steps[service] = self._take_steps()
@@ -138,6 +141,7 @@ class ServicePlanner:
                 "invalid", f"{error} in services and classes: import fewer zones at once"
             ) from None
         plan.last_steps = self._take_steps()
+
         for difference in builder.differences[first_difference:]:
             line = f"{_SIGNS[difference.change]} {difference.kind} {difference.name}"
             plan.lines.append(f"{line}: {difference.text}" if difference.text else line)

@@ -50,6 +50,7 @@ def extract_zone(reader: BackupReader, apex: Name) -> ZoneBackup | None:
         state = snapshot.summarize(_collect_rrsets(reader.pieces(), apex, stored)).state
     except snapshot.BadState as error:
         raise BadBackup(str(error)) from None
+
     text = plain(apex)
     if apex not in state.zones:
         return None
@@ -58,6 +59,7 @@ def extract_zone(reader: BackupReader, apex: Name) -> ZoneBackup | None:
         raise ImportRefused("invalid", f"{text} was a secondary zone, so its primary has the records", hint)
     if apex in state.catalogs:
         raise ImportRefused("invalid", f"{text} was a catalog", f"qdns catalog create {text}")
+
     services = {fqdn: row for fqdn, row in sorted(state.services.items()) if row.zone == apex}
     unmanaged = (rrset for rrset in stored if rrset.name not in services or rrset.type not in SERVICE_TYPES)
     own = filter(None, (own_rrset(state, apex, rrset) for rrset in unmanaged))

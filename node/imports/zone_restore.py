@@ -228,9 +228,11 @@ def _iter_health(stored: ServiceState, now_ms: int) -> Iterator[FirstHealth]:
     checked_by_address = {
         endpoint.key for endpoint in stored.service.endpoints if is_checked_by_address(stored.service, endpoint)
     }
+
     for key, row in stored.endpoints:
         if row.host and row.host not in checked_by_address:
             continue  # it only repeats the verdict of its host name, which has the hold
+
         # One that was down and is up now has recovered, so it waits as it would in a running service.
         has_failed = row.verdict == "down" and not row.is_new and not row.is_blind
         is_out = key not in stored.published
@@ -240,8 +242,10 @@ def _iter_health(stored: ServiceState, now_ms: int) -> Iterator[FirstHealth]:
             holds[key] = row.hold.kind
         elif has_failed and is_out and failback != "auto":
             holds[key] = "failback"
+
         if key in holds and row.host and row.host not in stored.published:
             holds[row.host] = holds[key]  # so that it is reported if the name returns with other addresses
+
     for key, row in stored.endpoints:
         yield FirstHealth(key, row.verdict, row.is_new or row.verdict == "undecided", holds.get(key))
 

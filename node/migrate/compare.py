@@ -184,23 +184,27 @@ def compare(
     address = read_address(server)
     if address is None:
         raise usage(f"{server} is not a server address", "qdns compare 192.0.2.53")
+
     zone_names = zones or tuple(
         row.zone or "." for row in session.client.read_items(ZoneRow, "/v1/zones") if row.is_served
     )
     if not zone_names:
         hint = "import them first: qdns import SOURCE"
         raise Failure("the cluster has no zones to compare", ExitCode.NOT_FOUND, hint=hint)
+
     status = session.client.read(ClusterStatus, "/v1/status")
     own = find_node(status, status.node)
     if not own.dns:
         raise Failure(f"{own.name} does not answer DNS", ExitCode.NOT_FOUND, hint="set [dns] listen")
     ours = read_address(dns_server(own))
     assert ours is not None
+
     other, node = _Server(address), _Server(ours)
     tsig, left_out = read_key(key), {*map(_type, skipped), *GENERATED_TYPES}
     rows: list[Json] = []
     untransferred, question_count = [], 0
     services = _read_variations(session)
+
     with show_progress("Comparing") as progress:
         for number, zone in enumerate(zone_names, 1):
             progress.detail = position = f"{zone}, zone {number} of {len(zone_names)}"
@@ -214,12 +218,14 @@ def compare(
                     {"name": str(apex), "type": "zone", "theirs": f"missing ({theirs.rcode})", "ours": "exists"}
                 )
                 continue
+
             asked, aliases, reason = _questions(session, address, zone, tsig)
             variations = services | {
                 name: services[target] for name, target in aliases.items() if target in services
             }
             if reason:
                 untransferred.append(f"{zone}: {reason}")
+
             zone_questions = [(name, type_) for name, type_ in asked if type_ not in left_out]
             zone_questions.sort(key=lambda question: question[0].labels)  # for the cache of ``_parse_answer``
             question_count += len(zone_questions)
@@ -228,6 +234,7 @@ def compare(
                 rows += asyncio.run(
                     _compare(other, node, zone_questions[start : start + QUESTIONS_MAX], variations)
                 )
+
     rows.sort(key=lambda row: (dns.name.from_text(row["name"]), row["type"]))
     _show(session, rows, untransferred)
     if session.out.is_for_people:

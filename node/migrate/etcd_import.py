@@ -144,10 +144,12 @@ def import_tree(session: Session, source: str, zone: str | None) -> None:
         tree = read_tree(_fetch(source))
     except (ValueError, RecursionError) as error:
         raise Failure(f"cannot import {source}: {error}", ExitCode.CONFIG) from None
+
     existing = {from_text(row.zone or ".") for row in session.client.read_items(ZoneRow, "/v1/zones")}
     candidates = {*existing, *apexes(tree)}
     if zone:
         candidates.add(from_text(zone))
+
     by_zone: dict[Name, list[RRset]] = {}
     for rrset in tree.rrsets.values():
         apex = next((ancestor for ancestor in iter_ancestors(rrset.name) if ancestor in candidates), None)
@@ -156,6 +158,7 @@ def import_tree(session: Session, source: str, zone: str | None) -> None:
         else:
             by_zone.setdefault(apex, []).append(rrset)
     _report(session, tree)
+
     is_different = False
     for apex, rrsets in sorted(by_zone.items()):
         text = _merge_zone(session.client, apex, rrsets, is_new=apex not in existing)
@@ -164,10 +167,12 @@ def import_tree(session: Session, source: str, zone: str | None) -> None:
             import_text(session, name, Path(source), text)
         except click.exceptions.Exit as ended:
             is_different = is_different or ended.exit_code == ExitCode.DIFFERENT
+
     if session.settings.dry_run:
         if is_different:
             raise click.exceptions.Exit(ExitCode.DIFFERENT)
         return
+
     imported_names: set[Name] = set()
     for rrsets in by_zone.values():
         imported_names.update(rrset.name for rrset in rrsets)

@@ -98,10 +98,12 @@ def read_zones(
         except BadName as error:
             preview.skipped.append(Skipped(zone.name, f"it is not a name: {error}"))
             continue
+
         name = plain(apex)
         zone = _without_invalid_services(zone)  # noqa: PLW2901
         text = _convert(zone, apex, nameservers, preview, before_generate)
         place = zone.place or next(iter(zone.line_places), name)
+
         if name not in places:
             places[name] = place
             preview.sources[name] = zone
@@ -112,10 +114,12 @@ def read_zones(
             # One of them may be an old copy, and nothing says which.
             preview.files.pop(name, None)
             preview.skipped.append(Skipped(name, f"{places[name]} and {place} differ: import one of them"))
+
         if size > FILE_BYTES_MAX:
             raise usage(
                 f"the zones have more than {FILE_BYTES_MAX >> 20} MiB", "import some of them: --zone ZONE"
             )
+
     # One loss for all files, or the list would have zones times files lines.
     if unread := [skipped for skipped in preview.skipped if skipped.is_unread]:
         more = f" (and {pluralize(len(unread) - 1, 'more file')})" if unread[1:] else ""

@@ -86,6 +86,7 @@ def find_problems(
     now_ms = context.cluster.now_ms()
     own = next(row for row in nodes if row.name == context.node)
     latest_ms = now_ms if replica.clock.is_agreed else now_ms + int(1000 * replica.clock.jump_s)
+
     zone_problems = list(_find_zone_problems(context, state, services, now_ms, latest_ms))
     if not replica.clock.is_agreed:
         zone_problems = [_doubt_time(problem, context.node, latest_ms) for problem in zone_problems]
@@ -93,6 +94,7 @@ def find_problems(
         if replica.is_diverged:
             zone_problems.append(problem_row("state_diverged", "critical", DIVERGED_TEXT, "qdns status"))
         return sorted([*find_quorum_problems(replica, own), *zone_problems], key=_rank)
+
     member_problems: list[StatusProblem] = []
     replica_problems: list[StatusProblem] = []
     fault_problems: list[StatusProblem] = []
@@ -101,14 +103,17 @@ def find_problems(
         for problem in find_node_problems(row, is_cut_off=row is not own and replica.has_quorum):
             role_problems.append(replace(problem, subject=row.name))
         fault_problems += find_fault_problems(row)
+
     push_problems: list[StatusProblem] = []
     for push in pushes:
         push_problems += find_push_problems(state, push, now_ms)
+
     receiver_problems = list(find_receiver_problems(context))
     if is_for_people:
         # Nodes also report a receiver as a fault of their own when it does not take their alarms.
         failing = {(problem.code, problem.subject) for problem in receiver_problems}
         fault_problems = [fault for fault in fault_problems if (fault.code, fault.subject) not in failing]
+
     problems = [
         *find_bootstrap_problems(replica),
         *find_digest_problems(nodes),
@@ -135,6 +140,7 @@ def find_problems(
         *receiver_problems,
         *find_transfer_problems(state, nodes),
     ]
+
     if is_for_people:
         listed = {(problem.code, problem.subject) for problem in (*problems, *replica_problems)}
         # The leader's status carries what the replicas have found themselves.

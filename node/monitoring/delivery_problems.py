@@ -33,6 +33,7 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
     expired = [name for name, zone in troubled.items() if zone.status == "expired"]
     failing = [name for name, zone in troubled.items() if zone.failures and zone.status != "expired"]
     incomplete = [name for name, zone in troubled.items() if not zone.failures]
+
     for code, what, names in (
         ("zone_expired", "expired", expired),
         ("refresh_failed", "not refreshed", failing),
@@ -44,6 +45,7 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
             text = f"the secondary zone {plain(first)}{more} {what}: {describe_transfer_problem(troubled[first].problem)}"
             command = f"qdns zone show {plain(first)}"
             yield problem_row(code, "critical" if what == "expired" else "warning", text, command)
+
     for row in nodes:
         for text in row.secondary_warnings:
             yield problem_row("secondary_behind", "warning", f"the secondary {text}", "qdns zone secondaries")
@@ -71,6 +73,7 @@ def _iter_dead_addresses(state: State, target: str) -> Iterator[str]:
     """Yield the endpoints that are down, and that left DNS by a change which the push target lacks."""
     delivery, spec = state.deliveries[target], state.targets[target].spec
     refused = {(failure.zone, failure.name) for failure in delivery.failures if failure.code != UNWRITABLE}
+
     for fqdn, stored in until_cancelled(state.services.items()):
         zone = stored.zone
         is_refused = (
@@ -79,6 +82,7 @@ def _iter_dead_addresses(state: State, target: str) -> Iterator[str]:
         index = delivery.complete_index if is_refused else delivery.applied_index
         if not spec.covers(zone) or stored.published_index <= index or zone not in state.former_records:
             continue
+
         rows = [row for row in state.former_records[zone].rows if row.index > index]
         for key, endpoint in stored.endpoints:
             if endpoint.verdict == "down" and key not in stored.published:

@@ -94,10 +94,12 @@ def _address_problems(state: State, use: HostUse, now_ms: int) -> Iterator[Statu
         return
     if isinstance(stored, ServiceState) and stored.is_in_maintenance:
         return
+
     since_at = format_time(since_ms)
     text = f"{fqdn}: {name} {describe_host(name, host)}"
     code = "host_unresolved" if host.unresolved_ms else "host_pending"
     yield problem_row(code, "warning", text, "qdns explain", fqdn, since_at=since_at)
+
     if stored.definition.answer == "cname":  # kept addresses do not help: clients look the name up themselves
         is_empty = bool(host.unresolved_ms) and stored.published == (name,)
     else:

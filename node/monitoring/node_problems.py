@@ -42,21 +42,25 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
         text = f"{halt} Until then, it answers SERVFAIL if a majority that serves DNS works without it, and otherwise from its old data."
         yield problem_row("node_halted", "warning", text, *show)
         return
+
     if row.state == "unknown":
         yield problem_row("replica_unknown", "warning", f"the state of {name} is unknown: {row.error}", *show)
     if row.state == "starting":
         text = f"{name} is starting and answers SERVFAIL: {row.error or 'catching up with the log'}"
         yield problem_row("node_starting", "warning", text, *show)
+
     yield from _answering_problems(row)
     if row.state == "connected" and row.error:  # a replica that was not asked has no error
         yield problem_row("node_status_unknown", "warning", f"{name} is connected; {row.error}", *show)
     if is_cut_off and row.quorum is False and not row.stalled_s:
         yield problem_row("node_isolated", "warning", f"{name} is not connected to the other nodes", *show)
+
     if (row.lag_entries or 0) > LAG_ENTRIES_MAX:
         yield problem_row("node_lags", "warning", f"{name} is {row.lag_entries} changes behind", *show)
     if row.member_role == "replica" and (row.stale_s or 0) > STALE_S_MAX:
         text = f"{name} has had no contact with a leader for {format_seconds(round(row.stale_s or 0))}; its DNS data may be outdated"
         yield problem_row("replica_stale", "warning", text, *show)
+
     if (row.disk_write_ms or 0) > DISK_WRITE_MS_MAX:
         text = f"the disk of {name} takes {row.disk_write_ms} ms per write; changes and failover may be slow"
         yield problem_row("disk_slow", "warning", text, *show)

@@ -47,6 +47,7 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
     differing: dict[str, int] = {}
     for report in reports.values():
         differing |= report.differing
+
     for name in sorted(differing):
         if name in reports and name not in reports[name].differing and _is_just_repaired(reports[name]):
             continue  # the others learn of the repair with the next comparison
@@ -58,6 +59,7 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
         yield problem_row(
             "state_diverged", "critical", text + _repair_text(reports.get(name)), "qdns node show", name
         )
+
     sides = next((report.sides for report in reports.values() if report.sides), None)
     if sides and _differ_in_version(nodes, sides):
         yield _version_conflict(nodes, sides)
@@ -67,6 +69,7 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
             "so no node repairs itself; start all voters, or create a new cluster from a node with the right data"
         )
         yield problem_row("states_split", "critical", text, "qdns status -o wide")
+
     skipped_by: dict[int, list[str]] = defaultdict(list)
     for name, report in reports.items():
         if report.skipped_index is not None:
@@ -77,6 +80,7 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
             )
             severity: Literal["warning", "note"] = "warning" if _is_just_repaired(report) else "note"
             yield replace(problem_row("state_repaired", severity, text, "qdns bugreport"), subject=name)
+
     for index, names in skipped_by.items():
         text = f"{', '.join(names)} skipped a change (log index {index}) because of an internal error; please report this bug"
         yield problem_row("entry_skipped", "warning", text, "qdns bugreport")

@@ -156,6 +156,7 @@ def _undecided_problems(
         1000 * UNDECIDED_INTERVALS * max(service.interval_ms / 1000, service.timeout_s or AUTO_TIMEOUT_S)
     )
     defined_ms, states = entry_time_ms(state, stored.index), dict(stored.endpoints)
+
     overdue: list[EndpointRow] = []
     since_ms = now_ms
     for endpoint in judged:
@@ -168,6 +169,7 @@ def _undecided_problems(
             since_ms = min(since_ms, added_ms)
     if not overdue:
         return
+
     waiting = [endpoint.address for endpoint in overdue if endpoint.reason == "new"]
     unchecked = [endpoint.address for endpoint in overdue if endpoint.reason != "new"]
     parts = [
@@ -179,6 +181,7 @@ def _undecided_problems(
         if addresses
     ]
     text = f"{fqdn}: {'; '.join(parts)}"
+
     withdrawals = [row for endpoint in overdue for row in states[endpoint.address].withdrawn_votes]
     if withdrawals:
         node, withdrawal = withdrawals[0]

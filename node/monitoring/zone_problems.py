@@ -145,6 +145,7 @@ def _find(state: State) -> ZoneFindings:
     for name, zone in state.zones.items():
         if not is_served(state, name):
             continue
+
         if name not in state.signing and (end_s := _first_end_s(zone, name)) is not None:
             findings.signed_elsewhere[name] = end_s
         if reason := _nsec3_problem(zone):
@@ -152,6 +153,7 @@ def _find(state: State) -> ZoneFindings:
         for type_ in (SOA, NS):
             if (rrset := zone.get(name, type_)) is not None and rrset.is_marked_deleted:
                 findings.marked_deleted.setdefault(name, []).append(type_)
+
         parent = parent_zone(state, name)
         if parent is None:
             continue

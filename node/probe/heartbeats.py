@@ -49,6 +49,7 @@ class Heartbeats:
         last_s = self._last_heartbeat_s.get(key)
         if last_s is not None and now_s - last_s < lease_s:
             return "heartbeat heard"
+
         state = self._state()
         service = state.services.get(fqdn)
         endpoint = None if service is None else dict(service.endpoints).get(address)
@@ -56,10 +57,12 @@ class Heartbeats:
         own_vote = votes.pop(self._node, None)
         is_up_here = own_vote is not None and own_vote.up
         is_up_elsewhere = any(vote.up for vote in votes.values())
+
         if is_up_elsewhere:
             self._unheard_since_s[key] = now_s
             self._last_up_index[key] = state.index
         down_index = max((vote.index for vote in votes.values() if not vote.up), default=0)
+
         # Rule 3: if the node that heard the endpoint now votes down, a lease has passed already. Waiting for another
         # one would double the time to fail over.
         has_listener_given_up = down_index > self._last_up_index.get(key, 0)
@@ -68,6 +71,7 @@ class Heartbeats:
             since_s = self._first_check_s[key]
         if last_s is not None:
             since_s = max(since_s, last_s)
+
         if now_s - since_s < lease_s or (is_up_elsewhere and not is_up_here):
             where = "another node hears it" if is_up_elsewhere else "not listened long enough"
             raise ProbeFailed(f"no heartbeat here, {where}", answered=False, tried=False)

@@ -130,15 +130,18 @@ class ProbedEndpoints:
         service, limited = stored.service, frozenset(stored.limited)
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
+
         for endpoint, state in iter_voted_endpoints(stored):
             nodes = [name for name in self._voters if not endpoint.probe_from or name in endpoint.probe_from]
             if self._node not in nodes:
                 continue
+
             config = config_of(service, len(nodes), nodes.index(self._node))
             probe = old.get(endpoint.key)
             target = endpoint.target
             host_name = endpoint.key if endpoint.key in stored.hosts else state.host
             subject = config.check, target, host_name, state.undrained_index
+
             if probe and (probe.config.check, probe.target, probe.host_name, probe.undrained_index) == subject:
                 del old[endpoint.key]
                 if probe.config != config:
@@ -152,9 +155,11 @@ class ProbedEndpoints:
                 changes.new.append(probe)
                 if (state.host or state.undrained_index) and state.is_new and service.fqdn in self._probes:
                     changes.gained.append(probe)
+
             probe.limited_zone = service.zone if (state.host or endpoint.key) in limited else None
             probe.sources = stored.hosts[host_name].sources if host_name and not endpoint.probe_address else ()
             new[endpoint.key] = probe
+
         self._probes[service.fqdn] = new
         self._remove(old, changes)  # those that were kept have been taken out
 

@@ -125,14 +125,17 @@ def next_step(
         return "report", schedule.retry_at
     if schedule.refresh:
         return "push", now
+
     earlier_nodes = preferred_nodes(
         node, assignment_order(members, schedule.target.name, delivery), delivery, reachable
     )
+
     if latest_change_index(state, schedule.target) <= delivery.applied_index:
         schedule.behind_since = None
     elif schedule.behind_since is None or schedule.delivered != delivery.applied_index:
         schedule.behind_since = now
     schedule.delivered = delivery.applied_index
+
     if schedule.behind_since is None:
         if schedule.sent_plan is not None and schedule.sent_plan < delivery.applied_index:
             return "verify", schedule.retry_at  # this node's message may have arrived after the newer one
@@ -144,6 +147,7 @@ def next_step(
         if schedule.failed:
             verify_at = min(verify_at, schedule.failed_retry_at)
         return "verify", max(verify_at, schedule.retry_at)
+
     # Each node gives those before it time to push. Any delivery restarts the wait, since it shows that one works.
     interval_s = schedule.target.min_interval_ms / 1000
     turn_at = schedule.behind_since + (settings.takeover_s + interval_s) * len(earlier_nodes)

@@ -304,12 +304,14 @@ class Draft:
             is_edit = isinstance(self.entry.command, (BatchCommand, ChangeZone, CommitImport))
             if is_edit and (touched is None or any(_loses_ns(before, zone, name) for name in touched)):
                 self.changed_delegations.add(zone.name)
+
         if self.state.targets:
             is_compared = touched is not None or _is_comparable(before)
             removed = _removed_records(before, zone if is_compared else None, touched)
             if zone.name in self.state.signing and removed is not None:
                 removed = (record for record in removed if record[1] not in SIGNING_TYPES)
             self.remember_removed(self.index, zone.name, removed, only_all=True)
+
         is_apex_touched = touched is None or zone.name in touched
         if is_apex_touched and before.get(zone.name, NS) != zone.get(zone.name, NS):
             self.delegate(zone, before)
@@ -341,6 +343,7 @@ class Draft:
         signing = self.state.signing.get(zone.name)
         needs_signal = signing is not None and signing.wants_ds and not signing.ds_tags
         needs_signal = needs_signal and parent_zone(self.state, zone.name) is None  # else it has the DS at once
+
         hosts = _name_servers(zone)
         for host in sorted(hosts if before is None else hosts | _name_servers(before)):
             home = self.state.zones.get(Name(b"\x07_signal" + host))
@@ -349,6 +352,7 @@ class Draft:
             name = signal_name(zone.name, home.name)
             if len(name) > NAME_BYTES_MAX or is_within(host, zone.name):
                 continue
+
             has_signal = needs_signal and host in hosts and home.name in self.state.signing
             changes = []
             for type_ in (CDS, CDNSKEY):
@@ -384,6 +388,7 @@ class Draft:
         targets = self.state.targets
         if not targets:
             return
+
         followers = sorted(
             name
             for name, row in scan(targets, 1).items()
@@ -391,9 +396,11 @@ class Draft:
         )
         if not followers or is_catalog(self.state, zone):
             return
+
         removed_records = sorted(islice(records or (), REMOVED_RECORDS_MAX + 1))
         is_over = records is None or len(removed_records) > REMOVED_RECORDS_MAX
         removed = [] if is_over else [RemovedRecord(index, zone, *record) for record in removed_records]
+
         deliveries = self.state.deliveries
         charge(len(removed_records) + len(removed) * (1 + len(followers)) // 2)
         for name in followers:
@@ -747,10 +754,12 @@ def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | 
     else:
         charge(2 * len(touched))
         names = touched
+
     for name in names:
         old, new = before.nodes.get(name), None if after is None else after.nodes.get(name)
         if old is None or old is new:
             continue
+
         kept = {} if new is None else {rrset.type: served_rrset(rrset).rdatas for rrset in new.rrsets}
         for rrset in map(served_rrset, old.rrsets):
             is_pushed = rrset.type != ALIAS and (name != before.name or rrset.type != SOA)

@@ -139,15 +139,18 @@ def with_former_records(
             # The zone may have another owner now, who must not see the names of the deleted one.
             folded = _fold(apex, former.rows, at_ms)
             table = table.set(apex, replace(former, recent=(), older=(), folded=folded))
+
     if class_names or publishers:
         for apex, loss in _iter_losses_outside_zones(before, after, class_names, publishers):
             losses.setdefault(apex, []).append(loss)
+
     if not losses:
         return table
     # An entry is never earlier than the one before it, whatever the clock of its node said.
     previous = before.events.get(before.events_next - 1)
     if previous is not None and previous.at_ms > at_ms:
         at_ms = previous.at_ms
+
     for apex, lost in sorted(losses.items()) if len(losses) > 1 else losses.items():
         table = table.set(apex, with_rows(table.get(apex, _NO_ROWS), apex, lost, index, at_ms))
     return table
@@ -189,6 +192,7 @@ def rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
     if old.type == SOA:  # it changes with each serial, and matters for negative responses only
         is_shorter = new is None or negative_ttl(new) < negative_ttl(old)
         return [(old.name, SOA, b"", negative_ttl(old))] if is_shorter else []
+
     old = served_rrset(old)
     servers = servers_in(old)
     if new is not None and not new.disabled and (new := served_rrset(new)).ttl >= old.ttl:
@@ -263,11 +267,13 @@ def _iter_losses_outside_zones(
         for stored in after.services.values():
             yield stored.zone, (stored.zone, ANY, b"", stored.service.ttl)
         return
+
     for name in class_names:
         kept = {row.key: row.rrset for row in after.class_rrsets.get(name, ())}
         for row in before.class_rrsets.get(name, ()):
             if (rrset := kept.get(row.key)) is not row.rrset:
                 yield from ((row.zone, loss) for loss in rrset_losses(row.rrset, rrset))
+
     wildcard_rows: Counter[Name] = Counter()
     for fqdn in sorted(publishers):  # the budget must run out at the same name on all nodes
         old, new = find_publisher(before, fqdn), find_publisher(after, fqdn)
@@ -275,6 +281,7 @@ def _iter_losses_outside_zones(
             for loss in _iter_wildcard_losses(before, new, ROWS_MAX - wildcard_rows[new.zone]):
                 wildcard_rows[new.zone] += 1
                 yield new.zone, loss
+
         if old is None or (not old.hosts and old.zone in before.zones and old.definition.answer != "cname"):
             continue
         servers = set(servers_outside_zone(before, old))

@@ -104,6 +104,7 @@ def _read_zone(state: State, zone: Zone, name: Name, family: Family) -> HostTarg
     """Return the zone's answer for a name, or the name to which a CNAME or DNAME leads."""
     if not is_served(state, zone.name):
         return HostTarget(problem=NOT_SERVED)
+
     path = [above for above in iter_ancestors(name) if len(above) >= len(zone.name)]
     for above in reversed(path):
         if above != zone.name and _enabled(zone, above, NS):
@@ -113,6 +114,7 @@ def _read_zone(state: State, zone: Zone, name: Name, family: Family) -> HostTarg
             if len(renamed) > NAME_BYTES_MAX:
                 return HostTarget(problem=NO_ADDRESS)
             return _Redirection(renamed, dname.ttl)
+
     # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
     encloser = next(
         (above for above in path if _is_visible(zone, above) or _is_kept_by_publisher(state, zone, above)), name
@@ -122,6 +124,7 @@ def _read_zone(state: State, zone: Zone, name: Name, family: Family) -> HostTarg
         return HostTarget(publisher=owner)
     if cname := _enabled(zone, owner, CNAME):
         return _Redirection(Name(cname.rdatas[0].lower()), cname.ttl)
+
     rrsets = [rrset for type_ in RECORD_TYPES[family] if (rrset := _enabled(zone, owner, type_))]
     # Records are sorted, so the first ones are those that ``limit_addresses`` keeps.
     rdatas = [rdata for rrset in rrsets for rdata in rrset.rdatas[:FAMILY_ADDRESSES_MAX]]
@@ -129,6 +132,7 @@ def _read_zone(state: State, zone: Zone, name: Name, family: Family) -> HostTarg
     addresses = limit_addresses(
         str(ip_address(rdata)) for rdata in rdatas if not rdata.startswith(_IPV4_MAPPED)
     )
+
     if not addresses:
         return HostTarget(problem=NO_ADDRESS)
     return HostTarget(addresses=addresses, ttl=min(rrset.ttl for rrset in rrsets))
@@ -254,6 +258,7 @@ def zone_changes(before: State, after: State, apex: Name, names: Collection[Name
     if old is None or new is None or names is None or is_served(before, apex) != is_served(after, apex):
         yield apex, "below"
         return
+
     charge(3 * len(names))
     for name in names:
         if old.node(name) is new.node(name):
@@ -264,6 +269,7 @@ def zone_changes(before: State, after: State, apex: Name, names: Collection[Name
             yield name, "name"
             if is_wildcard(name):
                 yield parent(name), "below"
+
         # A name that comes or goes decides where wildcards apply. It can take the empty names above it along.
         for above in iter_ancestors(name):
             if _is_visible(old, above) == _is_visible(new, above):

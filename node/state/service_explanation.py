@@ -124,12 +124,14 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
     names = {
         rrset.name for rrset in rrsets if rrset.type == type_ and rdata in rrset.rdatas and not rrset.disabled
     }
+
     names_with_address = [to_text(name) for name in sorted(names, key=sort_key)]
     more = f", of which the first {_NAMES_MAX} are shown" if len(names_with_address) > _NAMES_MAX else ""
     place = "is not in DNS"
     if names_with_address:
         place = f"is in DNS at {pluralize(len(names_with_address), 'name')}{more}"
     lines = [Line(0, f"{address} {place}")]
+
     endpoints = []
     for fqdn in sorted((*state.services, *state.aliases), key=sort_key):
         publisher = get_publisher(state, fqdn)
@@ -143,6 +145,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
         lines.append(Line(0, "it is not an endpoint of any service"))
+
     records = tuple(f"{name} {type_to_text(type_)} {address}" for name in names_with_address[:_NAMES_MAX])
     return Explanation(
         state.index, address, type_to_text(type_), "address", 0, records, tuple(lines), tuple(endpoints)
@@ -264,6 +267,7 @@ def _verdict_lines(
     if endpoint_state.host and not is_checked_by_address(service, endpoint):
         yield Line(1, f"verdict {endpoint_state.verdict}: taken from its host name {endpoint_state.host}")
         return
+
     voters, votes = _voters(state, endpoint), dict(endpoint_state.votes)
     missing_votes = dict(endpoint_state.withdrawn_votes)
     ups = {name: vote.up for name, vote in endpoint_state.votes}
@@ -271,6 +275,7 @@ def _verdict_lines(
     up, down = sum(ups.values()), sum(not is_up for is_up in ups.values())
     summary = _summarize_votes(up, down, len(voters))
     yield Line(1, f"verdict {endpoint_state.verdict}{since}: {summary}; {_rule_text(service)}")
+
     for voter in voters:
         name = f"{voter.name} {voter.site}".strip()
         vote = votes.get(voter.name)
@@ -282,6 +287,7 @@ def _verdict_lines(
         vote_text = f"▲ {name}  {vote.latency_ms} ms" if vote.up else f"▼ {name}"
         evidence = f"  {vote.evidence}" if vote.evidence else ""
         yield Line(2, f"{vote_text}{evidence}, {_since(vote.at_ms)}")
+
     sites = {voter.name: voter.site for voter in voters}
     if is_verdict_kept(service.rule, ups, sites, endpoint_state.verdict, is_push=service.check.kind == "push"):
         yield Line(2, VERDICT_KEPT)

@@ -23,10 +23,12 @@ def find_wildcard(state: State, publisher: Publisher) -> Name | None:
     zone, fqdn = state.zones.get(publisher.zone), publisher.definition.fqdn
     if zone is None or fqdn == zone.name:
         return None
+
     node = zone.node(fqdn) or NO_NODE
     own_types = managed_types(publisher.definition)
     if node.visible_children or _has_records(zone, fqdn, own_types):
         return None
+
     # Empty non-terminals vanish with the name: without a.b.example.org, *.example.org may answer for it.
     vanishing = node.is_visible
     for encloser in iter_ancestors(parent(fqdn)):
@@ -34,6 +36,7 @@ def find_wildcard(state: State, publisher: Publisher) -> Name | None:
         if encloser == zone.name or above.visible_children > vanishing or _has_records(zone, encloser):
             break
         vanishing = above.is_visible
+
     wildcard = wildcard_of(encloser)
     rrsets = (zone.get(wildcard, type_) for type_ in (A, AAAA, CNAME))
     return wildcard if wildcard != fqdn and any(rrset and rrset.is_served for rrset in rrsets) else None

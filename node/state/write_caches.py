@@ -73,6 +73,7 @@ def find_scope(
             withdrawn = _find_withdrawn(step)
             scope.withdrawn += withdrawn
             has_other_steps |= not withdrawn
+
             match step:
                 case ChangeZone() | ChangeClassRRset():
                     for change in step.changes:
@@ -81,11 +82,13 @@ def find_scope(
                 case CommitImport():
                     scope.imported_zones.add(step.zone)
     scope.is_withdrawal = bool(scope.withdrawn) and not has_other_steps
+
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         if event.zone:
             scope.zones.add(from_text(event.zone))
         if "service" in event.data:
             scope.add(from_text(event.data["service"]), ANY)
+
     publishers = (find_publisher(state, name) for name in scope.types)
     scope.zones.update(publisher.zone for publisher in publishers if publisher is not None)
     return scope
@@ -177,12 +180,14 @@ def _iter_replaced_answers(state: State, scope: WriteScope, now_ms: int) -> Iter
     for zone in filter(None, map(state.zones.get, scope.zones)):
         if scope.index and not zone.history and zone.nodes[zone.name].index >= scope.index:
             yield from _iter_new_zone_answers(state, zone, scope.index, now_ms)
+
         indexes = {scope.index, *(node.index for node in map(zone.node, scope.types) if node is not None)}
         for delta in zone.history:
             is_own = delta.index == scope.index
             is_import = not delta.added and not delta.removed
             if delta.index not in indexes and not (is_import and zone.name in scope.imported_zones):
                 continue
+
             at_ms = now_ms if is_own else entry_time_ms(state.whole, delta.index)
             if is_import and (is_own or zone.name in scope.imported_zones):
                 yield _make_row(zone.name, ANY, zone.longest_ttl, delta.index, at_ms)

@@ -26,6 +26,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     # A view only moves forward. For an earlier State, or after a restore, it is built again.
     if state.index < view.index or state.restored != view.source.restored:
         view = ZoneView(readable=view.readable)
+
     old, zones, services, leases = view.source, view.readable, view.services, view.leases
     texts = {to_text(zone) for zone in zones}
     if state.services is not old.services:
@@ -33,11 +34,13 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     aliases = view.aliases if state.aliases is old.aliases else _select_publishers(state.aliases, zones)
     if state.leases is not old.leases:
         leases = Map({key: lease for key, lease in state.leases.items() if key.zone in zones})
+
     objects: dict[str, Any] = {}
     for kind in KINDS.values():
         if kind.view is not None:
             is_unchanged = kind.rows(state) is kind.rows(old)
             objects[kind.table] = kind.rows(view) if is_unchanged else kind.view(kind.rows(state), zones)
+
     class_rrsets = view.class_rrsets
     if state.class_rrsets is not old.class_rrsets:
         own = {
@@ -45,6 +48,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
             for name, rrsets in state.class_rrsets.items()
         }
         class_rrsets = Map({name: rrsets for name, rrsets in own.items() if rrsets})
+
     events, events_next = _follow(
         (view.events, view.events_next),
         state.events,
@@ -52,6 +56,7 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         old.events_next,
         lambda event: event.zone in texts,
     )
+
     return ZoneView(
         source=state,
         readable=zones,

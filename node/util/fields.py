@@ -346,6 +346,7 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Doc
     if len(table) > validation.KEYS_MAX:
         faults.append(DocumentError(path, f"has {len(table)} keys; the limit is {validation.KEYS_MAX}"))
         return INVALID
+
     keys, count_before = keys_of(spec), len(faults)
     values = {}
     for name, written in table.items():
@@ -358,6 +359,7 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Doc
                 faults.dropped.add((*path, name))
             else:
                 values[keys[name].attribute] = value
+
     missing = [field.name for field in keys.values() if field.is_required and field.attribute not in values]
     if missing:
         faults += [
@@ -366,6 +368,7 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Doc
             if table.get(name) is None
         ]
         return INVALID
+
     try:
         parsed = spec.from_keys(values)
         errors = [BadSpecKey(message, name) for name, message in parsed.problems()]
@@ -373,6 +376,7 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Doc
         errors = [error]
     if not errors:
         return parsed
+
     has_bad_keys = len(faults) > count_before
     for bad in errors:
         if bad.key or not has_bad_keys:  # what is wrong with the whole may follow from a key that was left out

@@ -166,6 +166,7 @@ def _explain(error: Exception) -> HttpError:
         if isinstance(cause, OSError) and cause.strerror and not isinstance(cause, ssl.SSLError):
             return HttpError("unreachable", cause.strerror.lower())
         cause = cause.__cause__ or cause.__context__
+
     if isinstance(error, requests.exceptions.SSLError):
         return HttpError("certificate", "the TLS handshake failed")
     if isinstance(error, requests.exceptions.InvalidURL):

@@ -168,15 +168,18 @@ def type_in_format(hint: Any, format_: int, new_values: tuple[Any, ...] = ()) ->
     origin, arguments = get_origin(hint), get_args(hint)
     if _struct_of(hint):
         return _struct_in_format(hint, format_) if _newest_within(hint) > format_ else hint
+
     if origin is Annotated:
         later = [mark for mark in _marks(hint) if isinstance(mark, Since) and mark.since > format_]
         new_values += tuple(value for mark in later for value in mark.values)
         return Annotated[(type_in_format(arguments[0], format_, new_values), *_marks(hint))]
+
     if origin is Literal:
         return Literal[tuple(value for value in arguments if value not in new_values)]
     if origin in (Union, UnionType):
         members = (member for member in arguments if _struct_since(member) <= format_)
         return reduce(or_, (type_in_format(member, format_, new_values) for member in members))
+
     if origin is None:
         return hint
     return GenericAlias(origin, tuple(type_in_format(argument, format_, new_values) for argument in arguments))

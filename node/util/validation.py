@@ -182,6 +182,7 @@ def readers_of(kind: Any) -> Readers:
         for member in arguments:  # of two members with the same written type, the last one reads it
             readers.update(readers_of(member))
         return readers
+
     if origin is Literal:
         return dict.fromkeys(map(type, arguments), functools.partial(_choice, arguments))
     if origin is list:
@@ -190,10 +191,12 @@ def readers_of(kind: Any) -> Readers:
         return {list: functools.partial(_tuple, readers_of(arguments[0]))}
     if origin is dict:
         return {dict: functools.partial(_dict, readers_of(arguments[1]))}
+
     if isinstance(kind, type) and issubclass(kind, Model):
         return kind.readers()
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return {dict: functools.partial(_model, kind)}
+
     if kind is float:
         return {float: _same, int: _same}
     if kind is int:
@@ -361,6 +364,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
     if len(value) > KEYS_MAX:
         faults.append(DocumentError(path, f"has {len(value)} keys; the limit is {KEYS_MAX}"))
         return INVALID
+
     count_before = len(faults)
     values = dict(defaults)
     written = model.completed(value) if issubclass(model, Model) else value
@@ -376,6 +380,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
         elif not issubclass(model, Model) or model.__struct_config__.forbid_unknown_fields:
             faults.append(DocumentError((*path, key), "is not a key here", "unknown-key", key, tuple(fields)))
             faults.dropped.add((*path, key))
+
     missing = required - values.keys()
     if missing:
         faults += [
@@ -384,6 +389,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
             if key in missing and key not in value
         ]
         return INVALID
+
     if model.__struct_fields__ != model.__struct_encode_fields__:
         names = dict(zip(model.__struct_encode_fields__, model.__struct_fields__, strict=True))
         values = {names[key]: parsed for key, parsed in values.items()}
@@ -391,6 +397,7 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
     problems = list(struct.problems()) if isinstance(struct, Model) else []
     if not problems:
         return struct
+
     reported = {fault.path for fault in faults[count_before:]}
     for key, message in problems:
         if key and (*path, key) not in reported:

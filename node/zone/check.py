@@ -266,6 +266,7 @@ class _ZoneCheck:
             text = _missing_dot(name, self.origin, self.names)
             if text is not None:
                 yield Finding("warning", name, 0, text)
+
         others = [type_to_text(type_) for type_ in sorted(types) if type_ not in BESIDE_CNAME]
         if CNAME in types and others and name != self.origin:
             yield Finding("error", name, CNAME, f"is beside {', '.join(others)} (RFC 1034 section 3.6.2)")
@@ -273,6 +274,7 @@ class _ZoneCheck:
             yield Finding("error", name, DS, "has no NS records beside it (RFC 4035 section 2.4)")
         if DNAME in types and NS in types and name != self.origin:
             yield Finding("error", name, DNAME, "is beside NS (RFC 6672 section 2.3)")
+
         first = next(iter_labels(name), b"")
         if first == b"*" and NS in types and name != self.origin:
             yield Finding("error", name, NS, "a wildcard cannot delegate (RFC 4592 section 4.2)")
@@ -280,6 +282,7 @@ class _ZoneCheck:
             yield Finding(
                 "warning", name, DNAME, "at a wildcard it has unexpected effects (RFC 4592 section 4.4)"
             )
+
         for type_ in (A, AAAA, MX):
             if type_ in types and first != b"*" and not is_host(name):
                 yield Finding(

@@ -91,6 +91,7 @@ def _check_spf_terms(terms: list[str], domain: str) -> _Problems:
                 )
             modifiers.add(name)
             continue
+
         mechanism = _SPF_MECHANISM.fullmatch(term)
         if mechanism is None or not _is_spf_mechanism(mechanism[1], mechanism[2]):
             yield (
@@ -107,6 +108,7 @@ def _check_spf_terms(terms: list[str], domain: str) -> _Problems:
             yield "error", f"the SPF record includes itself, which is an endless loop; remove {_quote(term)}"
         elif mechanism[1] not in ("ip4", "ip6"):
             lookups += 1
+
     if not has_all and any(term.removesuffix(".") == f"redirect={domain}" for term in terms):
         yield "error", "the SPF record redirects to itself, which is an endless loop; end it with ~all or -all"
     lookups += "redirect" in modifiers and not has_all

@@ -303,11 +303,13 @@ class TreeEditor:
         old = before.get(type_)
         if old == rrset:
             return
+
         if old is not None:
             self.removed.append(old)
         if rrset is not None:
             self.added.append(rrset)
             self._has_nsec3 |= type_ == NSEC3
+
         index = before.index if index is None else index
         if before is NO_NODE and rrset is not None:
             self._touched[name] = NameNode((rrset,), 0, index, 0)
@@ -316,6 +318,7 @@ class TreeEditor:
             elif name != self._apex:
                 self._new_names.append(name)
             return
+
         # Adding or replacing a plain RRset leaves the packed bytes alone. Any other change unpacks them, and ``finish``
         # packs them again: for example, the last plain RRset may go, and with it the node's only copy of its name.
         stays_packed = rrset is not None and type_ not in _PACKED_TYPES and bool(before.plain)
@@ -325,6 +328,7 @@ class TreeEditor:
             rrsets, packed = _replace_type(before.rrsets, type_, rrset), b""
         after = NameNode(rrsets, before.children, index if rrsets else 0, before.visible_children, packed)
         self._touched[name] = after
+
         is_alike = old is not None and rrset is not None and old.disabled == rrset.disabled
         # The parent is not affected if an RRset only got other data, or if visible children keep this name anyway.
         if not (is_alike or before.visible_children):

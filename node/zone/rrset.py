@@ -417,8 +417,10 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
         if not is_stored and (error := size_problem(rrset)):  # before the next line drops repeated records
             return error
         rrset = with_records(rrset, rrset.rdatas + rrset.disabled_rdatas, ())
+
     if len(rrset.rdatas) == 1 and len(rrset.rdatas[0]) == _FIXED_SIZES.get(rrset.type) and not rrset.written:
         return _ttl_problem(rrset.ttl)  # fast path for addresses
+
     if not 1 <= rrset.type <= 65_535 or rrset.type == _OPT or 128 <= rrset.type <= 255:  # RFC 6895 section 3.1
         return f"{type_to_text(rrset.type)} is not a type that a zone can hold"
     error = _ttl_problem(rrset.ttl)
@@ -429,6 +431,7 @@ def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     error = size_problem(rrset)
     if error is not None:
         return error
+
     charge_comparison(rrset.type, rrset.rdatas)
     for rdata in rrset.rdatas:
         error = rdata_problem(rrset.type, rdata, is_stored=is_stored)
@@ -629,11 +632,13 @@ class RecordReader(dns.tokenizer.Tokenizer):
             if any(len(string) > STRING_BYTES_MAX for string in strings):
                 self.has_split_string = True
             return b"".join(map(_character_strings, strings)), self.get_eol_as_token().comment or ""
+
         if type_ in (_NID, _L64) and first.value != "\\#":
             return self._read_ilnp(), self.get_eol_as_token().comment or ""
         if type_ in _NAME_ONLY_TYPES and first.value != "\\#":
             names = [self.get_name(origin).to_wire() or b"" for _ in range(_NAME_ONLY_TYPES[type_])]
             return b"".join(names), self.get_eol_as_token().comment or ""
+
         auto_keys: list[int] = []
         if type_ in SVCB_TYPES:
             rest, auto_keys = address_hints.hide_auto_in_text(self.file.read())
@@ -643,6 +648,7 @@ class RecordReader(dns.tokenizer.Tokenizer):
             wire = rdata.to_wire() or b""
         except (OverflowError, struct.error):  # dnspython does not check the altitude of a LOC
             raise ValueError("a number is out of range") from None
+
         if isinstance(rdata, dns.rdtypes.ANY.LOC.LOC):
             # dnspython truncates the altitude: 0.29 m are 28.999... cm. It is the last field (RFC 1876 section 2).
             wire = wire[:-4] + (round(rdata.altitude) + _LOC_SEA_LEVEL_CM).to_bytes(4, "big")

@@ -277,9 +277,11 @@ class MemberTracker:
         if committed is not None and self._learned_from in committed.removed_keys:
             # A stolen voter may have sent a list with the index 2**40, in which it stays a member for ever.
             self._learned, self._learned_from = (0, None), None
+
         members = self._other_members()
         if self._is_replica:  # it hears everything from the leader, and 30 replicas would need 435 connections
             members = {name: member for name, member in members.items() if member.role != "replica"}
+
         nodes = {str(node.id): node for node in self.voters | self.learners}
         for name, node in sorted(nodes.items()):
             member = members.get(name)
@@ -289,9 +291,11 @@ class MemberTracker:
             if node in self._removed_until_s or member is None or not self._is_same(node, member):
                 self._drop(node)  # also a removed node that joins again: its old progress is invalid
                 del nodes[name]
+
         for name, member in members.items():
             if name not in nodes:
                 nodes[name] = self._add(member)
+
         voters = set(self.log.current.voters)
         self.voters = {node for name, node in nodes.items() if name in voters}
         self.learners = {node for name, node in nodes.items() if name not in voters}

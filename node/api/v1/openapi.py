@@ -101,6 +101,7 @@ def describe(version: str) -> Schema:
     for route in documented:
         path = _VARIABLE.sub(r"{\1}", route.pattern)
         paths.setdefault(path, {})[route.method.lower()] = _operation(route)
+
     types = dict.fromkeys(each for route in documented for each in (route.body, *_types(route.returns)) if each)
     specs: list[Any] = [kind for kind in types if issubclass(kind, Spec)]
     others = [kind for kind in types if kind not in specs]
@@ -109,6 +110,7 @@ def describe(version: str) -> Schema:
         schemas |= _spec_schemas(spec)
     for row, spec in SPEC_IN_ROW.items():
         schemas[row.__name__]["properties"] |= schemas[f"{spec.__name__}Spec"]["properties"]
+
     # The struct cannot list them: importing the algorithms would slow down the start of ``qdns dnssec``.
     schemas["DnssecKey"]["properties"]["algorithm"]["enum"] = [
         algorithm.name for algorithm in BY_NUMBER.values()
@@ -117,6 +119,7 @@ def describe(version: str) -> Schema:
         if kind.force_put:
             force = {"type": "boolean", "default": False, "description": kind.force_put}
             schemas[f"{kind.spec.__name__}Spec"]["properties"]["force"] = force
+
     return {
         "openapi": "3.1.0",
         "info": {"title": "quorumdns", "version": version, "license": {"name": "Apache-2.0"}},

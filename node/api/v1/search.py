@@ -226,20 +226,24 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMa
     # The search for an address finds that address of a host name, which may be out of DNS while the name is not.
     by_address = query.network is not None and has_address_rows(stored)
     reasons: dict[str, str] = {}
+
     for endpoint, health in iter_endpoints(stored):
         if (endpoint.key in stored.hosts and by_address) or (health.host and not by_address):
             continue
+
         addresses = addresses_of(stored, endpoint.key)
         types = (
             [CNAME] if service.answer == "cname" else [AAAA if ":" in address else A for address in addresses]
         )
         type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
+
         text = " ".join(
             (plain(service.fqdn), endpoint.key, health.host, endpoint.name, *endpoint.tags, *addresses)
         )
         is_in_network = query.network is None or any(
             _overlaps(_read_network(address), query.network) for address in addresses
         )
+
         if is_in_network and query.type in (None, type_) and query.matches(text):
             place = "in DNS" if endpoint.key in stored.published else "not in DNS"
             reasons = reasons or dict(current_selection(stored).reasons)

@@ -225,15 +225,18 @@ async def _read_push_targets(
         delivery = state.deliveries.get(name, Delivery())
         # A target that has the changes confirms them, even if it would not take the next one.
         has_changes = delivery.applied_index >= goals[name]
+
         word, detail = describe_delivery(
             replace(delivery, attempts=()) if has_changes else delivery, goals[name]
         )
         if word == "partial" and not delivery.forgotten and len(delivery.failures) == delivery.failed:
             own_failures = [row for row in delivery.failures if row.zone in zones and row.code != UNWRITABLE]
             word, detail = ("partial", failure_text(own_failures[0])) if own_failures else ("synced", "")
+
         if word == "synced":
             progress.confirmed.add(name)
             continue
+
         # The details may name other clients' zones. For "behind" they are those of the last success.
         has_detail = detail and word != "behind" and not context.has_zone_view
         reason = "it lacks some changes" if word == "partial" else f"it is {word}"

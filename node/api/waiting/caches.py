@@ -92,12 +92,14 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     state = context.state()
     all_rows = [] if server else [row for _, row in iter_former_records(state)]
     exposure = find_exposure(state, server) if server else Exposure([], all_rows, set(), {}, [], [])
+
     published, services = exposure.published[:RECORDS_MAX], sorted(exposure.services.items())
     rows = [row for row in exposure.former if row.index > after_index]
     folded_zones = {row.name for row in exposure.former if row.type == ANY}
     hosts = {
         plain(row.name) for row in published if row.type in (A, AAAA) and not find_publisher(state, row.name)
     }
+
     return ServerUse(
         str(parse_endpoint(server)) if server else "",
         state.index,

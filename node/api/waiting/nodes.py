@@ -42,6 +42,7 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
     # compute a digest of all zones.
     path = f"/v1/status?scope=monitor&min_index={state.index}"
     answers = await context.peers.ask(path, status.replica_names - halted)
+
     status = context.cluster.status()  # connections may have changed during the requests
     peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
     progress = ServerProgress()
@@ -61,11 +62,13 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
             progress.add_lagging(name, reason)
         else:
             cut_off.append(name)
+
     if cut_off:
         addresses = find_dns_addresses(context, peers)
         await asyncio.gather(
             *(ask_dns_port(progress, name, addresses.get(name, ()), state, zones) for name in cut_off)
         )
+
     if await context.main_loop.run(context.cluster.wait_applied(state.index, ANSWER_S)):
         progress.confirmed.add(context.node)
         context.delays.of_nodes[context.node] = context.dns.freshness.find_delays(context.state().whole)

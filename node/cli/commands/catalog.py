@@ -138,10 +138,12 @@ def print_config(
         raise usage(f"--tls is for bind and nsd, not for {server}")
     if static and server != "nsd":
         raise usage(f"--static is for nsd; {server} follows the catalog")
+
     row = session.client.read(CatalogRow, object_path(CATALOG, name))
     primaries = [_read_address(text, 853 if tls else 53) for text in primary]
     primaries = primaries or [(host, 853 if tls else port) for host, port in _node_addresses(session)]
     first = zlib.crc32((listen or "").encode()) % len(primaries)  # secondaries prefer different nodes
+
     values = {
         "catalog": _plain_name(row.name),
         "members": row.members if static else None,
@@ -153,6 +155,7 @@ def print_config(
         "key": _read_key(key),
         "tls": tls and _plain_name(tls),
     }
+
     text = _render(server, values)
     session.out.show({"config": text}, lambda _, out: out.write(text))
     if key is None:

@@ -186,15 +186,18 @@ def set_record(
     name = _full_name(name, zone)
     if replace and class_name:
         raise usage("--replace does not work with --class", "remove the other records of the class first")
+
     present = session.client.find(_path(zone, name, type_, class_name))
     before = None if present is None else _decode_rrset(present, class_name)
     kept_ttl = before.ttl if before is not None else None
     chosen_ttl = ttl if ttl is not None else kept_ttl
+
     joined = before if disabled else None
     if joined is not None:  # the other records stay, so nothing is replaced
         method, key, before = "PATCH", "add", None
     else:
         method, key = "PUT", "rdatas"
+
     body: Json = {key: _records(type_, values), "disabled": disabled}
     if comment is not None:
         body["comment"] = comment
@@ -204,8 +207,10 @@ def set_record(
         body["lease_s"] = lease
         if chosen_ttl is not None:  # for the output only: the node limits the TTL to half of the lease
             chosen_ttl = min(chosen_ttl, max(1, lease // 2))
+
     path = _path(zone, name, type_, class_name) + ("?replace=true" if replace else "")
     reply = session.client.write(method, path, body)
+
     ttl_text = "" if chosen_ttl is None else str(chosen_ttl)
     shown = f"{_dotted(name)} {ttl_text} {type_.upper()} {_stored(reply, class_name)}"
     notes = [_lease_note(lease, before), _text_note(type_, values)]
@@ -220,6 +225,7 @@ def set_record(
         detail=" ".join(shown.split()),
         note="; ".join(filter(None, notes)),
     )
+
     _remark_replaced(session, reply)
     if joined is not None and not getattr(joined, "disabled", False):
         _warn_if_still_served(joined.rdatas, reply)

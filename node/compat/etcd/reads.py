@@ -325,9 +325,11 @@ def _expired(delta: Delta, key: EtcdKey, recursive: bool) -> Change | None:
                 node: Node = {"key": key_text(lease.name), "dir": True}
                 return _change("expire", node, None, delta.index)
             continue
+
         rrset = before.get((lease.name, lease.type))
         if rrset is None or not _is_watched(rrset, key, recursive):
             continue
+
         by_key = {rdata: member for member, rdata in keys.members(rrset).items()} if is_directory(rrset) else {}
         member = by_key.get(lease.rdata)
         if key.member is None or key.member == member or not lease.rdata:

@@ -61,6 +61,7 @@ def build_command(
     required: list[Prerequisite] = []
     seen: set[tuple[Name, int, str]] = set()
     latest: dict[tuple[Name, int], RRset | None] = {}  # what earlier changes of the request have made
+
     for position, rrset_change in enumerate(given):
         where = f"/rrsets/{position}"
         name, type_ = _read_key(zone, rrset_change)
@@ -72,6 +73,7 @@ def build_command(
         if (name, type_, change_type) in seen:
             raise Problem("invalid", f"Duplicate RRset {_title(rrset_change)} with changetype: {change_type}")
         seen.add((name, type_, change_type))
+
         if _belongs_to_service(state, zone, name, type_):
             text = (
                 f"{_title(rrset_change)} belongs to the service {plain(name)}, which this API does not change"
@@ -80,6 +82,7 @@ def build_command(
                 raise Problem("invalid", text, "add, delete or drain its endpoints with qdns endpoint")
             warnings.append(text)
             continue
+
         stored_rrset = find_own_rrset(state, state.zones[zone], name, type_)
         present = latest.get((name, type_), stored_rrset)
         if change_type == "REPLACE" and rrset_change.records is None:
@@ -93,6 +96,7 @@ def build_command(
             compared = state.zones[zone].get(name, type_) if is_key else stored_rrset
             rdatas = () if compared is None else compared.rdatas
             required.append(Prerequisite("rrset-equals" if rdatas else "rrset-absent", name, type_, rdatas))
+
         change = _change(state, zone, rrset_change, present, where)
         if isinstance(change, DeleteRRset) and present is None and type_ in (A, AAAA) and name in state.aliases:
             continue  # the client sees no such records: the addresses belong to the ALIAS
@@ -101,6 +105,7 @@ def build_command(
         if isinstance(change, PutRRset | DeleteRRset):
             latest[name, type_] = change.rrset if isinstance(change, PutRRset) else None
         changes.append(change)
+
     for rrset in _find_displaced(state, zone, latest):
         changes.insert(0, DeleteRRset(rrset.name, rrset.type))
         warnings.append(
@@ -267,10 +272,12 @@ def _edits_records(state: State, zone: Name, rrset_change: RRsetChange) -> bool:
     change_type = rrset_change.changetype.upper()
     if change_type != "REPLACE":
         return change_type != "DELETE"
+
     rows = [row for row in name_rows(state, state.zones[zone], name) if row["type"] == type_to_text(type_)]
     comments = {comment["content"] for row in rows for comment in row["comments"]}
     if any(comment.content not in ("", *comments) for comment in rrset_change.comments or ()):
         return True
+
     if not rrset_change.records:
         return False
     shown = {record["content"]: record["disabled"] for row in rows for record in row["records"]}

@@ -153,16 +153,19 @@ def settings_steps(context: ApiContext, zone: Name, changed: Row) -> list[Step]:
 def _source_steps(context: ApiContext, zone: Name, changed: Row) -> list[Step]:
     if not changed.keys() & {"kind", "masters", "slave_tsig_key_ids"}:
         return []
+
     state = context.state()
     present = SECONDARY_ZONE.find(state, zone)
     if present is not None and present.is_catalog and "kind" in changed:
         raise Problem("invalid", f"{to_text(zone)} is a catalog", "delete the zone first")
+
     masters = changed.get("masters", [] if present is None else list(present.primaries))
     if not masters:
         raise Problem("invalid", "a zone of kind Slave needs masters")
     source = read_data(SecondaryZone, {"name": plain(zone), "primary": masters})
     if present is not None:
         source = replace(present, primaries=source.primaries)
+
     if "slave_tsig_key_ids" in changed:
         keys = [plain(read_id(key_id)) for key_id in changed["slave_tsig_key_ids"]]
         if len(keys) > 1:
@@ -171,6 +174,7 @@ def _source_steps(context: ApiContext, zone: Name, changed: Row) -> list[Step]:
         if keys and not context.has_zone_view and keys[0] not in {key.name for key in context.tsig_keys()}:
             raise Problem("invalid", f"there is no TSIG key {keys[0]}")
         source = replace(source, tsig=keys[0] if keys else "")
+
     exists = zone in state.zones
     return [SECONDARY_ZONE.put(source, None if exists else 0, force=exists)]
 

@@ -222,6 +222,7 @@ class Refresher:
         self._unreachable = {
             primary: end_s for primary, end_s in self._unreachable.items() if end_s > time.monotonic()
         }
+
         due = [
             secondary
             for secondary in state.secondary_zones.values()
@@ -229,6 +230,7 @@ class Refresher:
             or self._due_ms(secondary) <= now_ms
             or is_in_future(secondary.checked_ms, now_ms)
         ]
+
         counts = Counter(primary for primary, _ in self._running.values())
         for secondary in sorted(map(self._with_confirmation, due), key=lambda secondary: secondary.checked_ms):
             name, primary = secondary.spec.name, secondary.spec.primaries[0]

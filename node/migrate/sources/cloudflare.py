@@ -43,21 +43,25 @@ def _add_entry(zone: SourceZoneBuilder, entry: str, place: str) -> None:
     fields = record.split(maxsplit=4)
     if fields == ["$ORIGIN", "."]:  # older exports have it, but all names are absolute anyway
         return
+
     if len(fields) < 5 or entry[0].isspace() or not fields[1].isdigit() or fields[2] != "IN":
         zone.losses.append(Loss(_EDITED, place, " ".join(fields)))
         zone.add(f" {record}" if entry[0].isspace() else record, place)
         return
+
     owner, ttl, _, type_, data = fields
     is_apex = owner == "@" or plain_name(owner) == zone.name
     if is_apex:
         owner = f"{zone.name}."
     if type_ == "NS" and data.endswith(_PLACEHOLDER):
         return
+
     subject = f"{owner} {type_} {data}"
     if "cf-proxied:true" in tags:
         zone.losses.append(Loss(providers.PROXIED, place, subject))
     if not owner.endswith(".") or (type_ in _TARGET_TYPES and not data.endswith(".")):
         zone.losses.append(Loss(_EDITED, place, f"{subject}: a name has no final dot"))
+
     if type_ == "CNAME" and (is_apex or "cf-flatten-cname" in tags):
         type_ = "ALIAS"
     note = f" ; {comment.strip()}" if comment.strip() else ""

@@ -63,17 +63,20 @@ class _Server:
     def _read(self, path: Path, depth: int) -> None:
         if depth > DEPTH_MAX:
             raise OSError(0, f"it is more than {DEPTH_MAX} files deep")
+
         section = ""
         items: list[_Item] = []
         item: _Item = {}
         for number, line in enumerate(self.files.read_configuration(path).split("\n"), 1):
             if not line.strip() or line.lstrip().startswith("#"):
                 continue
+
             match = _LINE.fullmatch(line)
             if match is None:
                 raise usage(f"{file_line(path, number)}: this is not a Knot setting", "run knotc conf-check")
             key, place = match["key"], file_line(path, number)
             values = [value[value.lastgroup] for value in _VALUE.finditer(match["values"]) if value.lastgroup]
+
             if match["dash"]:
                 item = {}
                 items.append(item)
@@ -123,26 +126,31 @@ def _read_zone(server: _Server, name: str, settings: _Item) -> SourceZone | Skip
         return Skipped(name, source.CATALOG, is_error=False)
     if role == "interpret" or _value(settings, "zonefile-load") == "none":
         return Skipped(name, "Knot has its data in a database: import the output of knotc zone-read --")
+
     file = _FORMATTER.sub(lambda match: _format(match, name), _value(settings, "file", "%s.zone"))
     folder = _value(settings, "storage", _STORAGE)
     storage = source.under(server.root, folder) if folder.startswith("/") else server.folder / folder
     path = source.under(server.root, file) if file.startswith("/") else storage / file
+
     try:
         if not path.exists() and not file.startswith("/") and (server.folder / file).exists():
             path = server.folder / file
         text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
+
     try:
         default_ttl = dns.ttl.from_text(_value(settings, "default-ttl", _DEFAULT_TTL))
     except dns.ttl.BadTTL:
         return Skipped(name, f"{settings['default-ttl'].place}: {settings['default-ttl']} is not a TTL")
+
     notes = []
     is_signed_online = any(module.startswith("mod-onlinesign") for module in _values(settings, "module"))
     if is_signed_online or _value(settings, "dnssec-signing").lower() in ("on", "true"):
         notes.append(source.SIGNED)
     if _value(settings, "zonefile-sync", "0") != "0":
         notes.append("changes with knotc may be only in its journal: run knotc zone-flush before the import")
+
     return SourceZone(
         name,
         text,
@@ -177,6 +185,7 @@ def _iter_losses(server: _Server, settings: _Item) -> Iterator[Loss]:
             yield Loss(kind, str(server.path), "no default template")
         for _, include in server.unread:
             yield Loss(source.UNREAD_SETTINGS, include.place, str(include))
+
     for setting in filter(None, (settings.get("module"), (default or {}).get("global-module"))):
         for module in setting.values:
             module_name = module.partition("/")[0]
@@ -184,10 +193,12 @@ def _iter_losses(server: _Server, settings: _Item) -> Iterator[Loss]:
                 yield Loss(source.RESTRICTED, setting.place, module)
             elif module_name not in (*_PASSIVE_MODULES, "mod-onlinesign"):
                 yield Loss("Knot changes answers with this module", setting.place, module)
+
     for key in _GENERATORS:
         if _values(settings, key):
             kind = "Knot adds records of other zones: import the output of knotc zone-read --"
             yield Loss(kind, settings[key].place, str(settings[key]))
+
     # With another value than 0, Knot writes changes to the zone file later or never.
     if _value(settings, "zonefile-sync", "0") != "0":
         rules = [server.find("acl", id_) or {} for id_ in _values(settings, "acl")]

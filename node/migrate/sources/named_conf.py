@@ -273,30 +273,36 @@ def _read_zone(
     policies = _select(server.options + view.block, "response-policy")
     if any(name == source.plain_name(listed.value) for policy in policies for listed in policy.block):
         return Skipped(name, "response policy zones are for resolvers", is_error=False)
+
     if reference := _settings(zone.block).get("in-view"):
         view = next((other for other in server.views if other.value == reference.value), Statement(""))
         originals = [other for other in _select(view.block, "zone") if source.plain_name(other.value) == name]
         if not originals:
             return Skipped(name, f"{reference.place}: the view {reference.value} does not have it")
         zone = originals[0]
+
     own = _settings(zone.block)
     if skipped := _find_reason_to_skip(name, zone, own):
         return skipped
+
     path = server.locate(own["file"].value)
     try:
         text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
+
     settings = _settings(server.options + view.block) | own
     notes = [note for key, note in _NOTES.items() if key in settings and not _is_off(settings[key])]
     if len(server.views) > 1:
         notes.append("the clients of the other views get these answers, too")
+
     include = server.files.includes(server.directory, server.folder, path.parent)
     losses += tuple(map(_unread_loss, _select(zone.block, "include")))
     for key in ("allow-query", "allow-query-on"):
         rule = settings.get(key)
         if rule and (not server.match_stranger(rule.block) or server.has_exceptions(rule.block)):
             losses += (Loss(source.RESTRICTED, rule.place, str(rule)),)
+
     journal = server.locate(own["journal"].value) if "journal" in own else path.with_name(f"{path.name}.jnl")
     if journal.is_file() and not _has_all_changes(server, name, text, include, journal):
         kind = "the newest updates are only in the journal: run rndc sync -clean, and copy the files again"

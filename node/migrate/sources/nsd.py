@@ -148,15 +148,18 @@ def _read_zone(server: _Server, name: str, settings: list[Setting]) -> SourceZon
         return Skipped(name, source.SECONDARY, is_error=False)
     if _value(settings, "catalog"):
         return Skipped(name, source.CATALOG, is_error=False)
+
     written_name = _value(settings, "name")
     file = re.sub("%[s123xyz]", lambda match: _format(match[0][1], written_name), _value(settings, "zonefile"))
     if not file:
         return Skipped(name, "it has no zone file: transfer it from the running server")
+
     path = server.locate(file, server.directory)
     try:
         text = server.files.read_zone_file(path)
     except OSError as error:
         return Skipped(name, f"cannot read {path}: {os_reason(error)}")
+
     losses = [
         Loss(source.UNREAD_SETTINGS, unread.place, str(unread))
         for unread in settings
@@ -166,6 +169,7 @@ def _read_zone(server: _Server, name: str, settings: list[Setting]) -> SourceZon
     is_open = any(rule.values[1:] == ["NOKEY"] and rule.values[0] in _ALL_CLIENTS for rule in rules)
     restrictions = [rule for rule in rules if not is_open or rule.values[1:] == ["BLOCKED"]]
     losses += [Loss(source.RESTRICTED, rule.place, str(rule)) for rule in restrictions]
+
     notes = tuple(note for key, note in _NOTES.items() if _value(settings, key))
     include = server.files.includes(server.directory, path.parent)
     return SourceZone(

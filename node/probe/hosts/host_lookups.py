@@ -115,17 +115,21 @@ class HostLookup:
                 continue
             if answer.addresses:
                 self.ttls.setdefault(type_, TtlEstimate()).update(answer.ttl_s, now_s)
+
             # A resolver caches each type on its own. If a name is deleted and its A records expire first, the AAAA
             # records alone must not become the last addresses, which are kept for an hour.
             is_contradicted = answer.is_nxdomain and bool(other.addresses) and type_ in self.families
             if not is_contradicted or now_s - self.families[type_].updated_s > _CONTRADICTION_S:
                 self.families.setdefault(type_, RotationFilter()).update(answer.addresses, now_s)
+
         if not (ipv4.error and ipv6.error):
             self.cnames = (*ipv4.cnames, *ipv6.cnames)
             self.is_loop = ipv4.is_loop or ipv6.is_loop
+
         ipv6_error = ipv6.error and f"AAAA: {ipv6.error}"
         self.error = ipv4.error or ipv6_error
         self.failures = self.failures + 1 if self.error else 0
+
         self._update_outage("both", "" if ipv4.addresses or ipv6.addresses else self.error, now_s)
         self._update_outage("ipv4", ipv4.error, now_s)
         self._update_outage("ipv6", ipv6_error, now_s)
@@ -356,11 +360,13 @@ class HostLookups:
                 addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
         has_results = [type_ in host.families for type_ in RECORD_TYPES[family]]
         is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
+
         is_writable = not is_limited and has_limited_writer(self._egress.is_writable, self._state(), sources)
         if is_limited or is_writable:  # a name with forbidden addresses must look like one that does not exist
             addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
         elif sources:
             addresses = [address for address in addresses if self._egress.registration_refusal(address) is None]
+
         if self._leads_back(host, fqdn):
             result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
         elif host.is_loop and not is_limited:
@@ -371,6 +377,7 @@ class HostLookups:
             result = HostResult(limit_addresses(addresses), ttl=host.ttl_of(addresses, former_ttl))
         else:
             result = HostResult(None)
+
         outage = host.outages.get(family)
         if outage is None:
             return result

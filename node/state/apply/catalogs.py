@@ -150,6 +150,7 @@ def update_members(draft: Draft) -> Refused | None:
     state = draft.state
     if not state.catalogs or not (draft.created or draft.deleted or draft.catalogs):
         return None
+
     owners: Owners = {}
     for name in sorted({*draft.created, *draft.deleted, *(state.zones if draft.catalogs else ())}):
         charge(5 + sum(len(row.spec.zones) for row in state.catalogs.values()))
@@ -159,6 +160,7 @@ def update_members(draft: Draft) -> Refused | None:
             hint = f"add the pattern !{plain(name)} to one of them"
             return draft.refused("conflict", f"{plain(name)} would be in the catalogs {both}", hint)
         owners[name] = selecting[0] if selecting else None
+
     # New zones are in no catalog yet, so their cost does not grow with the number of members.
     reread = sorted(state.catalogs) if draft.catalogs or draft.deleted else []
     labels: dict[Name, bytes] = {}
@@ -171,12 +173,14 @@ def update_members(draft: Draft) -> Refused | None:
         labels |= {member: label for member, label in members.items() if member not in draft.deleted}
         if leaving := _leaving_records(draft, name, owners):
             changes[name] = leaving  # first: secondaries must see a move here before they see the new catalog
+
     for name, owner in owners.items():
         if owner is not None:
             label = labels.get(name) or new_label(name, draft.index)
             changes.setdefault(owner.name, []).extend(
                 member_records(owner.name, label, name, owner.group_of(name))
             )
+
     for name, records in changes.items():
         zone = state.zones[name]
         draft.writable.add(name)

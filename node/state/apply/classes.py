@@ -386,6 +386,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
         return zone_not_found(draft, zone)
     if is_automatic(state, zone):
         return draft.refuse_read_only(zone)
+
     scan(state.class_rrsets.get(name, ()))  # charges the search in the next line
     old = find_class_rrset(state, command.key)
     before = old.rrset if old else None
@@ -395,6 +396,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
         return error
     if rrset == before:
         return draft.accepted()
+
     rrsets = [other for other in state.class_rrsets.get(name, ()) if other is not old]
     charge(30 + sum(3 + len(other.rrset.rdatas) // 16 for other in rrsets))
     if rrset is not None:
@@ -407,6 +409,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
             return draft.refused(
                 "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record show {plain(name)}"
             )
+
     draft.put_class_rrsets(name, rrsets)
     draft.refresh_hints(zone, name)
     draft.add_event(

@@ -150,12 +150,15 @@ def _find_use(state: State, zone: Zone, name: Name) -> str | None:
         ours = set() if servers is None else {rdata.lower() for rdata in servers.rdatas}
         is_ours = cut.type == NS and cut.name == name and any(rdata.lower() in ours for rdata in cut.rdatas)
         return None if is_ours else "delegates or redirects them elsewhere"
+
     if zone.node(name) is not None:
         return "has records there"
+
     encloser = next(above for above in iter_ancestors(parent(name)) if zone.node(above) is not None)
     wildcard = Name(b"\x01*" + encloser)
     if zone.node(wildcard) is not None:
         return "has a wildcard for them"
+
     for owner, rrsets in state.class_rrsets.items():
         if (owner == wildcard or is_within(owner, name)) and any(rrset.zone == zone.name for rrset in rrsets):
             return "has records for client classes there"

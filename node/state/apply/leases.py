@@ -143,16 +143,19 @@ def _apply_request(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refu
     error = _request_problem(draft, zone_name, request)
     if error:
         return error
+
     key, present = request.key, draft.state.leases.get(request.key)
     # A directory without an end keeps its row, as that row is what makes an empty directory exist.
     if request.ttl_s is None or (request.ttl_s == 0 and key.type != SUBTREE):
         draft.put_lease(key, None)
         return None
+
     # This is only the limit for all zones together. ``refuse_too_many`` checks the zone's share after the entry.
     if present is None and not fits_share(len(draft.state.leases) + 1, 0, LEASES_MAX):
         return _refuse_lease(draft, zone_name)
     if request.ttl_s == 0 and present is not None and present.ttl_s == 0:
         return None
+
     since = draft.index if present is None else present.since
     rrsets = present.rrsets if present is not None and request.ttl_s else ()
     draft.put_lease(key, Lease(request.ttl_s, draft.index, since, rrsets))
@@ -192,11 +195,13 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
         return draft.refused(
             "invalid", f"a lease must be between 1 and {LEASE_S_MAX} seconds, not {request.ttl_s}"
         )
+
     is_own = key.name == zone_name and key.type in (SUBTREE, SOA, NS)
     if is_own and (request.ttl_s or (request.ttl_s == 0 and key.type == SUBTREE)):
         return draft.refused(
             "invalid", f"{describe_lease(key)} belongs to the zone itself and cannot be leased"
         )
+
     if not request.ttl_s:
         return None
     if is_read_only(draft.state, zone):
@@ -208,12 +213,14 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
         return draft.refused(
             "invalid", f"{describe_lease(key)}: an ALIAS cannot be leased", "leave out the lease"
         )
+
     service_name = _find_publisher(draft, key)
     if service_name is not None:
         detail = (
             f"{describe_lease(key)} cannot be leased because of {describe_owner(draft.state, service_name)}"
         )
         return draft.refused("conflict", detail)
+
     if key.type == SUBTREE:
         return None
     rrset = zone.get(key.name, key.type)
@@ -280,6 +287,7 @@ def update_directories(draft: Draft) -> None:
     leases = draft.state.leases
     if not leases:
         return
+
     is_restored = draft.base.restored != draft.state.restored
     granted = leases if is_restored else draft.changed_leases
     unlisted = {key for key in granted if _is_expiring_directory(draft, key) and not leases[key].rrsets}
@@ -292,6 +300,7 @@ def update_directories(draft: Draft) -> None:
             )
         else:
             _list_changed_names(draft, draft.state.zones[apex], names)
+
     for apex, keys in groupby(sorted(unlisted), lambda key: key.zone):
         if apex in draft.state.zones:
             _list_directories(draft, draft.state.zones[apex], [key.name for key in keys])
@@ -389,6 +398,7 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
     overlay: Overlay = {}
     ended = []
     left = EXPIRED_RRSETS_MAX
+
     for key in keys:
         has_more = False
         for name, type_ in _leased_rrsets(draft, zone, key) if zone else ():
@@ -402,18 +412,21 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
                 overlay[name, DS] = None  # RFC 4035 section 2.4
         if has_more:
             break  # this lease and the next ones are still due
+
         ended.append(key)
         draft.add_event("lease.expired", to_text(key.name), **_event_data(key))
         searched = len(draft.state.leases) if key.type == SUBTREE else 0
         left -= searched // 400 + len(key.rdata) // 50
         if left <= 0:
             break
+
     if zone is not None:
         draft.change_zone(
             zone, [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()], tuple(ended)
         )
         for (name, type_), rrset in overlay.items():
             _end_gone(draft, zone, name, type_, rrset)
+
     for key in ended:
         draft.put_lease(key, None)
         if key.type == SUBTREE:

@@ -137,17 +137,20 @@ def update_usage(draft: Draft) -> None:
     if before.restored != after.restored:
         draft.state = with_usage(after)
         return
+
     secondaries = set(draft.touched_keys("secondary_zones"))
     if after.secondary_zones:
         secondaries.update(zone for zone in draft.changed_zones if zone in after.secondary_zones)
     changed = draft.changed_services, draft.changed_leases, draft.touched_keys("class_rrsets"), secondaries
     if not any(changed):
         return
+
     # Only what the entry touched is counted: subtract what it used before, and add what it uses now.
     growth: Counter[tuple[Name, str]] = Counter()
     for sign, state in ((-1, before), (1, after)):
         for zone, limit, amount in _iter_amounts(state, *changed):
             growth[zone, limit] += sign * amount
+
     usage = before.usage
     for (zone, limit), amount in growth.items():
         if amount:
@@ -160,6 +163,7 @@ def update_usage(draft: Draft) -> None:
             was_full = before.usage.get((zone, limit), 0) >= zone_limits(after, zone)[limit]
             if was_full:
                 _schedule_omitted(draft, zone)
+
     if usage is not after.usage:
         draft.update(usage=usage)
 

@@ -453,11 +453,13 @@ def member_problem(
     if name in state.zones:
         is_followed = secondary is not None and secondary.spec == _member_source(catalog, name)
         return None if is_followed else "it already exists"
+
     above = zone_above(state, name)
     if above is not None and not _is_member(state, catalog.name, above.name):
         return f"it is inside {plain(above.name)}"
     if name in enclosing:
         return f"it contains {plain(enclosing[name])}"
+
     if any(name in row.spec.zones for row in state.targets.values()):
         return "it is pushed to a push target"
     publishers = scan(dict(iter_publishers(state))).items()

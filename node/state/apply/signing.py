@@ -315,6 +315,7 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
     for key in _keys_of(command):
         if error := _key_refusal(draft, zone.name, key):
             return error
+
     text, zsk = to_text(zone.name), command.zsk
     if zsk is not None and (zsk.algorithm != command.key.algorithm or zsk.tag == command.key.tag):
         detail = "the ZSK needs the algorithm of the KSK, and a different key tag"
@@ -323,15 +324,18 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
         return draft.refused("invalid", "an RSASHA1 key cannot be used with NSEC3 (RFC 5155)")
     if command.nsec3 and hashed_owner(zone.name, zone.name, 0, b"") is None:
         return draft.refused("invalid", f"{text} is too long a name for NSEC3; use NSEC")
+
     leased = [key for key in scan(draft.state.leases) if key.zone == zone.name and key.type in UNLEASABLE_TYPES]
     if leased:
         what = describe_lease(min(leased))
         detail = f"{text} has a lease on {what}: all names below it would have to be signed when it expires"
         return draft.refused("conflict", detail, "write the record again without a lease")
+
     stray = _find_stray_denial(zone)
     if stray is not None:
         detail = f"{to_text(stray)} has a stray NSEC or NSEC3 record, which would break the chain"
         return draft.refused("conflict", detail, "import the zone without it")
+
     return _adoption_problem(draft, zone, command) if zone.is_signed else None
 
 
@@ -392,6 +396,7 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
         else "the file of its key"
     )
     hint = f"give qdns dnssec import {wanted}; without that file, remove the DS and import the zone without signatures"
+
     if keys is None or any(key.dnskey not in dnskeys for key in _keys_of(command)):
         detail = f"{text} is signed elsewhere, and its DNSKEY records do not include this key"
         return draft.refused("conflict", detail, hint)
@@ -403,9 +408,11 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
     # Anybody can publish a DNSKEY. Without this check the cluster would sign a stranger's key.
     if not has_signed(command.key, keys, zone.get(zone.name, RRSIG)):
         return draft.refused("conflict", f"this key has not signed the DNSKEY records of {text}", hint)
+
     again = "let the old server finish that change, then import the zone again"
     if any(dnskey[3] != command.key.algorithm for dnskey in dnskeys):
         return draft.refused("conflict", f"{text} has keys of several algorithms, as in a roll-over", again)
+
     is_hashed = zone.get(zone.name, NSEC3PARAM) is not None
     if (is_hashed and (zone.nsec_owners or _present_nsec3(zone, command) is None)) or (
         zone.nsec3_owners and not is_hashed
@@ -506,6 +513,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
     # The same DS means something else in another step: in "withdraw-ds", no tags let the signatures go.
     if command.index not in (None, signing.index):
         return _refuse_other_step(draft, command.zone, signing)
+
     tags = {key.tag for key in signing.ksks}
     for tag in command.tags:
         if tag not in tags:
@@ -513,6 +521,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
             return draft.refused(
                 "invalid", f"{to_text(command.zone)} has no key with the tag {tag}, only {present_tags}"
             )
+
     ttl = min(max(0, command.ttl), DS_TTL_MAX)
     next_s = signing.next_s
     if signing.step in ("replace-ds", "withdraw-ds"):
@@ -524,6 +533,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
             next_s = 0
         elif not next_s:
             next_s = command.now_s + max(ttl, signing.ds_ttl, signing.former_ds_ttl)
+
     after = msgspec.structs.replace(
         signing,
         ds_tags=tuple(sorted(set(command.tags))),
@@ -532,6 +542,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
         next_s=next_s,
     )
     draft.update(signing=draft.state.signing.set(command.zone, after))
+
     if after.ds_tags != signing.ds_tags:
         draft.signal_ds(draft.state.zones[command.zone])
         text = to_text(command.zone)
@@ -539,6 +550,7 @@ def note_ds(draft: Draft, command: NoteDs) -> Result:
             draft.add_event("dnssec.ds_seen", text, zone=text, tags=" ".join(map(str, after.ds_tags)))
         else:
             draft.add_event("dnssec.ds_missing", text, zone=text)
+
     is_old = _needs_old_key(after, after.ds_tags)
     if is_old and after.step in ("withdraw-key", "resign", "retire") and not after.emergency:
         _enter(draft, command.zone, after, "replace-ds")  # the old DS is back, so the old key must stay
@@ -564,9 +576,11 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
     names_max = -(-SIGNED_NAMES_MAX // signing.name_weight)
     if len(command.names) > names_max:
         return draft.refused("invalid", f"one entry signs at most {names_max} names")
+
     if signing.is_ahead_of(command.now_s):
         _set_time_back(draft, zone, signing, command.now_s)
         return draft.accepted()
+
     signing = advanced(signing, command.now_s)
     if command.complete:
         signing = msgspec.structs.replace(signing, valid_until_s=command.valid_until_s)
@@ -575,13 +589,16 @@ def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
         command = msgspec.structs.replace(command, longest_ttl=cached_s)
     if command.complete and signing.step == "signing":
         signing = _with_first_signatures(signing, command.longest_ttl)
+
     following = _following_step(signing, command)
     if following is not None:
         _enter(draft, command.zone, signing, *following)
         return draft.accepted()
+
     draft.update(signing=draft.state.signing.set(command.zone, signing))
     if command.complete:
         _update_parent(draft, command.zone)
+
     if signing.step == "unsign":
         _remove_signatures(draft, zone, command.names)
     elif command.names:
@@ -700,6 +717,7 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
     former = draft.state.signing.get(zone.name)
     before = {} if former is None else former.own_records(zone.name)
     draft.update(signing=draft.state.signing.set(zone.name, signing))
+
     changes = []
     for type_, own in signing.own_records(zone.name).items():
         present = zone.get(zone.name, type_)
@@ -714,14 +732,17 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
             # A former server's ZSK goes with its algorithm, for which there will be no signatures.
             gone = {key.algorithm for key in former.keys} - {key.algorithm for key in signing.published_keys}
             others = [rdata for rdata in others if rdata[3] not in gone]
+
         rdatas = [*own, *others]
         rrset = make_rrset(zone.name, type_, KEY_TTL, rdatas) if rdatas else None
         if rrset is not None and present is not None and others:
             rrset = msgspec.structs.replace(rrset, comments=present.comments, written=present.written)
         changes.append(Replacement(zone.name, type_, rrset))
+
     draft.change_zone(zone, changes, renewed=names)
     if signing.step == "unsign":
         _remove_signatures(draft, draft.state.zones[zone.name], names)
+
     text = to_text(zone.name)
     lacks_ds = signing.step == "resign" and signing.ds_tags and signing.ds_key.tag not in signing.ds_tags
     draft.add_event(
@@ -732,6 +753,7 @@ def _put(draft: Draft, zone: Zone, signing: ZoneSigning) -> None:
         next_s=str(signing.next_s or ""),
         missing_ds=str(signing.ds_key.tag) if lacks_ds else "",
     )
+
     _update_parent(draft, zone.name)
 
 

@@ -201,12 +201,14 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
         result = put_user(draft, command.account)
         if isinstance(result, Refused):
             return result
+
     user, token = draft.state.users.get(command.user), command.token
     if user is None:
         return USER.not_found(draft, command.user)
     error = check_index(draft, "user", command.if_index, user.index)
     if error:
         return error
+
     reason = token_problem(token, is_session=not token.scopes)
     if reason is not None:
         return draft.refused("invalid", reason)
@@ -218,12 +220,14 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
         return draft.refused(
             "forbidden", f"{user.name} lacks the scope {lacking}", f"scopes: {', '.join(user.scopes)}"
         )
+
     entry = draft.entry
     kept = [row for row in user.tokens if not _gives_way(row.spec, token, entry.at_ms)]
     if any(token.name == row.spec.name for row in kept):
         return draft.refused(
             "conflict", f"{user.name} already has a token named {token.name}", "choose another name"
         )
+
     same_kind = [row for row in kept if bool(row.spec.scopes) == bool(token.scopes)]
     if token.scopes and len(same_kind) >= USER_TOKENS_MAX:
         return draft.refused("conflict", f"{user.name} has {USER_TOKENS_MAX} tokens, which is the limit")
@@ -231,6 +235,7 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
         # The newest SESSIONS_MAX - 1 sessions stay, so that this one fits.
         for row in same_kind[: 1 - SESSIONS_MAX]:
             kept.remove(row)
+
     added = TokenState(token, draft.index, entry.at_ms, entry.actor)
     _store(draft, msgspec.structs.replace(user, tokens=(*kept, added)))
     if token.scopes:

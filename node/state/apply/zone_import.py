@@ -197,6 +197,7 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
     assert staged.base_serial is not None
     if zone.serial == staged.base_serial:
         return staged.zone
+
     charge(zone.history_rrsets // 2)
     deltas = _deltas_since(zone, staged.base_serial)
     signing = draft.state.signing.get(zone.name)
@@ -204,6 +205,7 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
         deltas = None  # another key signs the zone now, or will soon
     if deltas is None:
         return zones.serial_problem(draft, zone, staged.base_serial)
+
     touched = set()
     for delta in deltas:
         rewritten = {(old.name, old.type) for old in delta.removed} & {
@@ -218,6 +220,7 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
                 touched.add(place)
     if not all(_is_managed(draft, *place) for place in touched):
         return zones.serial_problem(draft, zone, staged.base_serial)
+
     overlay: dict[tuple[Name, int], RRset | None] = {
         (name, type_): zone.get(name, type_)
         for name, type_ in sorted(touched)
@@ -226,6 +229,7 @@ def _rebase(draft: Draft, zone: Zone, staged: StagedImport) -> Zone | Refused:
     error = zones.cname_problem(draft, staged.zone, overlay)
     if error:
         return error
+
     replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
     return draft.next_version(
         staged.zone, with_hints(draft.state, staged.zone, replacements), staged.zone.serial

@@ -85,12 +85,14 @@ def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
         node = zone.node(name) or NO_NODE
         if len(changes) == 1 and name not in services and all(rrset.type in changes for rrset in node.plain):
             continue  # one RRset, alone at its name
+
         charge(4 + 2 * node_steps(node))
         error = _managed_problem(draft, zone, name, changes) or _cname_problem(draft, zone, name, changes)
         error = error or _alias_problem(draft, zone, name, changes)
         error = error or _types_problem(draft, zone, name, changes)
         if error:
             return error
+
     if not zone.nsec3_owners and _STRUCTURAL_TYPES.isdisjoint([type_ for _, type_ in overlay]):
         return None
     error = _ds_problem(draft, zone, overlay) or _hiding_problem(draft, zone, overlay)
@@ -443,16 +445,19 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
     given_soa = next((rrset for rrset in command.rrsets if rrset.type == SOA and rrset.rdatas), None)
     serial = serial_of(given_soa) if given_soa else 1
     zone = new_zone(command.zone, own, draft.index, serial)
+
     overlay = _merge_changes(draft, zone, [PutRRset(rrset) for rrset in command.rrsets])
     if isinstance(overlay, Refused):
         return overlay
     error = names_problem(draft, zone, overlay) or shadow_problem(draft, command.zone)
     if error:
         return error
+
     replacements = [Replacement(name, type_, rrset) for (name, type_), rrset in overlay.items()]
     given = [change.rrset for change in with_hints(draft.state, zone, replacements) if change.rrset is not None]
     zone = new_zone(command.zone, [*own, *given], draft.index, serial)
     draft.limit_followers(zone, replacements)
+
     draft.put_zone(zone)
     _store_policy(draft, command)
     text = to_text(command.zone)
@@ -543,6 +548,7 @@ def _changes_problem(draft: Draft, zone: Zone, command: ChangeZone) -> Refused |
     """Check limits, conditions and prerequisites."""
     if len(command.changes) > CHANGES_MAX:
         return draft.refused("invalid", f"one entry can hold at most {CHANGES_MAX} changes")
+
     if command.if_index is not None and (command.changes or command.leases):
         name, type_ = _target(command.changes[0] if command.changes else command.leases[0].key)
         node = zone.node(name)
@@ -552,12 +558,14 @@ def _changes_problem(draft: Draft, zone: Zone, command: ChangeZone) -> Refused |
         )
         if error:
             return error
+
     if command.if_serial is not None and command.if_serial != zone.serial:
         return serial_problem(draft, zone, command.if_serial)
     if command.serial is None:
         error = signing_problem(draft, zone.name, command.changes)
         if error:
             return error
+
     for prerequisite in command.prerequisites:
         charge(1)
         sentence = leases.unmet_directory(draft, zone, prerequisite) or prerequisite_problem(zone, prerequisite)
@@ -647,10 +655,12 @@ class _ChangeMerger:
         draft, zone = self._draft, self._zone
         if isinstance(change, DeleteRRset):
             return _outside_refusal(draft, zone, change.name) or self._delete(change.name, change.type)
+
         rrset = change.rrset
         name, type_ = rrset.name, rrset.type
         if len(rrset.rdatas) > 1:
             rrset = msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
+
         sentence = rrset_problem(rrset)
         if type_ == SOA and name != zone.name:
             sentence = "an SOA record is only allowed at the top of its zone"
@@ -660,6 +670,7 @@ class _ChangeMerger:
             sentence = _hint_problem(zone, rrset)
         if sentence is not None or not is_within(name, zone.name):
             return _outside_refusal(draft, zone, name) or _rrset_refusal(draft, name, type_, sentence)
+
         if type_ == SOA and not is_newer(serial_of(rrset), zone.serial):
             rrset = soa_with_serial(rrset, zone.serial)  # an older serial is ignored (RFC 2136 section 3.4.2.2)
         if isinstance(change, PutRRset):

@@ -185,6 +185,7 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
     encoded = b"" if changes == _NO_CHANGES else _encode(changes)
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
+
     asked, zones = changed.events, set(map(to_text, changed.zones))
     if after.catalogs or draft.followed_zones:
         # Catalogs follow their members, and services their host names. If the entry named their zones, its author
@@ -192,14 +193,17 @@ def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
         followers = draft.followed_zones | {to_text(zone) for zone in changed.zones if zone in after.catalogs}
         asked = tuple(event for event in asked if event.zone not in followers) or asked
         zones -= followers
+
     events = tuple([EventValues(event.kind, event.subject, event.data) for event in asked[:EVENTS_MAX]])
     zones.update(map(_zone_of, asked))
     # An event without a zone makes this an entry about the whole cluster, which names no zones.
     own = () if "" in zones or len(zones) > SCOPES_MAX else tuple(sorted(zones))
+
     rrsets: tuple[tuple[Name, int], ...] = ()
     for _, was, now in changes.records[:RRSETS_MAX]:
         if rrset := was or now:
             rrsets += ((rrset.name, rrset.type),)
+
     # Most writes change records, and their only event is the request.
     is_plain = len(events) == 1 and entry.purpose is None and isinstance(entry.command, ChangeZone)
     request = events[0] if is_plain else find_request(draft, asked)
@@ -388,6 +392,7 @@ def _imported_names(before: State, after: State, changed: Changed) -> dict[Name,
     apexes = {from_text(event.subject) for event in changed.events if event.kind == "zone.imported"}
     if not apexes:
         return {}
+
     pairs = [
         (before.zones[apex], after.zones[apex])
         for apex in apexes
@@ -396,6 +401,7 @@ def _imported_names(before: State, after: State, changed: Changed) -> dict[Name,
     compared = sum(max(len(old.nodes), len(new.nodes)) for old, new in pairs)
     if compared > _COMPARED_NAMES_MAX or not try_charge(2 * compared):
         return None
+
     names = {}
     for old, new in pairs:
         differing = {

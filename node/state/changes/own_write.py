@@ -19,11 +19,13 @@ def services_after_write(state: State, index: int, fqdns: Collection[Name]) -> d
     services = {fqdn: state.services[fqdn] for fqdn in fqdns if fqdn in state.services}
     if state.index == index:
         return services
+
     for event in reversed(list(iter_events_after(state, index))):
         if event.kind == "service.records_changed" and (fqdn := from_text(event.subject)) in services:
             added, removed = event.data.get("published", "").split(), event.data.get("withdrawn", "").split()
             kept = [address for address in services[fqdn].published if address not in added]
             services[fqdn] = replace(services[fqdn], published=(*kept, *removed))
+
     entry = find_entry(state.whole.audit, index)
     for change in () if entry is None else object_changes(read_changes(entry)):
         if change.kind is MAINTENANCE and change.key in services:

@@ -133,6 +133,7 @@ def split_steps(
     }
     if _fits_entry(state, list(zones.values())):
         return (), BatchCommand(steps)
+
     must_wait = _waits_for({step.fqdn for step in steps if isinstance(step, DeleteService)})
     parts: list[StageImport] = []
     first: list[Step] = []
@@ -142,10 +143,12 @@ def split_steps(
         if step is None:
             rest.append(original)
             continue
+
         present, signing = state.zones.get(step.zone), state.signing.get(step.zone)
         create = step.settings if isinstance(step, PutZone) else None
         # The first part is refused if the zone no longer has this serial: the steps were planned for this version.
         serial = present.serial if present is not None else None
+
         # While the parts are staged, the services that this change deletes still exist. Records that conflict with
         # them are left out, and written in the last entry, after the deletion.
         changes = _changes(step)
@@ -153,6 +156,7 @@ def split_steps(
         ordered = sorted(filterfalse(must_wait, changes), key=_alias_order)
         staged = list(stage_changes(zone_id, step.zone, ordered, serial, create, signing))
         parts += staged
+
         commit = CommitImport(step.zone, zone_id, len(staged), _given_serial(step), limited=step.limited)
         if present is None:
             rest.append(commit)
@@ -162,6 +166,7 @@ def split_steps(
             rest.append(ChangeZone(step.zone, later, limited=step.limited))
         if isinstance(step, PutZone) and step.serial_policy is not None:
             rest.append(PutZone(step.zone, step.settings, serial_policy=step.serial_policy))
+
     return tuple(batch_parts(state, parts)), BatchCommand((*first, *rest))
 
 

@@ -389,6 +389,7 @@ def _undo_services(
     services = {fqdn: service_state.service for fqdn, service_state in builder.state.services.items()}
     marks = {fqdn: (has_limited_check, limited) for fqdn, has_limited_check, limited in audited.limited}
     restored = {was.name for _, was, _ in audited.records if was is not None and was.type in SERVICE_TYPES}
+
     # An entry lists services before overrides and maintenance, so those find their service as it will be.
     for change in objects:
         if change.kind is SERVICE:
@@ -403,12 +404,14 @@ def _undo_services(
                     f"{reason}; run {command}, with --keep-records to keep its addresses",
                 )
                 continue
+
             reverse = _undo_object(builder, change)
             if reverse is None or reverse.before == reverse.after:
                 continue
             if reverse.after is None:
                 del services[change.key]
                 continue
+
             services[change.key] = reverse.after
             # What a limited client defined comes back limited, also if an administrator undoes.
             has_limited_check, limited = marks.get(change.key, (False, ()))
@@ -457,6 +460,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
                     reason = "it has services; delete them first, then undo again"
                 builder.keep("zone", plain(apex), reason)
                 continue
+
         if new is None and changes.missing:
             continue  # the records of the deleted zone were not kept, and an empty zone would deny them
         rrsets = tuple(_former_rrset(rrset) for rrset, _ in pairs if rrset is not None) if new is None else ()
@@ -464,6 +468,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         _undo(builder, "zone", plain(apex), former, new, present, partial(builder.change_zone, apex))
         if old is not None and new is not None:
             records[apex] = pairs  # the zone was only changed, so its records are merged below
+
     for apex in sorted(records, key=sort_key):
         if apex in state.zones:
             _undo_records(builder, state.zones[apex], records[apex], index)
@@ -507,11 +512,13 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair], inde
         before, after = (_with_serial(rrset, zone.serial) for rrset in change)
         if any(rrset is not None and is_kept(builder.state, zone.name, rrset) for rrset in (before, after)):
             continue  # the cluster updates it with the zone that it is for
+
         name, type_ = _key((before, after))
         is_managed = type_ in SERVICE_TYPES and has_publisher(builder.state, name)
         present = None if is_managed else zone.get(name, type_)
         present = present and written_rrset(present)
         undone = _undone_rrset(before, after, present)
+
         is_deleted = present is not None and undone is None
         # A name with a service or ALIAS stays when it loses other records.
         is_guarded = is_deleted and (type_ == ALIAS or not has_publisher(builder.state, name))
@@ -523,6 +530,7 @@ def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair], inde
             pairs.append((present, undone))
         elif present != before:
             builder.keep("record", record_name(name, type_), "it has been changed since")
+
     builder.add_zone(zone, pairs)
 
 

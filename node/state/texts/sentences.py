@@ -113,6 +113,7 @@ def describe_request(entry: AuditEntry) -> str:
     """Return what the author of an audit entry asked for, as a sentence without a full stop."""
     request = entry.request
     sentence, more = _describe(request, entry.actor), request.data.get("more")
+
     if request.kind in ("zone.changed", "change.undone") and len(entry.changes) <= CHANGES_BYTES_MAX:
         changes = read_changes(entry)
         has_only_records = not (changes.zones or changes.objects)
@@ -120,6 +121,7 @@ def describe_request(entry: AuditEntry) -> str:
             return f"{entry.actor} {_describe_records(changes.records)}"
         if changes.records and request.kind == "change.undone" and has_only_records:
             return f"{entry.actor} undid a change: {_describe_records(changes.records)}"
+
     if request.kind == "change.undone" and len(entry.zones) > 1:
         return f"{entry.actor} undid a change to {len(entry.zones)} zones"
     if request.kind == "zone.changed" and entry.rrsets and more is None:
@@ -127,6 +129,7 @@ def describe_request(entry: AuditEntry) -> str:
         if len(entry.rrsets) == RRSETS_MAX:
             return f"{sentence}, including records at {plain(entry.rrsets[0][0])}"
         return f"{entry.actor} changed records at {_list_names(name for name, _ in entry.rrsets)}"
+
     if more is None:
         return sentence
     return f"{sentence}, and made {more} more {'change' if more == '1' else 'changes'}"
@@ -156,14 +159,17 @@ def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
         added, removed = added + len(new - old), removed + len(old - new)
         changed += len(new) if old == new else 0
         types |= {type_to_text(rrset.type) for rrset in (before, after) if rrset is not None}
+
     zones = {zone for zone, _, _ in pairs}
     place = _list_names(rrset.name for _, before, after in pairs if (rrset := before or after))
     if len(zones) > 1:
         place += f" in {len(zones)} zones"
+
     count = max(1, max(added, removed) + changed)
     noun = f"{min(types)} record" if len(types) == 1 else "record"
     article = "an" if noun[0] in _TYPES_AFTER_AN else "a"
     records = f"{article} {noun}" if count == 1 else pluralize(count, noun)
+
     if added and not removed and not changed:
         return f"added {records} at {place}"
     if removed and not added and not changed:

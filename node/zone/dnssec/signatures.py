@@ -214,11 +214,13 @@ class SignatureCheck:
             next_hash, _ = _read_nsec3(signed[owner][NSEC3])
             if base64.b32hexencode(next_hash).lower() != next(iter_labels(following)):
                 yield Finding("error", owner, NSEC3, f"it does not lead to the next one, {to_text(following)}")
+
         own = {
             name: types for name, types in signed.items() if NSEC3 not in types or types.keys() - {NSEC3, RRSIG}
         }
         existing = dict.fromkeys(chain.from_iterable(map(self._up_to_origin, own)))  # with empty non-terminals
         surplus: set[Name | None] = set(owners)
+
         for number, name in enumerate(existing):
             if number % 1000 == 0:
                 pause()
@@ -231,6 +233,7 @@ class SignatureCheck:
             elif not is_opt_out or (name in own and (name not in self._cuts or DS in own[name])):
                 # With opt-out, only empty non-terminals and delegations without DS may lack one (RFC 5155 section 7.1).
                 yield Finding("error", name, NSEC3, _NO_DENIAL)
+
         for owner in owners:
             if owner in surplus:
                 yield Finding("error", owner, NSEC3, "it belongs to no name of the zone")

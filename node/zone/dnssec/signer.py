@@ -494,6 +494,7 @@ class Signer:
             owner = self._owner(name)
             if owner is not None:
                 bitmaps[owner] = self._bitmap(after, name, rrsets, is_empty=name in empty)
+
         type_ = self._denial_type
         old = {owner: before.get(owner, type_) for owner in bitmaps}
         new = [owner for owner, bitmap in bitmaps.items() if bitmap is not None and old[owner] is None]
@@ -501,6 +502,7 @@ class Signer:
         owners = before.nsec3_owners if self._is_hashed else before.nsec_owners
         # With the chain a -> c, a new name b gives the links a -> b and b -> c.
         links = owners.links_after(new, gone)
+
         ttl = self._denial_ttl(after)
         denials: dict[Name, RRset | None] = dict.fromkeys(gone)
         for owner in dict.fromkeys((*bitmaps, *links)):

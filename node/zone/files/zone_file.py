@@ -447,6 +447,7 @@ class _ZoneFileParser:
             except (dns.exception.DNSException, ValueError):
                 self.is_incomplete = True  # the next records may be of the same name
                 raise
+
         ttl = class_ = None
         head = 0 if owner is None else 1  # the number of words before the data
         while True:
@@ -464,18 +465,21 @@ class _ZoneFileParser:
                 class_ = stated_class
             else:
                 break
+
         if token.value.upper() in _IGNORED_TYPES:
             kind, reason = _IGNORED_TYPES[token.value.upper()]
             self._add_warning(kind, f"{token.value} is left out: {reason}", owner)
             return
         if class_ not in (None, dns.rdataclass.IN):
             raise _BadEntry(f"{_shorten_entry(entry)}: only the class IN can be stored")
+
         type_ = _type_of(token.value)
         try:
             rdata, comment = reader.read_rdata(type_, self.origin)
         except (dns.exception.DNSException, ValueError) as error:
             data = without_comments(entry).split(maxsplit=head)[head:]
             raise _BadEntry(rdata_error(type_, " ".join(data), error)) from None
+
         for written, encoded in reader.encoded_names.items():
             self._add_warning(ProblemKind.ENCODED_NAME, f"{written} is stored as {encoded}", owner, type_)
         if reader.has_unclear_text:
@@ -484,6 +488,7 @@ class _ZoneFileParser:
         if reader.has_split_string:
             text = f"a string of more than {STRING_BYTES_MAX} bytes is stored as several"
             self._add_warning(ProblemKind.SPLIT_STRING, text, owner, type_)
+
         self._add(owner, ttl, type_, rdata, "" if "\n" in entry else comment.strip())
 
     def _limited(self, ttl: int) -> int:
@@ -517,6 +522,7 @@ class _ZoneFileParser:
             owner = self.zone
         if owner is not None:
             self.owner = owner
+
         name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
         self.records += 1
         self.record_bytes += len(name) + len(rdata)
@@ -524,18 +530,21 @@ class _ZoneFileParser:
             self.on_progress(len(self.groups), self.records, self.record_bytes)
         if self.records > RECORDS_MAX:
             raise _BadEntry(f"there are more than {RECORDS_MAX} records")
+
         if not is_within(name, self.zone):
             self.foreign.setdefault(type_, (self.place, name))
             self._add_warning(
                 ProblemKind.OUTSIDE, f"left out: it is not inside the zone {to_text(self.zone)}", name, type_
             )
             return
+
         if len(comment) > COMMENT_CHARACTERS_MAX:
             text = f"its comment is cut after {COMMENT_CHARACTERS_MAX} characters"
             self._add_warning(ProblemKind.LONG_COMMENT, text, name, type_)
         if comment:
             comments = self.comments.setdefault((name, type_), {})
             comments.setdefault(lowercase_names(type_, rdata), comment[:COMMENT_CHARACTERS_MAX])
+
         group = self.groups.get((name, type_))
         if group is not None and group.disabled != self.disabled:
             beside = self.disabled_beside.setdefault((name, type_), [])
@@ -544,9 +553,11 @@ class _ZoneFileParser:
                 return
             beside += group.rdatas  # the enabled records decide about the TTL
             group = None
+
         if group is None:
             self.groups[(name, type_)] = _RecordGroup(ttl, self.place, self.disabled, rdata)
             return
+
         if group.ttl != ttl:
             if type_ != RRSIG:
                 lower = min(group.ttl, ttl)

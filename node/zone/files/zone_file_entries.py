@@ -31,6 +31,7 @@ def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) ->
             ):
                 yield number, line
             continue
+
         if not pending:
             first, length = number, 0
         if joins:
@@ -39,9 +40,11 @@ def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) ->
         length += len(line) + 1
         if depth and length <= ENTRY_CHARACTERS_MAX:
             continue
+
         if len(pending) > 1 or not line.lstrip().startswith(";") or line.startswith(DISABLED):
             yield first, "\n".join(pending)
         pending, depth = [], 0
+
     if pending:
         yield first, "\n".join(pending)
 

@@ -289,6 +289,34 @@ def test_lost_report_is_repeated() -> None:
     run_virtually(main())
 
 
+def test_lost_report_is_repeated_without_the_target() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        pusher = nodes.pushers[FIRST]
+        propose = pusher._propose
+
+        async def lose_report(command: Command) -> Outcome:
+            pusher._propose = propose
+            nodes.server.unreachable_for = set(NODES)
+            return NotCommitted("refused", "lost")
+
+        pusher._propose = lose_report
+        await until(nodes.reports, "reported")
+        assert nodes.reports()[0].detail == "delivered earlier"
+
+    run_pushers(scenario)
+
+
+def test_push_reads_only_the_changed_rrset() -> None:
+    async def scenario(nodes: PusherNodes) -> None:
+        await until(nodes.is_synced, "synced")
+        nodes.server.reads = 0
+        nodes.log.do(PutService(service("192.0.2.9", fqdn=from_text("mail", ZONE))))
+        await until(lambda: len(nodes.reports()) == 2, "pushed")
+        assert nodes.server.reads == 2  # before and after the change
+
+    run_pushers(scenario)
+
+
 def test_new_and_deleted_targets() -> None:
     async def scenario(nodes: PusherNodes) -> None:
         await until(nodes.is_synced, "synced")

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.fail_open import write_fail_open
 from node.health.terms import PUBLISHED_UNCHECKED
-from node.state.apply.health_evaluation import format_some
 from node.state.auto_hints import iter_hint_omissions
 from node.state.draft import KEY_TTL
 from node.state.endpoints import current_selection, describe_replacement
+from node.state.event_values import format_some
 from node.state.model.command import (
     BatchCommand,
     ChangeZone,

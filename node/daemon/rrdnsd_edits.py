@@ -16,7 +16,7 @@ import structlog
 
 from node.config.model import Config
 from node.health.service import Service
-from node.state.apply.health_evaluation import format_some
+from node.state.event_values import format_some
 from node.state.model.command_types import Target
 from node.state.state import State
 from node.util.faults import Fault, faults

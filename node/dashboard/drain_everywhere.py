@@ -7,8 +7,8 @@ from node.api.http.http_types import Identity, Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.v1.overrides import without_covered
 from node.dashboard.layout import redirect_with_message
-from node.state.apply.health_evaluation import format_some
 from node.state.endpoints import effective_overrides
+from node.state.event_values import format_some
 from node.state.model.command_types import EndpointKey, SetOverrides
 from node.state.model.token_scopes import allows
 from node.state.state import ServiceState, State

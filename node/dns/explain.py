@@ -11,9 +11,10 @@ from node.dns.respond import look_up_for_client
 from node.dns.slots import SLOTS, Choice, slot_of_client
 from node.dns.tree_walk import NameLocation, NameStatus, enabled_rrset, locate
 from node.state.apply.classes import match_client, unserved_reason
-from node.state.apply.health_evaluation import format_some, names_without_records
+from node.state.apply.health_evaluation import names_without_records
 from node.state.apply.leases import describe_lease
 from node.state.endpoints import iter_endpoints
+from node.state.event_values import format_some
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
 from node.state.service_explanation import delivery_lines, describe_families, explain_publisher, fallback_lines
 from node.state.state import (

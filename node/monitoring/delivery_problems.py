@@ -8,7 +8,7 @@ from node.responses.field_types import Row
 from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
-from node.state.apply.health_evaluation import format_some
+from node.state.event_values import format_some
 from node.state.exposure import server_bytes
 from node.state.former_records import has_server
 from node.state.state import State, entry_time_ms

@@ -12,7 +12,7 @@ from node.cluster.peers import PeerAnswer, announced_url
 from node.monitoring.problem_rows import problem_row
 from node.responses.node_status import NodeStatus, ReplicaReport
 from node.responses.problems import StatusProblem
-from node.state.apply.health_evaluation import format_some
+from node.state.event_values import format_some
 from node.state.node_tags import decode
 from node.util.text import one_line
 from raft.status import PeerStatus, RaftStatus

@@ -11,7 +11,7 @@ from node.monitoring.problem_rows import problem_row
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
 from node.responses.times import format_time
-from node.state.apply.health_evaluation import format_some, verdict_without_votes
+from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import (
     dead_published,
     describe_replacement,
@@ -19,6 +19,7 @@ from node.state.endpoints import (
     find_certificate_warnings,
     iter_endpoints,
 )
+from node.state.event_values import format_some
 from node.state.preference import describe_idle_preference
 from node.state.probe_load import describe_probe_load
 from node.state.state import EndpointState, ServiceState, State, entry_time_ms, iter_publishers, lacks_addresses

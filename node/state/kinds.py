@@ -18,10 +18,10 @@ from typing import Any, Generic, Literal, TypeVar
 import msgspec
 from immutables import Map
 
-from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.zones import check_index
 from node.state.changes.plan_difference import PlanDifference, change_word, make_difference
 from node.state.draft import Draft
+from node.state.event_values import describe_changes
 from node.state.model.command import Step, decode_as, format_of
 from node.state.model.command_base import length_problem
 from node.state.model.command_types import Delete, Put, Row

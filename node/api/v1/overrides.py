@@ -21,10 +21,10 @@ from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
 from node.responses.field_types import Row
 from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged, RefreshedTargets
-from node.state.apply.health_evaluation import format_some
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.own_write import services_after_write
 from node.state.endpoints import counted_states, effective_overrides, iter_endpoints, unhealthy_keys
+from node.state.event_values import format_some
 from node.state.model.command import BatchCommand, Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, EndpointState, ServiceState, State

@@ -26,7 +26,7 @@ from node.imports.zone_backup import ZoneBackup
 from node.imports.zone_restore import ZoneRestore
 from node.probe.trials import Trial
 from node.responses.imports import ZoneRestored
-from node.state.apply.health_evaluation import format_some
+from node.state.event_values import format_some
 from node.state.memory import MEMORY_HINT, zone_bytes
 from node.state.model.command import BatchCommand, FirstHealth, Purpose, PutService, Step
 from node.state.state import Refused, State, addresses_of, parent_zone

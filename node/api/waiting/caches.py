@@ -12,8 +12,8 @@ from node.health.service import HostName, parse_endpoint
 from node.responses.caches import CacheWait, ServedRecord, ServerUse
 from node.responses.confirmations import Confirmation
 from node.responses.times import format_time
-from node.state.apply.health_evaluation import format_some
 from node.state.endpoints import why_needed
+from node.state.event_values import format_some
 from node.state.exposure import (
     Exposure,
     find_bypasses,

@@ -29,8 +29,8 @@ from node.dns.server.transfer_client import (
 )
 from node.dns.tsig import SharedKey
 from node.state.apply import secondary_zones
-from node.state.apply.health_evaluation import format_some
 from node.state.changes.staging import stage_changes
+from node.state.event_values import format_some
 from node.state.memory import MemoryUse
 from node.state.model.command import Command, StageImport
 from node.state.model.command_types import Change, DeleteRRset

@@ -13,14 +13,9 @@ import msgspec
 
 from node.health.service import TTL_MAX, Alias, HostName, parse_endpoint
 from node.state.apply import hosts, quotas, services
-from node.state.apply.health_evaluation import (
-    list_values,
-    owned_values,
-    remember_removed,
-    with_retired,
-    write_rrsets,
-)
+from node.state.apply.health_evaluation import owned_values, remember_removed, with_retired, write_rrsets
 from node.state.draft import Draft
+from node.state.event_values import list_values
 from node.state.host_targets import names_to_look_up
 from node.state.model.command import (
     ChangeZone,

@@ -1,40 +1,47 @@
 """Apply votes: they change verdicts, and verdicts change the published RRsets.
 
-A service is evaluated in three stages, each from the result of the one before:
+1. The service's rule, by default a majority of the nodes, turns the health votes on an endpoint into a verdict.
+2. Some verdicts need no votes: a host name is down if it is gone or names a service that is down, and an endpoint
+   without a check is up.
+3. A host name whose addresses are checked is up if one of them is. Otherwise its addresses have the name's verdict.
+4. A changed verdict may start or end a hold (flap damping, failback).
+5. During maintenance, the verdicts from its start count.
+6. ``node.health.selection`` turns verdicts, holds and overrides into the addresses to publish.
 
-1. The service's rule turns the health votes on each endpoint into a verdict.
-2. A changed verdict may start or end a hold (flap damping, failback).
-3. ``select`` turns verdicts, holds and overrides into the addresses to publish.
+Example: ns1 votes 192.0.2.1 down, which changes nothing. With the vote of ns2, two of three nodes agree, so the verdict
+is down (rule 1), and the same log entry removes the address from the zone (rule 6).
 """
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
 from node.health import flap_damping
-from node.health.check import Check, describe_check
-from node.health.fail_open import FailOpen, write_fail_open
 from node.health.flap_damping import Hold
 from node.health.selection import address_rrsets, managed_types, record_of
 from node.health.service import Alias, Endpoint, RecordValue, Service
-from node.health.terms import HealthVerdict
-from node.health.verdict import Rule, evaluate_votes, write_rule
+from node.health.terms import HealthVerdict, family_of
+from node.health.verdict import evaluate_votes
+from node.state.apply.health_events import (
+    endpoint_event,
+    report_hold,
+    report_left_endpoints,
+    report_published,
+    report_service,
+    report_verdict,
+    vote_values,
+)
 from node.state.apply.host_addresses import with_address_rows, without_deleted_names
 from node.state.draft import Draft
 from node.state.endpoints import (
     current_selection,
-    drained_keys,
     effective_overrides,
     has_address_rows,
     is_checked_by_address,
     is_uncheckable,
     iter_endpoints,
-    iter_voted_endpoints,
 )
 from node.state.state import (
-    AliasState,
     AnyPublisher,
     EndpointState,
     Publisher,
@@ -45,124 +52,10 @@ from node.state.state import (
     record_values,
 )
 from node.zone.budget import charge, scan
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name
 from node.zone.zone import Replacement
 
-LISTED_MAX = 4
-"""Maximum number of items of a list that events store and texts show."""
-_VALUE_CHARACTERS_MAX = 200
 RETIRED_MAX = 64
-
-
-def describe_changes(before: Any, after: Any) -> str:
-    """Write the fields that differ between two values: ``ttl 5 -> 10, rise 2 -> 3``."""
-    if before is None or after is None:
-        return ""
-    return ", ".join(describe_field_change(*change) for change in _changed_fields(before, after))
-
-
-def describe_field_change(field: str, before: str, after: str) -> str:
-    """Write ``ttl 5 -> 10``. The values are equal if only hidden parts differ, such as the headers of a check."""
-    return f"{field} {before} -> {after}" if before != after else f"options of {field}"
-
-
-def field_values(before: Any, after: Any, prefix: str = "") -> dict[str, str]:
-    """Return the fields that differ as values of an event: ``before.ttl`` and ``after.ttl``, with a prefix for ``ttl``."""
-    values = {}
-    for field, old, new in _changed_fields(before, after):
-        values[f"before.{prefix}{field}"] = old[:_VALUE_CHARACTERS_MAX]
-        values[f"after.{prefix}{field}"] = new[:_VALUE_CHARACTERS_MAX]
-    return values
-
-
-def service_change_values(before: Service, after: Service) -> dict[str, str]:
-    """Return the differences between two definitions of a service, with its endpoints, as values of an event."""
-    old = {endpoint.key: endpoint for endpoint in before.endpoints}
-    new = {endpoint.key: endpoint for endpoint in after.endpoints}
-    changed = [address for address, endpoint in new.items() if address in old and old[address] != endpoint]
-    values = field_values(before, after)
-    values |= list_values("added", [address for address in new if address not in old])
-    values |= list_values("removed", [address for address in old if address not in new])
-    values |= list_values("changed", changed)
-    for address in changed[:LISTED_MAX]:
-        values |= field_values(old[address], new[address], f"{address}/")
-    return values
-
-
-def list_values(key: str, items: Sequence[str]) -> dict[str, str]:
-    """Return the first items and their total number as values of an event; nothing without items."""
-    return {key: " ".join(items[:LISTED_MAX]), f"{key}_count": str(len(items))} if items else {}
-
-
-def format_some(texts: list[str]) -> str:
-    """Write the first texts of many: ``a, b, c, d and 3 more``."""
-    more = len(texts) - LISTED_MAX
-    return ", ".join(texts[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
-
-
-def _changed_fields(before: Any, after: Any) -> Iterator[tuple[str, str, str]]:
-    """Yield the fields that differ, except the endpoints, with both values in the notation of the configuration."""
-    for field in after.__struct_fields__:
-        old, new = getattr(before, field), getattr(after, field)
-        if field != "endpoints" and old != new:
-            yield field, _format_value(old), _format_value(new)
-
-
-def _format_value(value: Any) -> str:
-    if isinstance(value, Check):
-        return describe_check(value)
-    if isinstance(value, Rule):
-        return write_rule(value)
-    if isinstance(value, FailOpen):
-        return str(write_fail_open(value))
-    if isinstance(value, bytes):
-        return plain(Name(value))
-    if isinstance(value, tuple):
-        return " ".join(map(_format_value, value)) or "-"
-    if isinstance(value, msgspec.Struct):
-        return "/".join(
-            _format_value(field) if isinstance(field, bytes | tuple | msgspec.Struct) else str(field)
-            for field in msgspec.structs.astuple(value)
-        )
-    return "-" if value is None or value == "" else str(value)
-
-
-def endpoint_event(draft: Draft, kind: str, service: Service | Alias, address: str, /, **data: str) -> None:
-    """Add an event about an endpoint, or the target of an ALIAS."""
-    fqdn = to_text(service.fqdn)
-    draft.add_event(kind, f"{fqdn} {address}", service=fqdn, endpoint=address, **data)
-
-
-def report_published(draft: Draft, before: Publisher, after: Publisher, former_ttl: int) -> None:
-    """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
-    withdrawn = [address for address in before.published if address not in after.published]
-    published = [address for address in after.published if address not in before.published]
-    reasons = _selection_reasons(after)
-    fqdn, records = to_text(after.definition.fqdn), record_values(after)
-    is_cname, has_new_ttl = after.definition.answer == "cname", former_ttl != after.ttl
-    draft.add_event(
-        "service.records_changed",
-        fqdn,
-        service=fqdn,
-        withdrawn=" ".join(withdrawn),
-        withdrawn_reasons=",".join(reasons.get(address, "removed") for address in withdrawn[:LISTED_MAX]),
-        published=" ".join(published),
-        published_reasons=",".join(reasons.get(address, "fallback") for address in published[:LISTED_MAX]),
-        ttl_before=str(former_ttl) if has_new_ttl else "",
-        ttl=str(after.ttl) if has_new_ttl else "",
-        answer="cname" if is_cname else "",
-        # Without host names, the records are the published endpoints.
-        records=" ".join(map(str, records[:LISTED_MAX])) if is_cname or after.hosts else "",
-        records_count=str(len(records)),
-    )
-
-
-def _selection_reasons(publisher: Publisher) -> dict[str, str]:
-    """Return for each endpoint, or the target of an ALIAS, why it is published or not."""
-    if isinstance(publisher, AliasState):
-        reason = "kept" if publisher.is_down else "up"
-        return {publisher.definition.target: reason if publisher.published else "unresolved"}
-    return dict(current_selection(publisher).reasons) if publisher.service.endpoints else {}
 
 
 def with_retired(draft: Draft, before: Publisher, after: AnyPublisher) -> AnyPublisher:
@@ -215,12 +108,14 @@ def evaluate_service(
         former_values = record_values(service_state)
     if former_ttl is None:
         former_ttl = service_state.ttl
+
     if service_state.hosts or service_state.replaced:
         after = _update_addresses(draft, service_state)
     else:
         after = _update_verdicts(draft, service_state)
     if after.is_in_maintenance or after.frozen_verdicts:
         after = msgspec.structs.replace(after, frozen_verdicts=_freeze_verdicts(after))
+
     selection = current_selection(after)
     after = msgspec.structs.replace(
         after,
@@ -232,13 +127,15 @@ def evaluate_service(
         is_down=0 < selection.down == selection.counted,
     )
     after = _end_needless_holds(draft, after)
-    _report_service(draft, service_state, after)
+    report_service(draft, service_state, after)
+
     # The TTL follows ``is_unsettled`` and the host names, so the RRsets can change while the addresses stay.
     is_republished = (after.published, after.ttl) != (service_state.published, former_ttl)
     is_republished = is_republished or set(record_values(after)) != set(former_values)
     if is_republished:
         after = msgspec.structs.replace(after, published_index=draft.index)
         report_published(draft, service_state, after, former_ttl)
+
     # Storing marks the service as changed, which makes work for all that follow the State.
     if after != service_state:
         store_service(draft, after)
@@ -276,40 +173,17 @@ def _update_rows(draft: Draft, before: ServiceState) -> ServiceState:
     return after
 
 
-def report_left_endpoints(
-    draft: Draft, before: ServiceState, rows: Iterable[tuple[str, EndpointState]]
-) -> None:
-    """End the problems of the endpoints and addresses that are not among these rows, so that receivers close them."""
-    # A row without an index has never had a verdict.
-    left = {key for key, state in before.endpoints if state.verdict != "up" and state.index}
-    if left:
-        left -= {key for key, state in rows if state.presence != "gone"}
-    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(before)} if left else ()
-    for key, state in before.endpoints if left else ():
-        # Of a host name whose addresses are checked, only "down" is reported.
-        if key in left and (key in voted or (not state.host and state.verdict == "down")):
-            endpoint_event(draft, "endpoint.left", before.service, key, host=state.host)
-
-
-def report_deleted_service(draft: Draft, before: ServiceState) -> None:
-    """End the problems of a deleted service and of its endpoints."""
-    report_left_endpoints(draft, before, ())
-    text = to_text(before.service.fqdn)
-    if before.fail_open:
-        draft.add_event("service.fail_open_ended", text, service=text, cause="removed")
-    if before.is_down:
-        draft.add_event("service.up", text, service=text, cause="removed")
-
-
 def _freeze_verdicts(service_state: ServiceState) -> dict[str, HealthVerdict]:
-    """Return the verdicts that the maintenance keeps.
+    """Rule 5: return the verdicts that the maintenance keeps.
 
     An endpoint that is new, on hold or overridden follows its checks until that ends. Otherwise an added server would
     never be published, and the end of a drain could publish one that has died meanwhile.
     """
     if not service_state.is_in_maintenance or service_state.service.check.kind == "none":
         return {}
-    former, overrides = service_state.frozen_verdicts, effective_overrides(service_state)
+
+    former = service_state.frozen_verdicts
+    overrides = effective_overrides(service_state)
     frozen: dict[str, HealthVerdict] = {}
     for endpoint, state in iter_endpoints(service_state):
         if endpoint.key in overrides:
@@ -322,13 +196,20 @@ def _freeze_verdicts(service_state: ServiceState) -> dict[str, HealthVerdict]:
             frozen[endpoint.key] = "up" if is_first_up else former[endpoint.key]
         elif not state.is_new and state.hold is None:
             frozen[endpoint.key] = state.verdict
+
     if overrides or former.keys() - frozen.keys():
-        # If an operator has taken out all of a family that were up, those that have recovered meanwhile take over.
-        served = {":" in key for key, verdict in frozen.items() if verdict != "down"}
-        for key, state in service_state.endpoints:
-            if key in frozen and state.verdict == "up" and (":" in key) not in served:
-                frozen[key] = "up"
+        frozen |= dict.fromkeys(_find_needed_recoveries(service_state, frozen), "up")
     return frozen
+
+
+def _find_needed_recoveries(service_state: ServiceState, frozen: Mapping[str, HealthVerdict]) -> list[str]:
+    """Return the endpoints that have recovered, if an operator has taken out all of their family that were up."""
+    served_families = {family_of(key) for key, verdict in frozen.items() if verdict != "down"}
+    return [
+        key
+        for key, state in service_state.endpoints
+        if key in frozen and state.verdict == "up" and family_of(key) not in served_families
+    ]
 
 
 def _is_unsettled(service_state: ServiceState) -> bool:
@@ -349,12 +230,14 @@ def _update_verdicts(draft: Draft, service_state: ServiceState) -> ServiceState:
     charge(40 + len(service_state.endpoints) * (10 + len(draft.state.members)))
     sites = {member.name: member.site for member in draft.state.members}
     states = dict(service_state.endpoints)
+
     addresses: dict[str, list[Endpoint]] = {}
     if has_address_rows(service_state):
         addresses = {key: [] for key in service_state.hosts}
         for endpoint, state in iter_endpoints(service_state):
             if state.host and state.presence != "gone":
                 addresses[state.host].append(endpoint)
+
     for endpoint in (*service_state.service.endpoints, *service_state.replaced):
         key = endpoint.key
         if key in addresses and is_checked_by_address(service_state.service, endpoint):
@@ -383,35 +266,55 @@ def _update_host_verdicts(
     states: dict[str, EndpointState],
     sites: Mapping[str, str],
 ) -> None:
-    """Update in ``states`` the verdicts of a host name's addresses, and then that of the name."""
-    service, before = service_state.service, states[name]
-    holds = (states[address.key].hold for address in addresses)
-    has_failed = before.verdict == "down" and not before.is_new and not before.is_blind
-    has_failed = has_failed or any(hold is not None and hold.kind == "failback" for hold in holds)
+    """Rule 3: update in ``states`` the verdicts of a host name's addresses, and then that of the name."""
+    service = service_state.service
+    before = states[name]
+
     # A name that comes back with other addresses must not get round ``failback``.
+    has_failed = _has_host_failed(before, [states[address.key] for address in addresses])
     must_wait = has_failed and service.failback.kind != "auto" and name not in service_state.published
     for address in addresses:
         state = _with_acceptance(_update_verdict(draft, service_state, address, states[address.key], sites))
         if must_wait and states[address.key].is_new and not state.is_new:
             hold = Hold("failback", draft.index, draft.entry.at_ms)
-            _report_hold(draft, service, address.key, hold)
+            report_hold(draft, service, address.key, hold)
             state = msgspec.structs.replace(state, hold=hold)
         states[address.key] = state
+
     # These include the addresses that belong to another endpoint.
     keys = {*service_state.hosts[name].addresses, *(address.key for address in addresses)}
     checked = [states[key] for key in keys if key in states and not is_uncheckable(states[key])]
+    states[name] = _update_name_verdict(draft, service_state, name, before, checked)
+
+
+def _has_host_failed(host: EndpointState, addresses: Iterable[EndpointState]) -> bool:
+    """Return whether a host name is in a real outage, or still waits for the failback after one."""
+    if host.verdict == "down" and not host.is_new and not host.is_blind:
+        return True
+    return any(address.hold is not None and address.hold.kind == "failback" for address in addresses)
+
+
+def _update_name_verdict(
+    draft: Draft,
+    service_state: ServiceState,
+    name: str,
+    before: EndpointState,
+    checked: Sequence[EndpointState],
+) -> EndpointState:
+    """Return the row of a host name with the verdict that follows from its ``checked`` addresses."""
     verdict, grounds = verdict_without_votes(service_state, name)
     if verdict is None:
         verdict = _sum_up({state.verdict for state in checked}, before.verdict)
         grounds = {"cause": f"addresses_{verdict}"}
+
     is_new = before.is_new and verdict != "up"
     is_blind = verdict == "down" and any(state.is_blind for state in checked)
     after = EndpointState((), verdict, before.index, before.at_ms, is_blind=is_blind, is_new=is_new)
     if verdict != before.verdict:
         after = msgspec.structs.replace(after, index=draft.index, at_ms=draft.entry.at_ms)
         if "down" in (before.verdict, verdict):
-            _report_verdict(draft, service, name, before.verdict, verdict, grounds)
-    states[name] = after
+            report_verdict(draft, service_state.service, name, before.verdict, verdict, grounds)
+    return after
 
 
 def _sum_up(verdicts: set[HealthVerdict], last: HealthVerdict) -> HealthVerdict:
@@ -428,44 +331,53 @@ def _update_verdict(
     state: EndpointState,
     sites: Mapping[str, str],
 ) -> EndpointState:
+    """Rules 1 and 2: return the row with its new verdict. ``sites`` has the site of each member."""
     service = service_state.service
     # Only the nodes in ``sites`` count. With ``probe_from`` of three nodes, two are a majority even in a cluster of five.
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
+
     votes = {name: vote.up for name, vote in state.votes}
     verdict, grounds = verdict_without_votes(service_state, state.host or endpoint.key)
     if verdict is None:
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
     if verdict == state.verdict:
-        if state.is_blind and not _is_blind(service_state, endpoint.key, state, sites):
-            # The outage has proved to be real, so it counts from now on.
-            state = msgspec.structs.replace(state, is_blind=False)
-            return state if state.is_new else _update_hold(draft, service_state, endpoint.key, state)
-        return state
+        return _confirm_outage(draft, service_state, endpoint.key, state, sites)
+
     after = msgspec.structs.replace(
         state,
         verdict=verdict,
         index=draft.index,
         at_ms=draft.entry.at_ms,
         is_new=state.is_new and verdict != "up",
+        is_blind=verdict == "down" and _is_blind(service_state, endpoint.key, state, sites),
     )
-    is_blind = verdict == "down" and _is_blind(service_state, endpoint.key, state, sites)
-    after = msgspec.structs.replace(after, is_blind=is_blind)
     if service.check.kind == "none" and (state.verdict, verdict) == ("undecided", "up"):
         return after  # nothing was checked, so there is nothing to report
-    if not grounds:
-        agreeing = [vote for name, vote in state.votes if name in sites and vote.up == (verdict == "up")]
-        # The event names the failure that most nodes saw.
-        failures = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
-        evidence = failures[0][0] if failures else ""
-        grounds = {"votes": str(len(agreeing)), "voters": str(len(sites)), "evidence": evidence}
-    _report_verdict(draft, service, endpoint.key, state.verdict, verdict, grounds | {"host": state.host})
-    if state.verdict == "undecided" or state.is_new:
-        return after  # the first verdict, or the first "up" of a new endpoint, is neither a flap nor a recovery
-    if is_blind or state.is_blind:
+
+    grounds = grounds or vote_values(after, sites)
+    report_verdict(draft, service, endpoint.key, state.verdict, verdict, grounds | {"host": state.host})
+    if not _counts_for_holds(state, after):
         return after
     return _update_hold(draft, service_state, endpoint.key, after)
+
+
+def _counts_for_holds(before: EndpointState, after: EndpointState) -> bool:
+    """Return whether a changed verdict is a flap or a recovery. A first one is not, nor is a fault of our own network."""
+    is_first = before.verdict == "undecided" or before.is_new
+    return not is_first and not before.is_blind and not after.is_blind
+
+
+def _confirm_outage(
+    draft: Draft, service_state: ServiceState, key: str, state: EndpointState, sites: Mapping[str, str]
+) -> EndpointState:
+    """Let an outage count for holds from now on, if only blind nodes had seen it and it has proved to be real."""
+    if not state.is_blind or _is_blind(service_state, key, state, sites):
+        return state
+
+    state = msgspec.structs.replace(state, is_blind=False)
+    return state if state.is_new else _update_hold(draft, service_state, key, state)
 
 
 def _with_acceptance(state: EndpointState) -> EndpointState:
@@ -476,11 +388,7 @@ def _with_acceptance(state: EndpointState) -> EndpointState:
         accepts = 2 * said.count(True) >= len(said)
     else:
         return state
-    return (
-        state
-        if accepts == state.accepts_connections
-        else msgspec.structs.replace(state, accepts_connections=accepts)
-    )
+    return msgspec.structs.replace(state, accepts_connections=accepts)
 
 
 def _is_blind(
@@ -498,31 +406,10 @@ def _is_blind(
     return evaluate_votes(service.rule, votes, sites, "up", is_push=service.check.kind == "push") != "down"
 
 
-def _report_verdict(
-    draft: Draft, service: Service, key: str, before: str, after: str, grounds: Mapping[str, str]
-) -> None:
-    rule = write_rule(service.rule)
-    if after != "up" and key in drained_keys(draft.state.services[service.fqdn]):
-        grounds = {**grounds, "drained": "true"}  # receivers do not get this event
-    endpoint_event(draft, "verdict.changed", service, key, before=before, after=after, rule=rule, **grounds)
-
-
-def report_undrained_failures(draft: Draft, before: ServiceState) -> None:
-    """Report the endpoints that are down at the end of their drain, which has kept failures from the receivers."""
-    after = draft.state.services[before.service.fqdn]
-    undrained = drained_keys(before) - drained_keys(after)
-    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(after)}
-    for key, state in after.endpoints:
-        if key in undrained and state.verdict == "down" and (key in voted or not state.host):
-            _report_verdict(
-                draft, after.service, key, "down", "down", {"cause": "undrained", "host": state.host}
-            )
-
-
 def verdict_without_votes(
     service_state: ServiceState, address: str
 ) -> tuple[HealthVerdict | None, dict[str, str]]:
-    """Return the verdict, and its reason as values of an event; None if the votes decide."""
+    """Rule 2: return the verdict, and its reason as values of an event; None if the votes decide."""
     host = service_state.hosts.get(address)
     if host is not None and host.is_down:
         return "down", {"cause": "service_down"}
@@ -554,13 +441,17 @@ def redefine_endpoint(state: EndpointState, service: Service, old: ServiceState 
 def _update_hold(
     draft: Draft, service_state: ServiceState, address: str, state: EndpointState
 ) -> EndpointState:
-    """Start or end the hold that follows from a changed verdict."""
+    """Rule 4: start or end the hold that follows from a changed verdict."""
     override = effective_overrides(service_state).get(address)
     if override is not None and override.kind == "drain":
         return state  # the reboot of a drained server is neither a flap nor a recovery
-    limit, hold, at_ms = service_state.service.flap_limit, state.hold, draft.entry.at_ms
+
+    limit = service_state.service.flap_limit
+    hold = state.hold
+    at_ms = draft.entry.at_ms
     changes = () if limit is None else flap_damping.changes_within(limit, state.changes, at_ms)
     is_held = hold is not None and hold.kind == "flapping"
+
     # Each further change of a flapping endpoint replaces its hold, so it must be steady for the whole hold time.
     if limit is not None and (is_held or len(changes) >= limit.changes):
         hold = Hold("flapping", draft.index, at_ms)
@@ -569,18 +460,10 @@ def _update_hold(
     elif service_state.service.failback.kind != "auto" and address not in service_state.published:
         # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
         hold = Hold("failback", draft.index, at_ms)
+
     if hold is not None and (state.hold is None or state.hold.kind != hold.kind):
-        _report_hold(draft, service_state.service, address, hold)
+        report_hold(draft, service_state.service, address, hold)
     return msgspec.structs.replace(state, changes=changes, hold=hold)
-
-
-def _report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> None:
-    limit, failback = service.flap_limit, service.failback
-    if hold.kind == "flapping" and limit is not None:
-        values = {"changes": str(limit.changes), "per_ms": str(limit.per_ms), "wait_ms": str(limit.hold_ms)}
-    else:
-        values = {"wait_ms": str(failback.after_ms) if failback.kind == "after" else ""}
-    endpoint_event(draft, "endpoint.hold_started", service, address, hold=hold.kind, **values)
 
 
 def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceState:
@@ -607,21 +490,6 @@ def without_holds(service_state: ServiceState, addresses: Collection[str]) -> Se
 
 
 # --- what follows ---------------------------------------------------------------------------------
-
-
-def _report_service(draft: Draft, before: ServiceState, after: ServiceState) -> None:
-    """Add events about fail-open and about the service as a whole."""
-    text = to_text(after.service.fqdn)
-    if before.fail_open != after.fail_open:
-        if after.fail_open:
-            draft.add_event("service.fail_open_started", text, service=text)
-        else:
-            draft.add_event("service.fail_open_ended", text, service=text)
-    if before.is_down != after.is_down:
-        if after.is_down:
-            draft.add_event("service.down", text, service=text)
-        else:
-            draft.add_event("service.up", text, service=text)
 
 
 def write_rrsets(draft: Draft, publisher: Publisher, ttl: int | None = None) -> None:

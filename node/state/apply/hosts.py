@@ -40,18 +40,12 @@ from node.health.hosts import (
     wait_end_ms,
 )
 from node.health.service import Alias, Service, canonical_address, host_names, mirrored_host
-from node.state.apply.health_evaluation import (
-    endpoint_event,
-    evaluate_service,
-    list_values,
-    report_published,
-    store_service,
-    with_retired,
-    write_rrsets,
-)
+from node.state.apply.health_evaluation import evaluate_service, store_service, with_retired, write_rrsets
+from node.state.apply.health_events import endpoint_event, report_published
 from node.state.apply.quotas import update_usage
 from node.state.auto_hints import count_followers, key_weight
 from node.state.draft import Draft
+from node.state.event_values import list_values
 from node.state.host_targets import (
     CNAME_LOOP,
     CNAMES_MAX,

@@ -25,13 +25,8 @@ from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.flap_damping import Hold
 from node.health.selection import WITHDRAWN
 from node.health.service import Maintenance, Override
-from node.state.apply.health_evaluation import (
-    endpoint_event,
-    evaluate_service,
-    report_undrained_failures,
-    store_service,
-    without_holds,
-)
+from node.state.apply.health_evaluation import evaluate_service, store_service, without_holds
+from node.state.apply.health_events import endpoint_event, report_undrained_failures
 from node.state.apply.hosts import addresses_problem, began_in_future, iter_due_times, refresh_hosts
 from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens

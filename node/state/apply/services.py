@@ -19,12 +19,19 @@ from node.health.service import (
 )
 from node.health.terms import EVIDENCE_CHARACTERS_MAX
 from node.state.apply import health_evaluation, hosts
+from node.state.apply.health_events import (
+    endpoint_event,
+    report_deleted_service,
+    report_left_endpoints,
+    report_published,
+)
 from node.state.apply.host_addresses import with_address_rows
 from node.state.apply.leases import describe_lease, subtree_above
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft, services_in
 from node.state.endpoints import effective_overrides, is_uncheckable, iter_endpoints, iter_voted_endpoints
+from node.state.event_values import field_values, list_values, service_change_values
 from node.state.model.command import (
     CastVotes,
     ClearVotes,
@@ -117,9 +124,9 @@ def put_service(draft: Draft, command: PutService) -> Result:
     if old is None:
         draft.add_event("service.created", text, service=text, endpoints=str(len(service.endpoints)))
     else:
-        changes = health_evaluation.service_change_values(old.service, service)
+        changes = service_change_values(old.service, service)
         draft.add_event("service.changed", text, service=text, **changes)
-        health_evaluation.report_left_endpoints(draft, old, after.endpoints)
+        report_left_endpoints(draft, old, after.endpoints)
     health_evaluation.evaluate_service(draft, service.fqdn, None if old is None else record_values(old))
     health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
     return draft.accepted()
@@ -202,7 +209,7 @@ def set_defaults(draft: Draft, command: SetServiceDefaults) -> Result:
     problem = find_problem(command.defaults)
     if problem:
         return draft.refused("invalid", f"defaults of services: {problem}")
-    changes = health_evaluation.field_values(draft.state.service_defaults, command.defaults)
+    changes = field_values(draft.state.service_defaults, command.defaults)
     if changes:
         draft.update(service_defaults=command.defaults)
         draft.add_event("cluster.defaults_changed", "cluster", **changes)
@@ -233,19 +240,19 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
             "service.deleted",
             text,
             service=text,
-            **health_evaluation.list_values("kept", list(map(str, values))),
-            **health_evaluation.list_values("down", down),
+            **list_values("kept", list(map(str, values))),
+            **list_values("down", down),
         )
-        health_evaluation.report_deleted_service(draft, old)
+        report_deleted_service(draft, old)
         # The records get the ordinary TTL, not ``ttl_min`` or that of a host name: nothing would raise it again.
         health_evaluation.write_rrsets(draft, old, old.service.ttl)
         gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
         health_evaluation.remember_removed(draft, old.service, gone)
         return draft.accepted()
     draft.add_event("service.deleted", text, service=text)
-    health_evaluation.report_deleted_service(draft, old)
+    report_deleted_service(draft, old)
     nothing = msgspec.structs.replace(old.service, endpoints=())
-    health_evaluation.report_published(
+    report_published(
         draft, old, msgspec.structs.replace(old, service=nothing, endpoints=(), published=()), old.own_ttl
     )
     health_evaluation.remove_rrsets(draft, old)
@@ -408,7 +415,7 @@ def _drain_joining_endpoints(draft: Draft, old: ServiceState, after: ServiceStat
         if is_joining and endpoint.site in drains and endpoint.site not in in_use:
             drain = overrides[endpoint.key] = drains[endpoint.site]
             until_ms = str(drain.until_ms or "")
-            health_evaluation.endpoint_event(
+            endpoint_event(
                 draft, "endpoint.drained", after.service, endpoint.key, site=endpoint.site, until_ms=until_ms
             )
     return msgspec.structs.replace(after, overrides=tuple(sorted(overrides.items())))

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from node.health.selection import WITHDRAWN
 from node.health.terms import ALLOW_EMPTY_OPTION, Family, Reason
-from node.state.apply.health_evaluation import format_some
+from node.state.event_values import format_some
 from node.state.state import ServiceState
 from node.zone.name import plain
 

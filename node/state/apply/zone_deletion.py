@@ -1,7 +1,7 @@
 """Keep the zones that other zones depend on."""
 
-from node.state.apply.health_evaluation import format_some
 from node.state.draft import Draft
+from node.state.event_values import format_some
 from node.state.name_servers import all_name_servers, own_addresses
 from node.state.state import Refused, is_loaded, zone_above
 from node.zone.budget import scan

@@ -23,11 +23,11 @@ from node.health.service import Service, ServiceDefaults
 from node.state import kinds
 from node.state.all_kinds import KINDS, read_command
 from node.state.apply.classes import CLASS, class_uses, describe_key, find_class_rrset
-from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.signing import is_kept, own_rrset
 from node.state.changes.plan_difference import Definition, PlanDifference, make_difference
 from node.state.changes.service_kinds import DEFAULTS, DEFAULTS_KEY, SERVICE
+from node.state.event_values import describe_changes
 from node.state.model.class_types import ChangeClassRRset, ClassRRsetKey
 from node.state.model.command import (
     ChangeZone,

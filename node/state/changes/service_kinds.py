@@ -9,8 +9,8 @@ from typing import Any
 
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.service import Maintenance, Override, Service, ServiceDefaults
-from node.state.apply.health_evaluation import describe_changes
 from node.state.changes.plan_difference import PlanDifference, make_difference
+from node.state.event_values import describe_changes
 from node.state.kinds import BaseKind, Change
 from node.state.model.command import DeleteService, PutService, SetServiceDefaults, Step
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides

@@ -21,7 +21,6 @@ from node.health.service import Endpoint, Service, find_endpoint
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
-from node.state.apply.health_evaluation import describe_changes
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import PUSH_TOKEN
 from node.state.apply.secondary_zones import SECONDARY_ZONE, catalog_of
@@ -38,6 +37,7 @@ from node.state.changes.plan import Plan, TooManyDifferences, record_name
 from node.state.changes.plan_difference import PlanDifference, change_word
 from node.state.changes.record_changes import Pair, RecordPlanBuilder
 from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
+from node.state.event_values import describe_changes
 from node.state.kinds import Change
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import (

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 
 from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.hosts import KEEP_MS
-from node.state.apply.health_evaluation import LISTED_MAX, describe_field_change
 from node.state.apply.signing import format_minute
+from node.state.event_values import LISTED_MAX, describe_field_change
 from node.state.model.command_types import RecordFailure
 from node.state.state import Event, EventValues
 from node.state.texts.problems import (

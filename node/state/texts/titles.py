@@ -2,8 +2,8 @@
 
 from collections.abc import Mapping, Sequence
 
-from node.state.apply.health_evaluation import format_some
 from node.state.endpoints import current_selection, drained_keys
+from node.state.event_values import format_some
 from node.state.state import Event, ServiceState, State
 from node.state.texts.events import event_text, with_subject
 from node.zone.name import from_text

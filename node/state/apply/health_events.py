@@ -1,0 +1,150 @@
+"""The events about verdicts, holds and published addresses. Nothing here changes an answer."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+
+from node.health.flap_damping import Hold
+from node.health.service import Alias, Service
+from node.health.verdict import write_rule
+from node.state.draft import Draft
+from node.state.endpoints import (
+    current_selection,
+    drained_keys,
+    iter_voted_endpoints,
+)
+from node.state.event_values import (
+    LISTED_MAX,
+)
+from node.state.state import (
+    AliasState,
+    EndpointState,
+    Publisher,
+    ServiceState,
+    record_values,
+)
+from node.zone.name import to_text
+
+
+def endpoint_event(draft: Draft, kind: str, service: Service | Alias, address: str, /, **data: str) -> None:
+    """Add an event about an endpoint, or the target of an ALIAS."""
+    fqdn = to_text(service.fqdn)
+    draft.add_event(kind, f"{fqdn} {address}", service=fqdn, endpoint=address, **data)
+
+
+def report_verdict(
+    draft: Draft, service: Service, key: str, before: str, after: str, grounds: Mapping[str, str]
+) -> None:
+    """Add the event for a changed verdict. ``grounds`` are the values that say why."""
+    rule = write_rule(service.rule)
+    if after != "up" and key in drained_keys(draft.state.services[service.fqdn]):
+        grounds = {**grounds, "drained": "true"}  # receivers do not get this event
+    endpoint_event(draft, "verdict.changed", service, key, before=before, after=after, rule=rule, **grounds)
+
+
+def vote_values(state: EndpointState, voters: Collection[str]) -> dict[str, str]:
+    """Return the votes for a verdict as values of an event, with the failure that most nodes saw."""
+    is_up = state.verdict == "up"
+    agreeing = [vote for name, vote in state.votes if name in voters and vote.up == is_up]
+
+    failures = Counter(vote.evidence for vote in agreeing if vote.evidence and not vote.up).most_common(1)
+    evidence = failures[0][0] if failures else ""
+    return {"votes": str(len(agreeing)), "voters": str(len(voters)), "evidence": evidence}
+
+
+def report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> None:
+    """Add the event for a hold that starts."""
+    limit, failback = service.flap_limit, service.failback
+    if hold.kind == "flapping" and limit is not None:
+        values = {"changes": str(limit.changes), "per_ms": str(limit.per_ms), "wait_ms": str(limit.hold_ms)}
+    else:
+        values = {"wait_ms": str(failback.after_ms) if failback.kind == "after" else ""}
+    endpoint_event(draft, "endpoint.hold_started", service, address, hold=hold.kind, **values)
+
+
+def report_service(draft: Draft, before: ServiceState, after: ServiceState) -> None:
+    """Add events about fail-open and about the service as a whole."""
+    text = to_text(after.service.fqdn)
+    if before.fail_open != after.fail_open:
+        if after.fail_open:
+            draft.add_event("service.fail_open_started", text, service=text)
+        else:
+            draft.add_event("service.fail_open_ended", text, service=text)
+    if before.is_down != after.is_down:
+        if after.is_down:
+            draft.add_event("service.down", text, service=text)
+        else:
+            draft.add_event("service.up", text, service=text)
+
+
+def report_published(draft: Draft, before: Publisher, after: Publisher, former_ttl: int) -> None:
+    """Add an event with the withdrawn and published addresses, the reasons, and a changed TTL."""
+    withdrawn = [address for address in before.published if address not in after.published]
+    published = [address for address in after.published if address not in before.published]
+    reasons = _selection_reasons(after)
+    fqdn, records = to_text(after.definition.fqdn), record_values(after)
+    is_cname, has_new_ttl = after.definition.answer == "cname", former_ttl != after.ttl
+    draft.add_event(
+        "service.records_changed",
+        fqdn,
+        service=fqdn,
+        withdrawn=" ".join(withdrawn),
+        withdrawn_reasons=",".join(reasons.get(address, "removed") for address in withdrawn[:LISTED_MAX]),
+        published=" ".join(published),
+        published_reasons=",".join(reasons.get(address, "fallback") for address in published[:LISTED_MAX]),
+        ttl_before=str(former_ttl) if has_new_ttl else "",
+        ttl=str(after.ttl) if has_new_ttl else "",
+        answer="cname" if is_cname else "",
+        # Without host names, the records are the published endpoints.
+        records=" ".join(map(str, records[:LISTED_MAX])) if is_cname or after.hosts else "",
+        records_count=str(len(records)),
+    )
+
+
+def _selection_reasons(publisher: Publisher) -> dict[str, str]:
+    """Return for each endpoint, or the target of an ALIAS, why it is published or not."""
+    if isinstance(publisher, AliasState):
+        reason = "kept" if publisher.is_down else "up"
+        return {publisher.definition.target: reason if publisher.published else "unresolved"}
+    return dict(current_selection(publisher).reasons) if publisher.service.endpoints else {}
+
+
+def report_left_endpoints(
+    draft: Draft, before: ServiceState, rows: Iterable[tuple[str, EndpointState]]
+) -> None:
+    """End the problems of the endpoints and addresses that are not among these rows, so that receivers close them."""
+    # A row without an index has never had a verdict.
+    left = {key for key, state in before.endpoints if state.verdict != "up" and state.index}
+    if not left:
+        return
+
+    left -= {key for key, state in rows if state.presence != "gone"}
+    if not left:
+        return
+
+    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(before)}
+    for key, state in before.endpoints:
+        # Of a host name whose addresses are checked, only "down" is reported.
+        if key in left and (key in voted or (not state.host and state.verdict == "down")):
+            endpoint_event(draft, "endpoint.left", before.service, key, host=state.host)
+
+
+def report_deleted_service(draft: Draft, before: ServiceState) -> None:
+    """End the problems of a deleted service and of its endpoints."""
+    report_left_endpoints(draft, before, ())
+    text = to_text(before.service.fqdn)
+    if before.fail_open:
+        draft.add_event("service.fail_open_ended", text, service=text, cause="removed")
+    if before.is_down:
+        draft.add_event("service.up", text, service=text, cause="removed")
+
+
+def report_undrained_failures(draft: Draft, before: ServiceState) -> None:
+    """Report the endpoints that are down at the end of their drain, which has kept failures from the receivers."""
+    after = draft.state.services[before.service.fqdn]
+    undrained = drained_keys(before) - drained_keys(after)
+    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(after)}
+    for key, state in after.endpoints:
+        if key in undrained and state.verdict == "down" and (key in voted or not state.host):
+            report_verdict(
+                draft, after.service, key, "down", "down", {"cause": "undrained", "host": state.host}
+            )

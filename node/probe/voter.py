@@ -17,7 +17,7 @@ import structlog
 
 from node.probe.endpoint_probe import EndpointProbe
 from node.probe.isolation import IsolationDetector
-from node.state.apply.services import renew_vote
+from node.state.apply.votes import renew_vote
 from node.state.auto_hints import count_followers, key_weight, size_cost
 from node.state.model.command import CastVotes, ClearVotes, Command, HealthVote
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes

@@ -4,7 +4,8 @@ from typing import Literal
 
 import msgspec
 
-from node.state.apply import join_tokens, services
+from node.state.apply import join_tokens
+from node.state.apply.votes import update_voters
 from node.state.changes.audit import finish_with_audit
 from node.state.draft import Draft
 from node.state.model.command import Entry, Member, Seed, decode_as
@@ -72,7 +73,7 @@ def change_members(
     draft.update(members=members, learners=learners)
     _report_changes(draft, state, nodes)
     if _names(members) != _names(state.members):
-        services.update_voters(draft, ROOT)
+        update_voters(draft, ROOT)
         draft.make_later_changes()
     return finish_with_audit(draft, draft.accepted())
 

@@ -28,8 +28,8 @@ from node.health.service import Maintenance, Override
 from node.state.apply.health_evaluation import evaluate_service, store_service, without_holds
 from node.state.apply.health_events import endpoint_event, report_undrained_failures
 from node.state.apply.hosts import addresses_problem, began_in_future, iter_due_times, refresh_hosts
-from node.state.apply.services import update_voters
 from node.state.apply.tokens import correct_future_tokens
+from node.state.apply.votes import update_voters
 from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft
 from node.state.endpoints import (

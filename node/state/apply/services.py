@@ -1,7 +1,4 @@
-"""Apply changes of services and endpoints, and health votes."""
-
-import heapq
-from collections.abc import Collection
+"""Apply changes of services and endpoints."""
 
 import msgspec
 
@@ -17,7 +14,7 @@ from node.health.service import (
     redefined_endpoints,
     service_problem,
 )
-from node.health.terms import EVIDENCE_CHARACTERS_MAX
+from node.health.terms import is_ipv6
 from node.state.apply import health_evaluation, hosts
 from node.state.apply.health_events import (
     endpoint_event,
@@ -27,34 +24,29 @@ from node.state.apply.health_events import (
 )
 from node.state.apply.host_addresses import with_address_rows
 from node.state.apply.leases import describe_lease, subtree_above
+from node.state.apply.votes import (
+    without_former_voters,
+)
 from node.state.apply.zones import check_index, closest_zone, find_hiding_rrset
-from node.state.auto_hints import evaluation_cost
 from node.state.draft import Draft, services_in
-from node.state.endpoints import effective_overrides, is_uncheckable, iter_endpoints, iter_voted_endpoints
+from node.state.endpoints import effective_overrides, is_uncheckable, iter_endpoints
 from node.state.event_values import field_values, list_values, service_change_values
 from node.state.model.command import (
-    CastVotes,
-    ClearVotes,
     DeleteEndpoint,
     DeleteService,
     FirstHealth,
-    HealthVote,
     PutEndpoint,
     PutService,
     SetServiceDefaults,
 )
 from node.state.model.command_base import applies
-from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import (
     EndpointState,
-    MissingVote,
     Refused,
     Result,
     ServiceState,
-    Vote,
     find_publisher,
     is_read_only,
-    iter_publishers,
     record_values,
 )
 from node.util import stable_msgpack
@@ -64,12 +56,6 @@ from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import AAAA, BESIDE_CNAME, CNAME, A, type_to_text
 from node.zone.zone import Zone
 
-VOTES_MAX = 10_000
-EVALUATED_MAX = 250
-"""Services that one entry evaluates after a change of the members: no heartbeats are sent while it is applied.
-
-An RRset whose automatic hints change counts as a service.
-"""
 _SERVICE_STEPS = 100
 _ENDPOINT_STEPS = 30
 
@@ -80,56 +66,87 @@ def put_service(draft: Draft, command: PutService) -> Result:
     service = command.service
     charge(_SERVICE_STEPS + _ENDPOINT_STEPS * len(service.endpoints) + len(stable_msgpack.encode(service)) // 8)
     old = draft.state.services.get(service.fqdn)
-    error = check_index(draft, "service", command.if_index, old.index if old else 0) or _service_problem(
-        draft, service
-    )
-    if error:
-        return error
+    if refusal := _refuse_definition(draft, command, old):
+        return refusal
+
+    if old is None:
+        _create_service(draft, command)
+    elif old.service != service:
+        _redefine_service(draft, command, old)
+    return draft.accepted()
+
+
+def _refuse_definition(draft: Draft, command: PutService, old: ServiceState | None) -> Refused | None:
+    refusal = check_index(draft, "service", command.if_index, old.index if old else 0)
+    refusal = refusal or _service_problem(draft, command.service)
+    if refusal:
+        return refusal
+
     for host, first_addresses in command.first_addresses:
         if problem := hosts.addresses_problem(first_addresses):
             return draft.refused("invalid", f"{host[:255]}: {problem}")
-    if old is not None and old.service == service:
-        return draft.accepted()
-    if old is not None and old.service.answer != service.answer:
+    return None
+
+
+def _create_service(draft: Draft, command: PutService) -> None:
+    service = command.service
+    after = _build_service(draft, command, None)
+    if command.first_health:
+        after = _with_first_health(draft, after, command.first_health)
+    _store_definition(draft, after, None)
+
+    text = to_text(service.fqdn)
+    draft.add_event("service.created", text, service=text, endpoints=str(len(service.endpoints)))
+    health_evaluation.evaluate_service(draft, service.fqdn)
+    health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])
+
+
+def _redefine_service(draft: Draft, command: PutService, old: ServiceState) -> None:
+    service = command.service
+    if old.service.answer != service.answer:
         health_evaluation.remove_rrsets(draft, old)
-    if old is not None and old.service.zone != service.zone:
+    if old.service.zone != service.zone:
         health_evaluation.remove_rrsets(draft, old)
         health_evaluation.remember_removed(draft, old.service, health_evaluation.owned_values(old))
-    endpoints, replaced = _redefined_rows(service, old), _find_replaced(draft, service, old)
-    if old is None:
-        after = ServiceState(
-            service, endpoints, (), fail_open=False, index=draft.index, published_index=draft.index
-        )
-    else:
-        after = msgspec.structs.replace(old, service=service, endpoints=endpoints, index=draft.index)
+
+    after = _build_service(draft, command, old)
+    after = health_evaluation.with_retired(draft, old, after)
+    after = _drain_joining_endpoints(draft, old, after)
+    hosts.report_removed_hosts(draft, old, after.hosts)
+    _store_definition(draft, after, old)
+
+    text = to_text(service.fqdn)
+    draft.add_event("service.changed", text, service=text, **service_change_values(old.service, service))
+    report_left_endpoints(draft, old, after.endpoints)
+    health_evaluation.evaluate_service(draft, service.fqdn, record_values(old))
+    health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
+
+
+def _build_service(draft: Draft, command: PutService, old: ServiceState | None) -> ServiceState:
+    """Return the service with the new definition and its rows, before it is evaluated."""
+    service = command.service
+    base = old or ServiceState(service, (), (), fail_open=False, index=draft.index, published_index=draft.index)
+    replaced = _find_replaced(draft, service, old)
+
     after = msgspec.structs.replace(
-        after,
+        base,
+        service=service,
+        endpoints=_redefined_rows(service, old),
+        index=draft.index,
         replaced=replaced,
         limited=_limited_addresses(old, command, replaced),
         has_limited_check=_has_limited_check(old, command),
         hosts=hosts.define_hosts(draft, old, command),
     )
-    after = _without_former_voters(draft, with_address_rows(draft, after, is_created=old is None))
-    if old is None and command.first_health:
-        after = _with_first_health(draft, after, command.first_health)
-    if old is not None:
-        after = health_evaluation.with_retired(draft, old, after)
-        after = _drain_joining_endpoints(draft, old, after)
-        hosts.report_removed_hosts(draft, old, after.hosts)
+    return without_former_voters(draft, with_address_rows(draft, after, is_created=old is None))
+
+
+def _store_definition(draft: Draft, after: ServiceState, old: ServiceState | None) -> None:
+    """Store the service, and let host names follow it: its own, and those that name it."""
     health_evaluation.store_service(draft, after)
-    hosts.update_watches(draft, service.fqdn, old)
+    hosts.update_watches(draft, after.service.fqdn, old)
     if draft.state.watchers or after.hosts:
-        draft.defined_publishers[service.fqdn] = None
-    text = to_text(service.fqdn)
-    if old is None:
-        draft.add_event("service.created", text, service=text, endpoints=str(len(service.endpoints)))
-    else:
-        changes = service_change_values(old.service, service)
-        draft.add_event("service.changed", text, service=text, **changes)
-        report_left_endpoints(draft, old, after.endpoints)
-    health_evaluation.evaluate_service(draft, service.fqdn, None if old is None else record_values(old))
-    health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
-    return draft.accepted()
+        draft.defined_publishers[after.service.fqdn] = None
 
 
 def _with_first_health(
@@ -173,8 +190,8 @@ def _redefined_rows(service: Service, old: ServiceState | None) -> tuple[tuple[s
 
 def _is_beyond_checks(old: ServiceState, endpoint: Endpoint) -> bool:
     """Return whether this is an IPv6 address, and no node can check those that the service has. It would stay new."""
-    states = [state for key, state in old.endpoints if ":" in key]
-    return ":" in endpoint.key and bool(states) and all(map(is_uncheckable, states))
+    states = [state for key, state in old.endpoints if is_ipv6(key)]
+    return is_ipv6(endpoint.key) and bool(states) and all(map(is_uncheckable, states))
 
 
 def _find_replaced(draft: Draft, service: Service, old: ServiceState | None) -> tuple[Endpoint, ...]:
@@ -185,22 +202,30 @@ def _find_replaced(draft: Draft, service: Service, old: ServiceState | None) -> 
     # The target of a CNAME is not an address, and the old servers may fail a new check although they work.
     if old is None or "cname" in (old.service.answer, service.answer):
         return ()
+
     base = draft.base.services.get(service.fqdn, old).service
-    if {row.key for row in service.endpoints} <= {
-        row.key for row in base.endpoints
-    } and service.family == base.family:
+    added = {endpoint.key for endpoint in service.endpoints} - {endpoint.key for endpoint in base.endpoints}
+    if not added and service.family == base.family:
         return old.replaced  # the entry brings no successor to wait for
     if service.check != base.check and base.check.kind != "none":
         return ()
-    overrides = {key: override.kind for key, override in effective_overrides(old).items()}
+    return _find_working_addresses(old)
+
+
+def _find_working_addresses(stored: ServiceState) -> tuple[Endpoint, ...]:
+    overrides = {key: override.kind for key, override in effective_overrides(stored).items()}
     # The drains of an inner service must take effect at once, so its addresses cannot stay here.
-    inner = {key for key, host in old.hosts.items() if host.publisher}
-    return tuple(
-        endpoint
-        for endpoint, state in iter_endpoints(old)
-        if endpoint.key not in old.hosts and state.host not in inner and state.presence != "gone"
-        if overrides.get(endpoint.key, state.verdict) in ("up", "undecided") and not state.is_new
-    )
+    inner = {key for key, host in stored.hosts.items() if host.publisher}
+
+    working = []
+    for endpoint, state in iter_endpoints(stored):
+        is_own_address = (
+            endpoint.key not in stored.hosts and state.host not in inner and state.presence != "gone"
+        )
+        is_working = overrides.get(endpoint.key, state.verdict) in ("up", "undecided") and not state.is_new
+        if is_own_address and is_working:
+            working.append(endpoint)
+    return tuple(working)
 
 
 @applies(SetServiceDefaults)
@@ -230,10 +255,12 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
     if command.keep_records and not values:
         hint = "qdns service delete, without --keep-records"
         return draft.refused("conflict", f"{text} has no published address to keep as a record", hint)
+
     draft.update(services=draft.state.services.delete(command.fqdn))
     draft.mark_service(command.fqdn)
     hosts.update_watches(draft, command.fqdn, old)
     hosts.report_removed_hosts(draft, old, ())
+
     if command.keep_records:
         down = [key for key, row in old.endpoints if row.verdict == "down" and key in old.published]
         draft.add_event(
@@ -249,6 +276,7 @@ def delete_service(draft: Draft, command: DeleteService) -> Result:
         gone = tuple(address for address in health_evaluation.owned_values(old) if address not in values)
         health_evaluation.remember_removed(draft, old.service, gone)
         return draft.accepted()
+
     draft.add_event("service.deleted", text, service=text)
     report_deleted_service(draft, old)
     nothing = msgspec.structs.replace(old.service, endpoints=())
@@ -299,94 +327,10 @@ def delete_endpoint(draft: Draft, command: DeleteEndpoint) -> Result:
     return put_service(draft, PutService(service, command.if_index))
 
 
-@applies(CastVotes, WithdrawVotes)
-def cast_votes(draft: Draft, command: CastVotes | WithdrawVotes) -> Result:
-    """Store a node's changed or withdrawn votes, and evaluate their services."""
-    error = _votes_problem(draft, command.node, command.epoch, len(command.votes))
-    if error:
-        return error
-    by_service: dict[Name, list[HealthVote | WithdrawnVote]] = {}
-    for vote in command.votes:
-        by_service.setdefault(vote.fqdn, []).append(vote)
-    touched = [fqdn for fqdn, votes in by_service.items() if _record_votes(draft, command.node, fqdn, votes)]
-    for fqdn in touched:
-        health_evaluation.evaluate_service(draft, fqdn)
-    return draft.accepted()
-
-
-@applies(ClearVotes)
-def clear_votes(draft: Draft, command: ClearVotes) -> Result:
-    """Clear all votes and reports of a node. Verdicts and addresses stay until a majority decides otherwise."""
-    cleared = 0
-    services = draft.state.services.mutate()
-    for fqdn in sorted(draft.state.services):
-        service_state = draft.state.services[fqdn]
-        endpoints = tuple(
-            (address, _without_votes_of(state, command.node)) for address, state in service_state.endpoints
-        )
-        host_states = {
-            key: hosts.without_report(host, command.node) for key, host in service_state.hosts.items()
-        }
-        if host_states != service_state.hosts:
-            draft.stale_publishers.add(fqdn)
-        if (endpoints, host_states) != (service_state.endpoints, service_state.hosts):
-            services[fqdn] = msgspec.structs.replace(service_state, endpoints=endpoints, hosts=host_states)
-            draft.mark_service(fqdn)
-            cleared += 1
-    for fqdn, alias in sorted(draft.state.aliases.items()):
-        host = hosts.without_report(alias.host, command.node)
-        if host != alias.host:
-            draft.put_alias(msgspec.structs.replace(alias, host=host))
-            draft.stale_publishers.add(fqdn)
-            cleared += 1
-    if not cleared:
-        return draft.accepted()
-    # The new epoch voids votes that the node sent before this entry and that are still on their way.
-    epochs = draft.state.vote_epochs.set(command.node, draft.state.vote_epochs.get(command.node, 0) + 1)
-    draft.update(services=services.finish(), vote_epochs=epochs)
-    why = draft.entry.reason
-    draft.add_event("node.votes_cleared", command.node, node=command.node, services=str(cleared), why=why)
-    return draft.accepted()
-
-
 def publish_zone(draft: Draft, zone: Name) -> None:
     """Write the RRsets of services that were defined before their zone."""
     for fqdn in sorted(services_in(draft, zone)):
         health_evaluation.write_rrsets(draft, draft.state.services[fqdn])
-
-
-def update_voters(draft: Draft, begin: Name) -> None:
-    """The members changed: remove the votes and reports of former ones, and evaluate the publishers again.
-
-    One entry handles a limited number of publishers, starting at the name ``begin``. ``ApplySchedule``
-    continues with the rest.
-    """
-    later = (fqdn for fqdn, _ in iter_publishers(draft.state) if fqdn >= begin)
-    fqdns = heapq.nsmallest(EVALUATED_MAX + 1, later)
-    draft.update(evaluate_from=None)
-    cost = 0
-    for fqdn in fqdns:
-        if cost >= EVALUATED_MAX:
-            draft.update(evaluate_from=fqdn)
-            break
-        if fqdn in draft.state.services:
-            service_state = _without_former_voters(draft, draft.state.services[fqdn])
-            if service_state != draft.state.services[fqdn]:
-                health_evaluation.store_service(draft, service_state)
-            health_evaluation.evaluate_service(draft, fqdn)
-        hosts.refresh_hosts(draft, fqdn)
-        cost += evaluation_cost(draft.state, fqdn, draft.index)
-
-
-def _without_former_voters(draft: Draft, service_state: ServiceState) -> ServiceState:
-    voters = {
-        endpoint.key: health_evaluation.endpoint_voters(draft, endpoint)
-        for endpoint, _ in iter_voted_endpoints(service_state)
-    }
-    endpoints = tuple(
-        (key, _keep_votes_of(state, voters.get(key, ()))) for key, state in service_state.endpoints
-    )
-    return msgspec.structs.replace(service_state, endpoints=endpoints)
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -398,9 +342,12 @@ def _drain_joining_endpoints(draft: Draft, old: ServiceState, after: ServiceStat
     This applies if the site was drained as a whole and all of its endpoints are still drained.
     """
     old_overrides = dict(old.overrides)
+    if not old_overrides:
+        return after
+
     drains: dict[str, Override] = {}
     in_use = set()
-    for endpoint in old.service.endpoints if old_overrides else ():
+    for endpoint in old.service.endpoints:
         override = old_overrides.get(endpoint.key)
         if override is None or override.kind == "up":
             in_use.add(endpoint.site)
@@ -408,6 +355,7 @@ def _drain_joining_endpoints(draft: Draft, old: ServiceState, after: ServiceStat
             drains.setdefault(endpoint.site, override)
     if drains.keys() <= in_use:
         return after
+
     old_sites = {endpoint.key: endpoint.site for endpoint in old.service.endpoints}
     overrides = dict(after.overrides)
     for endpoint in after.service.endpoints:
@@ -438,19 +386,25 @@ def _limited_addresses(
     endpoints = command.service.endpoints + replaced
     if _has_limited_check(old, command):
         return tuple(dict.fromkeys(endpoint.key for endpoint in endpoints))
-    limited: set[tuple[str, EndpointAddress]] = set()
-    if old is not None:
-        addresses = set(old.limited)
-        limited = {
-            (endpoint.key, endpoint.target)
-            for endpoint, state in iter_endpoints(old)
-            if (state.host or endpoint.key) in addresses and (not state.host or endpoint in replaced)
-        }
+
+    limited = set() if old is None else _find_limited_targets(old, replaced)
     if command.is_limited or command.limited:
         for endpoint in redefined_endpoints(None if old is None else old.service, command.service):
             if command.is_limited or endpoint.key in command.limited:
                 limited.add((endpoint.key, endpoint.target))
     return tuple(dict.fromkeys(row.key for row in endpoints if (row.key, row.target) in limited))
+
+
+def _find_limited_targets(
+    old: ServiceState, replaced: tuple[Endpoint, ...]
+) -> set[tuple[str, EndpointAddress]]:
+    """Return the limited endpoints with their targets. An address that outlives its host name inherits the limit."""
+    limited = set(old.limited)
+    return {
+        (endpoint.key, endpoint.target)
+        for endpoint, state in iter_endpoints(old)
+        if (state.host or endpoint.key) in limited and (not state.host or endpoint in replaced)
+    }
 
 
 def _service_problem(draft: Draft, service: Service) -> Refused | None:
@@ -522,132 +476,3 @@ def _probe_from_problem(draft: Draft, service: Service) -> str | None:
 
 def _service_not_found(draft: Draft, fqdn: Name) -> Refused:
     return draft.refused("not-found", f"there is no service {to_text(fqdn)}", "qdns service list")
-
-
-# --- votes and verdicts ---------------------------------------------------------------------------
-
-
-def _votes_problem(draft: Draft, node: str, epoch: int, count: int) -> Refused | None:
-    if not any(member.name == node for member in draft.state.members):
-        return draft.refused("forbidden", f"{node} is not a node of the cluster")
-    if epoch != draft.state.vote_epochs.get(node, 0):
-        return draft.refused("precondition", f"the votes of {node} are from before its lease ended")
-    if count > VOTES_MAX:
-        return draft.refused("invalid", f"one entry can hold at most {VOTES_MAX} votes")
-    return None
-
-
-def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | WithdrawnVote]) -> bool:
-    """Store a node's votes on one service, or why it has none; return whether anything changed."""
-    service_state = draft.state.services.get(fqdn)
-    if service_state is None:
-        return False
-    definitions = {endpoint.key: endpoint for endpoint, _ in iter_voted_endpoints(service_state)}
-    endpoints = dict(service_state.endpoints)
-    is_changed = False
-    for vote in votes:
-        endpoint = definitions.get(vote.address)
-        if endpoint is None or (endpoint.probe_from and node not in endpoint.probe_from):
-            continue
-        before = endpoints[vote.address]
-        if isinstance(vote, WithdrawnVote):
-            after = _with_withdrawn_vote(draft, node, vote, before)
-        elif vote.if_undrained_index not in (None, before.undrained_index):
-            continue
-        else:
-            after = _with_vote(draft, node, vote, before)
-            if vote.up and service_state.service.check.kind == "push":
-                after = _without_down_votes(after)
-        endpoints[vote.address] = after
-        is_changed = is_changed or after is not before
-    if is_changed:
-        health_evaluation.store_service(
-            draft, msgspec.structs.replace(service_state, endpoints=tuple(endpoints.items()))
-        )
-    return is_changed
-
-
-def _with_withdrawn_vote(
-    draft: Draft, node: str, withdrawn: WithdrawnVote, endpoint_state: EndpointState
-) -> EndpointState:
-    reasons, vote = dict(endpoint_state.withdrawn_votes), dict(endpoint_state.votes).get(node)
-    if node in reasons:
-        return endpoint_state
-    evidence = withdrawn.evidence[:EVIDENCE_CHARACTERS_MAX]
-    reasons[node] = MissingVote(draft.index, draft.entry.at_ms, evidence)
-    _add_vote_event(draft, "vote.withdrawn", withdrawn, node, before=_vote_text(vote))
-    return msgspec.structs.replace(
-        _without_votes_of(endpoint_state, node), withdrawn_votes=tuple(sorted(reasons.items()))
-    )
-
-
-def renew_vote(stored: Vote, new_vote: HealthVote) -> Vote:
-    """Return a stored vote with all that ``new_vote`` says, but with its own time and latency."""
-    return msgspec.structs.replace(
-        stored,
-        up=new_vote.up,
-        evidence=new_vote.evidence[:EVIDENCE_CHARACTERS_MAX],
-        is_blind=new_vote.is_blind,
-        accepts_connections=new_vote.accepts_connections,
-        warning=new_vote.warning[:EVIDENCE_CHARACTERS_MAX],
-    )
-
-
-def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: EndpointState) -> EndpointState:
-    votes = dict(endpoint_state.votes)
-    old_vote = votes.get(node)
-    before = _vote_text(old_vote)
-    if old_vote is not None and old_vote.up == new_vote.up:
-        votes[node] = renew_vote(old_vote, new_vote)
-        if votes[node] == old_vote:
-            return endpoint_state
-        return msgspec.structs.replace(endpoint_state, votes=tuple(votes.items()))
-
-    votes[node] = renew_vote(Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms), new_vote)
-    text = _vote_text(votes[node])
-    latency = str(new_vote.latency_ms or "")
-    _add_vote_event(draft, "vote.cast", new_vote, node, vote=text, before=before, latency_ms=latency)
-    return msgspec.structs.replace(_without_votes_of(endpoint_state, node), votes=tuple(sorted(votes.items())))
-
-
-def _vote_text(vote: Vote | None) -> str:
-    if vote is None:
-        return ""
-    return "up" if vote.up else "down"
-
-
-def _add_vote_event(
-    draft: Draft, kind: str, vote: HealthVote | WithdrawnVote, node: str, /, **data: str
-) -> None:
-    fqdn, evidence = to_text(vote.fqdn), vote.evidence[:EVIDENCE_CHARACTERS_MAX]
-    draft.add_event(
-        kind,
-        f"{fqdn} {vote.address}",
-        service=fqdn,
-        endpoint=vote.address,
-        node=node,
-        evidence=evidence,
-        **data,
-    )
-
-
-def _without_down_votes(endpoint_state: EndpointState) -> EndpointState:
-    """Remove the down votes on an endpoint whose heartbeat went to another node."""
-    votes = tuple((name, vote) for name, vote in endpoint_state.votes if vote.up)
-    if votes == endpoint_state.votes:
-        return endpoint_state
-    return msgspec.structs.replace(endpoint_state, votes=votes)
-
-
-def _without_votes_of(endpoint_state: EndpointState, node: str) -> EndpointState:
-    voters = {name for name, _ in (*endpoint_state.votes, *endpoint_state.withdrawn_votes)}
-    return _keep_votes_of(endpoint_state, voters - {node})
-
-
-def _keep_votes_of(endpoint_state: EndpointState, names: Collection[str]) -> EndpointState:
-    """Remove the votes and withdrawn votes of all other nodes."""
-    votes = tuple((name, vote) for name, vote in endpoint_state.votes if name in names)
-    withdrawn = tuple((name, vote) for name, vote in endpoint_state.withdrawn_votes if name in names)
-    if (votes, withdrawn) == (endpoint_state.votes, endpoint_state.withdrawn_votes):
-        return endpoint_state
-    return msgspec.structs.replace(endpoint_state, votes=votes, withdrawn_votes=withdrawn)

@@ -13,7 +13,7 @@ from node.dns.query import parse
 from node.dns.transfer import axfr, ixfr
 from node.push.desired_rrsets import desired_rrsets
 from node.state import snapshot
-from node.state.apply import overrides, services
+from node.state.apply import overrides, votes
 from node.state.apply.push_targets import TARGET
 from node.state.auto_hints import FOLLOWERS_MAX, iter_hint_findings
 from node.state.changes.audit_log import find_entry
@@ -324,7 +324,7 @@ def test_schedule_counts_hints(pools: HostCluster, monkeypatch: pytest.MonkeyPat
 
 
 def test_evaluation_for_new_members_counts_hints(pools: HostCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(services, "EVALUATED_MAX", 3)
+    monkeypatch.setattr(votes, "EVALUATED_MAX", 3)
     pools.do(CastVotes("ns1", tuple(HealthVote(from_text(name), "192.0.2.1", False) for name in POOLS)))
     # Only ns1 is left, so its votes decide.
     pools.state = msgspec.structs.replace(pools.state, members=pools.state.members[:1], evaluate_from=ROOT)

@@ -5,7 +5,7 @@ import pytest
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.state.apply import services
+from node.state.apply import votes
 from node.state.apply.members import ClusterNode, MemberNote, change_members, decode_note, encode_note
 from node.state.machine import apply_entry
 from node.state.model.command import CastVotes, Entry, HealthVote, Member, PutService, Seed
@@ -62,7 +62,7 @@ def test_seed_adds_details_to_members() -> None:
 
 def test_many_services_get_new_verdicts_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """No heartbeats are sent while an entry is applied. The leader lets ``ApplySchedule`` go on."""
-    monkeypatch.setattr(services, "EVALUATED_MAX", 1)
+    monkeypatch.setattr(votes, "EVALUATED_MAX", 1)
     state, other = with_votes(), from_text("x.example.org")
     state = do(state, PutService(msgspec.structs.replace(state.services[WWW].service, fqdn=other)))
     for name in ("n1", "n2"):

@@ -13,7 +13,7 @@ from node.health.service import Endpoint, Service
 from node.health.verdict import Rule
 from node.state.all_kinds import KINDS
 from node.state.apply.secondary_zones import MEMBERS_PER_ENTRY
-from node.state.apply.services import EVALUATED_MAX
+from node.state.apply.votes import EVALUATED_MAX
 from node.state.model.command import (
     AddressReport,
     BatchCommand,

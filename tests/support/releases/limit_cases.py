@@ -12,8 +12,9 @@ from node.health.check import Check, Part
 from node.health.terms import MEMBERS_MAX
 from node.health.verdict import Rule
 from node.state.all_kinds import KINDS
-from node.state.apply import classes, hosts, leases, services, signing, tokens, zones
+from node.state.apply import classes, hosts, leases, signing, tokens, zones
 from node.state.apply.deduplication import NODE_REQUESTS_MAX
+from node.state.apply.votes import VOTES_MAX
 from node.state.changes import audit, audit_log
 from node.state.draft import REMOVED_RECORDS_MAX, REPEATED_EVENTS_MAX
 from node.state.model import token_scopes
@@ -198,7 +199,7 @@ def _iter_counts() -> Iterator[Command]:
     for more in (0, 1):
         yield ChangeZone(ZONE, (deletion,) * (zones.CHANGES_MAX + more))
         yield BatchCommand((ChangeZone(ZONE, ()),) * (STEPS_MAX + more))
-        yield CastVotes("ns1", (HealthVote(_HOST, "192.0.2.1", up=True),) * (services.VOTES_MAX + more))
+        yield CastVotes("ns1", (HealthVote(_HOST, "192.0.2.1", up=True),) * (VOTES_MAX + more))
         yield ReportAddresses("ns1", (AddressReport(_HOST, "a.example", ()),) * (hosts.REPORTS_MAX + more))
         networks = (f"10.{number // 256}.{number % 256}.0/24" for number in range(classes.NETWORKS_MAX + more))
         yield KINDS["class"].put(ClientClass("office", tuple(networks)))

@@ -1,0 +1,251 @@
+"""Store and clear health votes. ``health_evaluation`` turns them into verdicts."""
+
+import heapq
+from collections.abc import Collection
+
+import msgspec
+
+from node.health.terms import EVIDENCE_CHARACTERS_MAX
+from node.state.apply import health_evaluation, hosts
+from node.state.auto_hints import evaluation_cost
+from node.state.draft import Draft
+from node.state.endpoints import iter_voted_endpoints
+from node.state.model.command import (
+    CastVotes,
+    ClearVotes,
+    HealthVote,
+)
+from node.state.model.command_base import applies
+from node.state.model.command_types import WithdrawnVote, WithdrawVotes
+from node.state.state import (
+    EndpointState,
+    MissingVote,
+    Refused,
+    Result,
+    ServiceState,
+    Vote,
+    iter_publishers,
+)
+from node.zone.name import Name, to_text
+
+VOTES_MAX = 10_000
+EVALUATED_MAX = 250
+"""Services that one entry evaluates after a change of the members: no heartbeats are sent while it is applied.
+
+An RRset whose automatic hints change counts as a service.
+"""
+
+
+@applies(CastVotes, WithdrawVotes)
+def cast_votes(draft: Draft, command: CastVotes | WithdrawVotes) -> Result:
+    """Store a node's changed or withdrawn votes, and evaluate their services."""
+    error = _votes_problem(draft, command.node, command.epoch, len(command.votes))
+    if error:
+        return error
+    by_service: dict[Name, list[HealthVote | WithdrawnVote]] = {}
+    for vote in command.votes:
+        by_service.setdefault(vote.fqdn, []).append(vote)
+    touched = [fqdn for fqdn, votes in by_service.items() if _record_votes(draft, command.node, fqdn, votes)]
+    for fqdn in touched:
+        health_evaluation.evaluate_service(draft, fqdn)
+    return draft.accepted()
+
+
+@applies(ClearVotes)
+def clear_votes(draft: Draft, command: ClearVotes) -> Result:
+    """Clear all votes and reports of a node. Verdicts and addresses stay until a majority decides otherwise."""
+    cleared = 0
+    services = draft.state.services.mutate()
+    for fqdn in sorted(draft.state.services):
+        service_state = draft.state.services[fqdn]
+        endpoints = tuple(
+            (address, _without_votes_of(state, command.node)) for address, state in service_state.endpoints
+        )
+        host_states = {
+            key: hosts.without_report(host, command.node) for key, host in service_state.hosts.items()
+        }
+        if host_states != service_state.hosts:
+            draft.stale_publishers.add(fqdn)
+        if (endpoints, host_states) != (service_state.endpoints, service_state.hosts):
+            services[fqdn] = msgspec.structs.replace(service_state, endpoints=endpoints, hosts=host_states)
+            draft.mark_service(fqdn)
+            cleared += 1
+
+    for fqdn, alias in sorted(draft.state.aliases.items()):
+        host = hosts.without_report(alias.host, command.node)
+        if host != alias.host:
+            draft.put_alias(msgspec.structs.replace(alias, host=host))
+            draft.stale_publishers.add(fqdn)
+            cleared += 1
+    if not cleared:
+        return draft.accepted()
+
+    # The new epoch voids votes that the node sent before this entry and that are still on their way.
+    epochs = draft.state.vote_epochs.set(command.node, draft.state.vote_epochs.get(command.node, 0) + 1)
+    draft.update(services=services.finish(), vote_epochs=epochs)
+    why = draft.entry.reason
+    draft.add_event("node.votes_cleared", command.node, node=command.node, services=str(cleared), why=why)
+    return draft.accepted()
+
+
+def update_voters(draft: Draft, begin: Name) -> None:
+    """The members changed: remove the votes and reports of former ones, and evaluate the publishers again.
+
+    One entry handles a limited number of publishers, starting at the name ``begin``. ``ApplySchedule``
+    continues with the rest.
+    """
+    later = (fqdn for fqdn, _ in iter_publishers(draft.state) if fqdn >= begin)
+    fqdns = heapq.nsmallest(EVALUATED_MAX + 1, later)
+    draft.update(evaluate_from=None)
+    cost = 0
+    for fqdn in fqdns:
+        if cost >= EVALUATED_MAX:
+            draft.update(evaluate_from=fqdn)
+            break
+        if fqdn in draft.state.services:
+            service_state = without_former_voters(draft, draft.state.services[fqdn])
+            if service_state != draft.state.services[fqdn]:
+                health_evaluation.store_service(draft, service_state)
+            health_evaluation.evaluate_service(draft, fqdn)
+        hosts.refresh_hosts(draft, fqdn)
+        cost += evaluation_cost(draft.state, fqdn, draft.index)
+
+
+def without_former_voters(draft: Draft, service_state: ServiceState) -> ServiceState:
+    """Return the service without the votes of nodes that no longer check its endpoints."""
+    voters = {
+        endpoint.key: health_evaluation.endpoint_voters(draft, endpoint)
+        for endpoint, _ in iter_voted_endpoints(service_state)
+    }
+    endpoints = tuple(
+        (key, _keep_votes_of(state, voters.get(key, ()))) for key, state in service_state.endpoints
+    )
+    return msgspec.structs.replace(service_state, endpoints=endpoints)
+
+
+def _votes_problem(draft: Draft, node: str, epoch: int, count: int) -> Refused | None:
+    if not any(member.name == node for member in draft.state.members):
+        return draft.refused("forbidden", f"{node} is not a node of the cluster")
+    if epoch != draft.state.vote_epochs.get(node, 0):
+        return draft.refused("precondition", f"the votes of {node} are from before its lease ended")
+    if count > VOTES_MAX:
+        return draft.refused("invalid", f"one entry can hold at most {VOTES_MAX} votes")
+    return None
+
+
+def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | WithdrawnVote]) -> bool:
+    """Store a node's votes on one service, or why it has none; return whether anything changed."""
+    service_state = draft.state.services.get(fqdn)
+    if service_state is None:
+        return False
+
+    definitions = {endpoint.key: endpoint for endpoint, _ in iter_voted_endpoints(service_state)}
+    endpoints = dict(service_state.endpoints)
+    is_changed = False
+    for vote in votes:
+        endpoint = definitions.get(vote.address)
+        if endpoint is None or (endpoint.probe_from and node not in endpoint.probe_from):
+            continue
+        before = endpoints[vote.address]
+        if isinstance(vote, WithdrawnVote):
+            after = _with_withdrawn_vote(draft, node, vote, before)
+        elif vote.if_undrained_index not in (None, before.undrained_index):
+            continue
+        else:
+            after = _with_vote(draft, node, vote, before)
+            if vote.up and service_state.service.check.kind == "push":
+                after = _without_down_votes(after)
+        endpoints[vote.address] = after
+        is_changed = is_changed or after is not before
+
+    if is_changed:
+        health_evaluation.store_service(
+            draft, msgspec.structs.replace(service_state, endpoints=tuple(endpoints.items()))
+        )
+    return is_changed
+
+
+def _with_withdrawn_vote(
+    draft: Draft, node: str, withdrawn: WithdrawnVote, endpoint_state: EndpointState
+) -> EndpointState:
+    reasons, vote = dict(endpoint_state.withdrawn_votes), dict(endpoint_state.votes).get(node)
+    if node in reasons:
+        return endpoint_state
+    evidence = withdrawn.evidence[:EVIDENCE_CHARACTERS_MAX]
+    reasons[node] = MissingVote(draft.index, draft.entry.at_ms, evidence)
+    _add_vote_event(draft, "vote.withdrawn", withdrawn, node, before=_vote_text(vote))
+    return msgspec.structs.replace(
+        _without_votes_of(endpoint_state, node), withdrawn_votes=tuple(sorted(reasons.items()))
+    )
+
+
+def renew_vote(stored: Vote, new_vote: HealthVote) -> Vote:
+    """Return a stored vote with all that ``new_vote`` says, but with its own time and latency."""
+    return msgspec.structs.replace(
+        stored,
+        up=new_vote.up,
+        evidence=new_vote.evidence[:EVIDENCE_CHARACTERS_MAX],
+        is_blind=new_vote.is_blind,
+        accepts_connections=new_vote.accepts_connections,
+        warning=new_vote.warning[:EVIDENCE_CHARACTERS_MAX],
+    )
+
+
+def _with_vote(draft: Draft, node: str, new_vote: HealthVote, endpoint_state: EndpointState) -> EndpointState:
+    votes = dict(endpoint_state.votes)
+    old_vote = votes.get(node)
+    before = _vote_text(old_vote)
+    if old_vote is not None and old_vote.up == new_vote.up:
+        votes[node] = renew_vote(old_vote, new_vote)
+        if votes[node] == old_vote:
+            return endpoint_state
+        return msgspec.structs.replace(endpoint_state, votes=tuple(votes.items()))
+
+    votes[node] = renew_vote(Vote(new_vote.up, draft.index, draft.entry.at_ms, new_vote.latency_ms), new_vote)
+    text = _vote_text(votes[node])
+    latency = str(new_vote.latency_ms or "")
+    _add_vote_event(draft, "vote.cast", new_vote, node, vote=text, before=before, latency_ms=latency)
+    return msgspec.structs.replace(_without_votes_of(endpoint_state, node), votes=tuple(sorted(votes.items())))
+
+
+def _vote_text(vote: Vote | None) -> str:
+    if vote is None:
+        return ""
+    return "up" if vote.up else "down"
+
+
+def _add_vote_event(
+    draft: Draft, kind: str, vote: HealthVote | WithdrawnVote, node: str, /, **data: str
+) -> None:
+    fqdn, evidence = to_text(vote.fqdn), vote.evidence[:EVIDENCE_CHARACTERS_MAX]
+    draft.add_event(
+        kind,
+        f"{fqdn} {vote.address}",
+        service=fqdn,
+        endpoint=vote.address,
+        node=node,
+        evidence=evidence,
+        **data,
+    )
+
+
+def _without_down_votes(endpoint_state: EndpointState) -> EndpointState:
+    """Remove the down votes on an endpoint whose heartbeat went to another node."""
+    votes = tuple((name, vote) for name, vote in endpoint_state.votes if vote.up)
+    if votes == endpoint_state.votes:
+        return endpoint_state
+    return msgspec.structs.replace(endpoint_state, votes=votes)
+
+
+def _without_votes_of(endpoint_state: EndpointState, node: str) -> EndpointState:
+    voters = {name for name, _ in (*endpoint_state.votes, *endpoint_state.withdrawn_votes)}
+    return _keep_votes_of(endpoint_state, voters - {node})
+
+
+def _keep_votes_of(endpoint_state: EndpointState, names: Collection[str]) -> EndpointState:
+    """Remove the votes and withdrawn votes of all other nodes."""
+    votes = tuple((name, vote) for name, vote in endpoint_state.votes if name in names)
+    withdrawn = tuple((name, vote) for name, vote in endpoint_state.withdrawn_votes if name in names)
+    if (votes, withdrawn) == (endpoint_state.votes, endpoint_state.withdrawn_votes):
+        return endpoint_state
+    return msgspec.structs.replace(endpoint_state, votes=votes, withdrawn_votes=withdrawn)

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from node.health.endpoint_texts import endpoint_label
 from node.health.service import Endpoint, HostName, Service
+from node.health.terms import family_of
 
 _RATIO_MIN, _DIFFERENCE_MIN = 2, 0.1
 """Two shares are very different if one is at least twice the other, and 10 percentage points more."""
@@ -44,7 +45,7 @@ def describe_uneven_families(
 
 
 def _is_of(family: str, address: str) -> bool:
-    return (":" in address) == (family == "IPv6")
+    return family_of(address) == family
 
 
 def _having(

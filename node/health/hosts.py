@@ -9,6 +9,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
+from node.health.terms import is_ipv6
 from node.zone.name import Name
 from node.zone.rrset import AAAA, A
 
@@ -187,8 +188,10 @@ def _combine(results: Sequence[tuple[str, ...]], majority: int) -> tuple[str, ..
     in a tie.
     """
     combined: list[str] = []
-    for is_ipv6 in (False, True):
-        families = [tuple(address for address in result if (":" in address) == is_ipv6) for result in results]
+    for wants_ipv6 in (False, True):
+        families = [
+            tuple(address for address in result if is_ipv6(address) == wants_ipv6) for result in results
+        ]
         if families.count(()) >= majority:  # also if all are empty, as a majority has reported
             continue
         counts = Counter(address for family in families for address in family)
@@ -213,8 +216,8 @@ def expiry_ms(host: HostState) -> int | None:
 def limit_addresses(addresses: Iterable[str]) -> tuple[str, ...]:
     """Return canonical addresses once each: IPv4 first, in numerical order, and a limited number of each family."""
     ordered = sorted(set(addresses), key=pack_address)
-    ipv4 = [address for address in ordered if ":" not in address]
-    ipv6 = [address for address in ordered if ":" in address]
+    ipv4 = [address for address in ordered if not is_ipv6(address)]
+    ipv6 = [address for address in ordered if is_ipv6(address)]
     return (*ipv4[:FAMILY_ADDRESSES_MAX], *ipv6[:FAMILY_ADDRESSES_MAX])
 
 
@@ -222,7 +225,7 @@ def in_family(addresses: Iterable[str], family: Family) -> tuple[str, ...]:
     """Return those of the IP addresses that belong to the family."""
     if family == "both":
         return tuple(addresses)
-    return tuple(address for address in addresses if (":" in address) == (family == "ipv6"))
+    return tuple(address for address in addresses if is_ipv6(address) == (family == "ipv6"))
 
 
 @lru_cache(maxsize=16_384)  # each host name that leads to a pool sorts all its addresses

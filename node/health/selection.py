@@ -36,7 +36,7 @@ import msgspec
 from node.health.flap_damping import HoldKind
 from node.health.hosts import pack_address
 from node.health.service import Alias, HostName, RecordValue, Service
-from node.health.terms import FAMILIES, Family, HealthVerdict, OverrideKind, Reason, family_of, is_ipv6
+from node.health.terms import FAMILIES, AddressFamily, HealthVerdict, OverrideKind, Reason, family_of, is_ipv6
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
@@ -83,7 +83,7 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
         return self.hold is not None and self.override != "up"
 
     @property
-    def family(self) -> Family:
+    def family(self) -> AddressFamily:
         return family_of(self.key)
 
     @property
@@ -206,7 +206,7 @@ def _can_fallback_answer(service: Service, endpoints: Endpoints, last: Collectio
 
 def _find_dead_families(endpoints: Endpoints) -> dict[str, Reason]:
     """Rule 3. Not even fail-open keeps these addresses, because clients can use the other family."""
-    up_families: dict[str, set[Family]] = {}
+    up_families: dict[str, set[AddressFamily]] = {}
     for endpoint in endpoints:
         if endpoint.host and not endpoint.is_down:
             up_families.setdefault(endpoint.host, set()).add(endpoint.family)
@@ -369,7 +369,7 @@ def _without(endpoints: Endpoints, keys: Collection[str]) -> Endpoints:
 # --- families -------------------------------------------------------------------------------------
 
 
-def _in_family(endpoints: Endpoints, family: Family) -> Endpoints:
+def _in_family(endpoints: Endpoints, family: AddressFamily) -> Endpoints:
     return [endpoint for endpoint in endpoints if endpoint.family == family]
 
 
@@ -387,7 +387,7 @@ def family_service(service: Service, address: str) -> Service:
     return _of_family(service, family_of(address))
 
 
-def _of_family(service: Service, family: Family) -> Service:
+def _of_family(service: Service, family: AddressFamily) -> Service:
     return msgspec.structs.replace(
         service,
         endpoints=tuple(endpoint for endpoint in service.endpoints if family_of(endpoint.key) == family),

@@ -57,8 +57,8 @@ PUBLISHED_UNCHECKED = "endpoints are published unchecked until their first verdi
 """A warning of the API. ``qdns`` leaves it out where it shows the first results of the check."""
 
 
-Family = Literal["IPv4", "IPv6"]
-FAMILIES: tuple[Family, ...] = ("IPv4", "IPv6")
+AddressFamily = Literal["IPv4", "IPv6"]
+FAMILIES: tuple[AddressFamily, ...] = ("IPv4", "IPv6")
 
 
 def is_ipv6(key: str) -> bool:
@@ -66,6 +66,6 @@ def is_ipv6(key: str) -> bool:
     return ":" in key
 
 
-def family_of(key: str) -> Family:
+def family_of(key: str) -> AddressFamily:
     """Return the family of an address. A host name counts as IPv4."""
     return "IPv6" if is_ipv6(key) else "IPv4"

@@ -21,7 +21,7 @@ from node.health.fail_open import write_fail_open
 from node.health.family_shares import describe_uneven_families
 from node.health.selection import Selection, family_service, split_families
 from node.health.service import AUTO_TIMEOUT_S, Endpoint, Maintenance, Override, Service
-from node.health.terms import Reason
+from node.health.terms import Reason, is_ipv6
 from node.health.verdict import is_verdict_kept
 from node.state.endpoints import (
     checked_service,
@@ -119,7 +119,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
 
     ``address`` is in its canonical form.
     """
-    type_ = AAAA if ":" in address else A
+    type_ = AAAA if is_ipv6(address) else A
     rdata = rdata_from_text(type_, address, ROOT)
     names = {
         rrset.name for rrset in rrsets if rrset.type == type_ and rdata in rrset.rdatas and not rrset.disabled

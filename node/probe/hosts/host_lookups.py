@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple
 import structlog
 
 from node.health.hosts import RECORD_TYPES, Family, HostState, in_family, limit_addresses, lowest_ttl
+from node.health.terms import is_ipv6
 from node.probe.hosts.lookup_turns import LookupTurns
 from node.probe.hosts.resolver import AddressAnswer, Resolver
 from node.probe.hosts.rotation import RotationFilter
@@ -136,7 +137,7 @@ class HostLookup:
 
     def ttl_of(self, addresses: Iterable[str], former_ttl: int | None) -> int | None:
         """Return the lowest TTL of the families of these addresses; see ``TtlEstimate.ttl`` for ``former_ttl``."""
-        types = {AAAA if ":" in address else A for address in addresses}
+        types = {AAAA if is_ipv6(address) else A for address in addresses}
         return lowest_ttl(
             *(self.ttls[type_].ttl(former_ttl) if type_ in self.ttls else former_ttl for type_ in types)
         )

@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 from node.dns_client import BadResponse, ReceivedResponse, build_query, read_response, with_random_id
 from node.health.check import Check
+from node.health.terms import is_ipv6
 from node.probe.protocols.tcp import explain_connect_error
 from node.probe.protocols.transport import REPEAT_S, TRIES
 from node.probe.result import ProbeFailed, Progress
@@ -65,7 +66,7 @@ def open_datagram(
     address: str, port: int, protocol: int = 0, kind: socket.SocketKind = socket.SOCK_DGRAM
 ) -> socket.socket:
     """Return a datagram socket that is connected to the peer. Raises ``ProbeFailed`` or ``OSError``."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    family = socket.AF_INET6 if is_ipv6(address) else socket.AF_INET
     try:
         sock = socket.socket(family, kind | socket.SOCK_NONBLOCK, protocol)
         try:
@@ -118,7 +119,7 @@ def _open_icmp(address: str) -> socket.socket:
 
     With a ping socket, the kernel filters replies and sets identifier and checksum.
     """
-    protocol = socket.IPPROTO_ICMPV6 if ":" in address else socket.IPPROTO_ICMP
+    protocol = socket.IPPROTO_ICMPV6 if is_ipv6(address) else socket.IPPROTO_ICMP
     for kind in (socket.SOCK_DGRAM, socket.SOCK_RAW):
         try:
             return open_datagram(address, 0, protocol, kind)

@@ -11,6 +11,7 @@ import socket
 import ssl
 from typing import Any, NamedTuple
 
+from node.health.terms import is_ipv6
 from node.probe.protocols.tls import AcquiredSession
 from node.probe.shares import ProbeShare, current_share
 
@@ -154,7 +155,7 @@ class TcpTransport(asyncio.Transport):
 
 def open_socket(address: str) -> socket.socket:
     """Return a non-blocking TCP socket for the address, with TCP_NODELAY. Raises ``OSError``."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    family = socket.AF_INET6 if is_ipv6(address) else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     # A request behind the end of a TLS handshake would wait for the server's delayed acknowledgement.
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

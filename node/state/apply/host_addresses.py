@@ -36,7 +36,7 @@ from msgspec.structs import replace
 
 from node.health.hosts import NO_ADDRESS, HostState
 from node.health.service import ENDPOINTS_MAX, Endpoint, Override
-from node.health.terms import FAMILIES, Family, family_of
+from node.health.terms import FAMILIES, AddressFamily, family_of
 from node.state.draft import Draft
 from node.state.endpoints import (
     count_endpoints,
@@ -193,7 +193,7 @@ def _current_row(state: EndpointState | None, name: str, now_ms: int, *, is_new:
     return replace(state, host=name, presence="current")
 
 
-def _waiting_families(current: Sequence[Row], overrides: Mapping[str, Override]) -> list[Family]:
+def _waiting_families(current: Sequence[Row], overrides: Mapping[str, Override]) -> list[AddressFamily]:
     """Rule 4: return the families in which a name has new addresses, and none that is up and not drained."""
     waiting = []
     for family in FAMILIES:
@@ -204,7 +204,7 @@ def _waiting_families(current: Sequence[Row], overrides: Mapping[str, Override])
     return waiting
 
 
-def _successors_in(family: Family, rows: Sequence[Row]) -> Sequence[Row]:
+def _successors_in(family: AddressFamily, rows: Sequence[Row]) -> Sequence[Row]:
     """Return the rows that a family waits for: its own, or else the others, as a server may move from IPv4 to IPv6."""
     return [(key, state) for key, state in rows if family_of(key) == family] or rows
 
@@ -217,7 +217,7 @@ def _is_up(key: str, state: EndpointState, overrides: Mapping[str, Override]) ->
 
 
 def _iter_former_rows(
-    host: HostState, lost: Iterable[Row], waiting: Collection[Family], overrides: Mapping[str, Override]
+    host: HostState, lost: Iterable[Row], waiting: Collection[AddressFamily], overrides: Mapping[str, Override]
 ) -> Iterator[Row]:
     """Rules 4 and 5: yield the rows that remain of the addresses that a name has lost."""
     for address, state in lost:
@@ -288,7 +288,7 @@ def without_deleted_names(stored: ServiceState) -> ServiceState:
     return stored if hosts == stored.hosts else replace(stored, hosts=hosts)
 
 
-def _families_to_drop(stored: ServiceState, deleted: Collection[str]) -> Collection[Family]:
+def _families_to_drop(stored: ServiceState, deleted: Collection[str]) -> Collection[AddressFamily]:
     """Return the families in which the service can do without the addresses of these host names."""
     if stored.service.answer == "cname":
         return FAMILIES  # clients follow a CNAME themselves, so kept addresses would only hide that it leads nowhere

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from node.health.selection import WITHDRAWN
-from node.health.terms import ALLOW_EMPTY_OPTION, Family, Reason
+from node.health.terms import ALLOW_EMPTY_OPTION, AddressFamily, Reason
 from node.state.event_values import format_some
 from node.state.state import ServiceState
 from node.zone.name import plain
@@ -25,7 +25,9 @@ def explain_down(new: ServiceState, down: Sequence[str]) -> WorseAnswer:
     return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
 
 
-def explain_loss(old: ServiceState, family: Family | None, obstacles: Mapping[str, Reason]) -> WorseAnswer:
+def explain_loss(
+    old: ServiceState, family: AddressFamily | None, obstacles: Mapping[str, Reason]
+) -> WorseAnswer:
     """Say that the service, or one family of it, would lose its last healthy endpoint.
 
     ``obstacles`` has the reason why each other endpoint cannot take over.

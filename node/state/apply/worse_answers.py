@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from node.health.hosts import LEVELS_MAX
 from node.health.selection import split_families
 from node.health.service import Endpoint
-from node.health.terms import FAMILIES, Family, HealthVerdict, Reason, family_of
+from node.health.terms import FAMILIES, AddressFamily, HealthVerdict, Reason, family_of
 from node.state.apply.worse_answer_texts import WorseAnswer, explain_down, explain_loss
 from node.state.draft import Draft
 from node.state.endpoints import (
@@ -153,7 +153,9 @@ def _published_after_maintenance(service_state: ServiceState) -> tuple[str, ...]
     return current_selection(replace(service_state, frozen_verdicts={})).published
 
 
-def _find_answer(service_state: ServiceState, published: Collection[str], family: Family | None) -> Answer:
+def _find_answer(
+    service_state: ServiceState, published: Collection[str], family: AddressFamily | None
+) -> Answer:
     """Return the answer in one family, or in both for None. A host name whose addresses are listed is left out."""
     health = _health(service_state)
     hosts = service_state.hosts if has_address_rows(service_state) else {}

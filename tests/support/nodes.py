@@ -182,13 +182,13 @@ class Nodes:
         for number in chosen:
             self._processes.pop(number).wait(10)
 
-    def may_be_behind(self, number: int) -> bool:
-        """Return whether a node was killed so long ago that its workers may answer SERVFAIL.
+    def may_be_behind(self, number: int, since_s: float = 0) -> bool:
+        """Return whether a node was killed after ``since_s``, and so long ago that its workers may answer SERVFAIL.
 
         Call this after the response has arrived, so that a slow test cannot take it for an early one.
         """
         killed_at_s = self._killed_at_s.get(number, math.inf)
-        return time.monotonic() - killed_at_s >= BEHIND_S - _LAST_PING_AGE_S_MAX
+        return killed_at_s >= since_s and time.monotonic() - killed_at_s >= BEHIND_S - _LAST_PING_AGE_S_MAX
 
     def pid(self, number: int) -> int:
         return self._processes[number].pid

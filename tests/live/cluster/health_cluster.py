@@ -7,6 +7,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -165,11 +166,11 @@ class HealthCluster:
 
 
 class AnswerRecorder:
-    """Queries every node and keeps every different answer, except SERVFAIL from the node ``killed`` once it is behind."""
+    """Queries every node and keeps every different answer, except SERVFAIL from a killed node once it is behind."""
 
-    def __init__(self, cluster: HealthCluster, killed: int | None = None) -> None:
+    def __init__(self, cluster: HealthCluster) -> None:
         self._cluster = cluster
-        self._killed = killed
+        self._started_s = time.monotonic()
         self.seen: dict[str, set[frozenset[str]]] = defaultdict(set)
         self._ended = threading.Event()
 
@@ -188,7 +189,7 @@ class AnswerRecorder:
             for number in self._cluster.nodes.numbers:
                 for fqdn in PORTS:
                     answer = self._cluster.nodes.answer_or_error(number, fqdn)
-                    may_be_behind = number == self._killed and self._cluster.nodes.may_be_behind(number)
+                    may_be_behind = self._cluster.nodes.may_be_behind(number, self._started_s)
                     if answer is not None and not (may_be_behind and answer == {"SERVFAIL"}):
                         self.seen[fqdn].add(frozenset(answer))
 

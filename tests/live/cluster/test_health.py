@@ -45,12 +45,10 @@ def _cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HealthCluster
 
 
 @contextlib.contextmanager
-def only_expected_answers(
-    cluster: HealthCluster, killed: int | None = None, **allowed: list[set[str]]
-) -> Iterator[None]:
+def only_expected_answers(cluster: HealthCluster, **allowed: list[set[str]]) -> Iterator[None]:
     """Record every DNS answer during the block, and wait until all endpoints are up again. ``allowed`` are additional answers by service."""
     may = {fqdn: [set(addresses(fqdn)), *allowed.get(fqdn.partition(".")[0], [])] for fqdn in PORTS}
-    with AnswerRecorder(cluster, killed).recording() as seen:
+    with AnswerRecorder(cluster).recording() as seen:
         yield
         cluster.wait_healthy()
     for fqdn, answers in seen.items():
@@ -189,7 +187,7 @@ def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
     before = cluster.index()
     leader = nodes.leader()
     others = [number for number in nodes.numbers if number != leader]
-    with only_expected_answers(cluster, killed=leader, www=[ALL - {FOUR}]):
+    with only_expected_answers(cluster, www=[ALL - {FOUR}]):
         dying.stop()
         wait_until(lambda: evidence(cluster, WWW, FOUR, others[0]), "the first vote", PATIENCE_S, 0.002)
         nodes.kill(leader)

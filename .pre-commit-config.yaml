@@ -17,9 +17,9 @@ repos:
         language: system
         pass_filenames: false
         types: [python]
-      - id: arrows
+      - id: imports
         name: import contracts
-        entry: make arrows PYTHON=python
+        entry: make imports PYTHON=python
         language: system
         pass_filenames: false
         types: [python]

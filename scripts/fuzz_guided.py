@@ -60,10 +60,31 @@ big TXT {" ".join(letter * 250 for letter in "abcdef")}
 huge TXT {" ".join(letter * 250 for letter in "abcdefghijklmno")}
 """
 _LABELS = (
-    "@", "WwW", "mail", "alias", "mx", "x.sub", "secure", "child", "www.child", "wild", "x.y.wild", "mx.wild",
-    "x.c.insecure", "b.c.insecure", "x.to", "b.empty", "x.dname", "z\\000\\001", "z\\000", f"x.{_LONG}",
-    "big", "huge", "no", "a." * 100 + "no",
-)  # fmt: skip
+    "@",
+    "WwW",
+    "mail",
+    "alias",
+    "mx",
+    "x.sub",
+    "secure",
+    "child",
+    "www.child",
+    "wild",
+    "x.y.wild",
+    "mx.wild",
+    "x.c.insecure",
+    "b.c.insecure",
+    "x.to",
+    "b.empty",
+    "x.dname",
+    "z\\000\\001",
+    "z\\000",
+    f"x.{_LONG}",
+    "big",
+    "huge",
+    "no",
+    "a." * 100 + "no",
+)
 _TYPES = (1, 2, 6, 15, 16, 28, 43, 48, 65, 255)
 _ADDRESSES = ("10.1.2.3", "198.51.100.7", "203.0.113.9", "2001:db8::9", "::ffff:192.0.2.1")
 _OPTIONS = (

@@ -34,9 +34,15 @@ def get_account(context: ApiContext, request: Request) -> Response:
     has_password = user is not None and bool(user.password) and not user.subject
     wants_setup = "two-factor" in request.query or "pending" in request.form
     return render_page(
-        "account.html.j2", context, request, part="account", command="qdns user list",
-        user=identity.user, role=role_of(identity.scopes),
-        has_password=has_password, has_totp=user is not None and user.totp is not None,
+        "account.html.j2",
+        context,
+        request,
+        part="account",
+        command="qdns user list",
+        user=identity.user,
+        role=role_of(identity.scopes),
+        has_password=has_password,
+        has_totp=user is not None and user.totp is not None,
         setup=_setup(context, request) if has_password and wants_setup else None,
         confirmation=missing_confirmation(context, request),
         sessions=[
@@ -48,7 +54,7 @@ def get_account(context: ApiContext, request: Request) -> Response:
             for session in reversed(sessions)
             if session.spec.expires_ms > context.cluster.now_ms()
         ],
-    )  # fmt: skip
+    )
 
 
 def _setup(context: ApiContext, request: Request) -> dict[str, str]:

@@ -77,9 +77,17 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
             break
         lines += entry_lines(state, events, is_wanted)
     return render_page(
-        "activity.html.j2", context, request, part="activity", tab="activity", command="qdns event list --follow",
-        lines=lines, older=older, topics=TOPICS, undoable={line.index for line in lines if _can_undo(state, line.index)},
-    )  # fmt: skip
+        "activity.html.j2",
+        context,
+        request,
+        part="activity",
+        tab="activity",
+        command="qdns event list --follow",
+        lines=lines,
+        older=older,
+        topics=TOPICS,
+        undoable={line.index for line in lines if _can_undo(state, line.index)},
+    )
 
 
 def _iter_entries(state: State, request: Request) -> Iterator[tuple[int, list[Event]]]:
@@ -129,11 +137,17 @@ def _events_page(context: ApiContext, request: Request) -> Response:
         matches = (event for event in events if _mentions(event, words) and event_matches(event, patterns))
         shown += (event for event in matches if kind or not is_routine(state, event))
     return render_page(
-        "events.html.j2", context, request, part="activity", tab="events",
+        "events.html.j2",
+        context,
+        request,
+        part="activity",
+        tab="events",
         command=f"qdns event list --kind {quote(kind)}" if kind else "qdns event list --follow",
-        events=[event_row(event) for event in shown[: 2 * EVENTS_SHOWN]], older=older,
-        left_out=max(0, len(shown) - 2 * EVENTS_SHOWN), kinds=sorted({event.kind for event in state.events.values()}),
-    )  # fmt: skip
+        events=[event_row(event) for event in shown[: 2 * EVENTS_SHOWN]],
+        older=older,
+        left_out=max(0, len(shown) - 2 * EVENTS_SHOWN),
+        kinds=sorted({event.kind for event in state.events.values()}),
+    )
 
 
 def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
@@ -144,7 +158,14 @@ def _entry_page(context: ApiContext, request: Request, index: int) -> Response:
     texts = [line.text for line in entry_lines(state, events)] or [describe_event(events[0])]
     title = texts[0] if len(texts) == 1 else f"{texts[0]}, and {len(texts) - 1} more"
     return render_page(
-        "event.html.j2", context, request, part="activity", command=f"qdns event show {index}", entry=entry,
-        title=title, can_undo=_can_undo(state, index),
-        events=entry.events[:EVENTS_SHOWN], event_count=len(events),
-    )  # fmt: skip
+        "event.html.j2",
+        context,
+        request,
+        part="activity",
+        command=f"qdns event show {index}",
+        entry=entry,
+        title=title,
+        can_undo=_can_undo(state, index),
+        events=entry.events[:EVENTS_SHOWN],
+        event_count=len(events),
+    )

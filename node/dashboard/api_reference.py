@@ -64,10 +64,16 @@ def _reference_page(context: ApiContext, request: Request) -> Response:
     if selected is None and "route" in request.query:
         raise Problem("not_found", "the API has no such route", "see /api-reference")
     return render_page(
-        "api_reference.html.j2", context, request, part="api", command="qdns token create --help",
-        topics=topics, selected=selected, split_at_code=_split_at_code,
+        "api_reference.html.j2",
+        context,
+        request,
+        part="api",
+        command="qdns token create --help",
+        topics=topics,
+        selected=selected,
+        split_at_code=_split_at_code,
         types=_used_types(selected.details, description["components"]["schemas"]) if selected else {},
-    )  # fmt: skip
+    )
 
 
 def _used_types(operation: Schema, schemas: dict[str, Schema]) -> dict[str, Schema]:

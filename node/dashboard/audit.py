@@ -64,9 +64,17 @@ def _audit_page(context: ApiContext, request: Request) -> Response:
     except Problem as problem:  # such as half a name, while somebody types it
         error = problem.detail
     return render_page(
-        "audit.html.j2", context, request, part="activity", tab="audit", command="qdns event audit",
-        entries=entries, values=values, older=older, error=error,
-    )  # fmt: skip
+        "audit.html.j2",
+        context,
+        request,
+        part="activity",
+        tab="audit",
+        command="qdns event audit",
+        entries=entries,
+        values=values,
+        older=older,
+        error=error,
+    )
 
 
 def _select_rows(
@@ -130,12 +138,21 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
     changes = [change for change in row.changes if change.change != "left"]
     entry = find_readable_entry(state, int(index))
     return render_page(
-        "records_plan.html.j2", context, request, part="activity", command=f"qdns undo {index}",
-        title="Undo a change", about=describe_request(entry) if entry else "", action=f"/undo/{index}", back=("/audit", "Audit log"),
-        changes=changes[:CHANGES_SHOWN], count=len(changes),
+        "records_plan.html.j2",
+        context,
+        request,
+        part="activity",
+        command=f"qdns undo {index}",
+        title="Undo a change",
+        about=describe_request(entry) if entry else "",
+        action=f"/undo/{index}",
+        back=("/audit", "Audit log"),
+        changes=changes[:CHANGES_SHOWN],
+        count=len(changes),
         kept=[change for change in row.changes if change.change == "left"],
-        sent={"plan": row.plan}, submit_label="Undo this change",
-    )  # fmt: skip
+        sent={"plan": row.plan},
+        submit_label="Undo this change",
+    )
 
 
 @form("/undo/{index}", "read", has_preview=True, accepts_zone_scopes=True)

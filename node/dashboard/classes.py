@@ -28,10 +28,18 @@ def list_classes(context: ApiContext, request: Request) -> Response:
     except Problem as problem:
         match_text = problem.detail
     return render_page(
-        "classes.html.j2", context, request, part="settings", tab="classes", command="qdns class list",
-        classes=CLASSES.show_all(context, state), maps=classes.map_rows(state), address=address, match_text=match_text,
+        "classes.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="classes",
+        command="qdns class list",
+        classes=CLASSES.show_all(context, state),
+        maps=classes.map_rows(state),
+        address=address,
+        match_text=match_text,
         class_keys=options(ClientClass),
-    )  # fmt: skip
+    )
 
 
 @page("/settings/classes/{class}", accepts_zone_scopes=True)
@@ -45,10 +53,17 @@ def get_class(context: ApiContext, request: Request) -> Reply:
     edited = next((as_dict(row) for row in rows if row.key == edited_key), {})
     paging = read_page(request.query, len(rows))
     return render_page(
-        "class.html.j2", context, request, part="settings", command=f"qdns class show {name}",
-        client_class=client_class, rows=rows[paging.start : paging.end], paging=paging, edited=edited,
+        "class.html.j2",
+        context,
+        request,
+        part="settings",
+        command=f"qdns class show {name}",
+        client_class=client_class,
+        rows=rows[paging.start : paging.end],
+        paging=paging,
+        edited=edited,
         class_keys=options(ClientClass),
-    )  # fmt: skip
+    )
 
 
 @form("/settings/classes", "cluster:admin", has_preview=True, accepts_zone_scopes=True)
@@ -61,10 +76,15 @@ def change_class(context: ApiContext, request: Request) -> Reply:
     ):  # a map changes the answers for many clients, so it has a preview
         name = request.form.get("name", "")
         return propose_or_preview(
-            context, request, call_api(classes.delete_map, context, request, {"map": name}), part="settings",
-            title=f"Delete the map {name}", command=f"qdns class unload {quote(name)}", next_path="/settings/classes",
+            context,
+            request,
+            call_api(classes.delete_map, context, request, {"map": name}),
+            part="settings",
+            title=f"Delete the map {name}",
+            command=f"qdns class unload {quote(name)}",
+            next_path="/settings/classes",
             message=f"Map {name} deleted.",
-        )  # fmt: skip
+        )
     action, name = read_action(request)
     if action == "delete":
         proposal = call_api(CLASSES.delete, context, request, {"name": name})

@@ -87,15 +87,23 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         words = {"ok": "healthy", "warn": "degraded", "bad": "down", "": "not checked"}
         banners = _iter_banners(status, find_names(context, request))
         return render_page(
-            "home.html.j2", context, request, part="home", command="qdns status", status=status,
-            range=chosen, traffic=summarize(charted), last_hour=summarize(last_hour),
-            problems=list(islice(banners, PROBLEMS_SHOWN)), has_more_problems=any(banners),
+            "home.html.j2",
+            context,
+            request,
+            part="home",
+            command="qdns status",
+            status=status,
+            range=chosen,
+            traffic=summarize(charted),
+            last_hour=summarize(last_hour),
+            problems=list(islice(banners, PROBLEMS_SHOWN)),
+            has_more_problems=any(banners),
             services=_service_rows(context, badges),
             services_note=", ".join(f"{tones[tone]} {word}" for tone, word in words.items() if tones[tone]),
             signed_zones=sum(zone.is_signed for zone in state.zones.values()),
             has_receivers=bool(state.receivers or state.sealed_receivers),
             activity=list(islice(activity_lines(state, iter_kept_events(state)), ACTIVITY_SHOWN)),
-        )  # fmt: skip
+        )
 
     return await compute_with_status(context, show)
 

@@ -501,9 +501,16 @@ def ask_to_allow_empty(context: ApiContext, request: Request, problem: Problem) 
         "reason": request.reason,
     }
     response = render_page(
-        "allow_empty.html.j2", context, request, part="services", command="qdns service list", path=request.path,
-        detail=problem.detail, advice=problem.hint.rpartition(", or add ")[0], sent=sent,
-    )  # fmt: skip
+        "allow_empty.html.j2",
+        context,
+        request,
+        part="services",
+        command="qdns service list",
+        path=request.path,
+        detail=problem.detail,
+        advice=problem.hint.rpartition(", or add ")[0],
+        sent=sent,
+    )
     response.status_code = problem.status
     return response
 
@@ -511,9 +518,17 @@ def ask_to_allow_empty(context: ApiContext, request: Request, problem: Problem) 
 def ask_for_confirmation(context: ApiContext, request: Request, problem: Unconfirmed) -> Response:
     """Show a form that sends the refused one again, with a confirmation."""
     response = render_page(
-        "confirm.html.j2", context, request, part="account", command="qdns token list", path=request.path,
-        method=problem.method, error=problem.detail if problem.is_wrong else "", reason=request.reason,
-        step=request.form.get("step"), sent=fields_to_repeat(context, request),
-    )  # fmt: skip
+        "confirm.html.j2",
+        context,
+        request,
+        part="account",
+        command="qdns token list",
+        path=request.path,
+        method=problem.method,
+        error=problem.detail if problem.is_wrong else "",
+        reason=request.reason,
+        step=request.form.get("step"),
+        sent=fields_to_repeat(context, request),
+    )
     response.status_code = problem.status
     return response

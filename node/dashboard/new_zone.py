@@ -31,10 +31,14 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
     """Show the form for a new zone."""
     names = sorted(context.state().zones, key=lambda name: (len(sort_key(name)), sort_key(name)))
     return render_page(
-        "new_zone.html.j2", context, request, part="zones", command="qdns zone create ZONE",
+        "new_zone.html.j2",
+        context,
+        request,
+        part="zones",
+        command="qdns zone create ZONE",
         defaults=[plain(name) for name in context.default_name_servers(ROOT)],
         templates=[plain(name) for name in names[:TEMPLATES_SHOWN]],
-    )  # fmt: skip
+    )
 
 
 @form("/new-zone", "records:write", has_preview=True, body_bytes_max=FILE_BYTES_MAX, accepts_zone_scopes=True)

@@ -63,12 +63,22 @@ def _nodes_page(
 
     lags, leader_terms = merge_histories(context, histories)
     return render_page(
-        "nodes.html.j2", context, request, part="nodes", command="qdns node list", nodes=nodes, raft=raft,
-        sync_badges=badges, in_sync=in_sync, leader=leader_name,
+        "nodes.html.j2",
+        context,
+        request,
+        part="nodes",
+        command="qdns node list",
+        nodes=nodes,
+        raft=raft,
+        sync_badges=badges,
+        in_sync=in_sync,
+        leader=leader_name,
         upgrade=upgrade_status(context.state().format, nodes),
-        lag_series=_lag_series(nodes, lags), step_s=STEP_S, span_min=STEP_S * STEPS // 60,
+        lag_series=_lag_series(nodes, lags),
+        step_s=STEP_S,
+        span_min=STEP_S * STEPS // 60,
         leader_terms=[leader_row(term) for term in leader_terms[:LEADER_TERMS_SHOWN]],
-    )  # fmt: skip
+    )
 
 
 def sync_badge(node: NodeStatus, leader: NodeStatus | None) -> Badge:
@@ -126,9 +136,15 @@ def _new_node_page(
     context: ApiContext, request: Request, join: str = "", obstacle: Problem | None = None
 ) -> Response:
     return render_page(
-        "new_node.html.j2", context, request, part="nodes", command="qdns node join-token", join=join,
-        obstacle=obstacle, replaceable=sorted(node_addresses(context.state()).keys() - {context.node}),
-    )  # fmt: skip
+        "new_node.html.j2",
+        context,
+        request,
+        part="nodes",
+        command="qdns node join-token",
+        join=join,
+        obstacle=obstacle,
+        replaceable=sorted(node_addresses(context.state()).keys() - {context.node}),
+    )
 
 
 @form("/new-node", "cluster:admin")

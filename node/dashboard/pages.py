@@ -46,9 +46,18 @@ def _query_page(context: ApiContext, request: Request) -> Response:
         except Problem as problem:
             error = problem.detail
     return render_page(
-        "query.html.j2", context, request, part="services", command=command,
-        name=name, type=type_, client=client, types=TYPES, explanation=explanation, error=error,
-    )  # fmt: skip
+        "query.html.j2",
+        context,
+        request,
+        part="services",
+        command=command,
+        name=name,
+        type=type_,
+        client=client,
+        types=TYPES,
+        explanation=explanation,
+        error=error,
+    )
 
 
 @page("/search", accepts_zone_scopes=True)
@@ -83,7 +92,16 @@ def _search_page(
     except Problem as problem:
         error = problem.detail
     return render_page(
-        "search.html.j2", context, request, part="search", command=f"qdns find {quote(words) or 'WORD'}",
-        words=words, matches=matches, is_cut=is_cut, error=error, write_seconds=write_seconds,
-        use=_find_server(context, request, words), unconfirmed=unconfirmed,
-    )  # fmt: skip
+        "search.html.j2",
+        context,
+        request,
+        part="search",
+        command=f"qdns find {quote(words) or 'WORD'}",
+        words=words,
+        matches=matches,
+        is_cut=is_cut,
+        error=error,
+        write_seconds=write_seconds,
+        use=_find_server(context, request, words),
+        unconfirmed=unconfirmed,
+    )

@@ -150,8 +150,21 @@ def propose_or_preview(
     if confirmation is not None and not gives_access(context, request.identity, proposal.command):
         confirmation = None
     return render_page(
-        "preview.html.j2", context, request, part=part, command=command, title=title, path=request.path,
-        changes=changes, events=events, lines=lines or details, notes=notes,
-        can_undo=can_undo, no_undo=no_undo, sent=fields_to_repeat(context, request), confirmation=confirmation,
-        submit_label=submit_label, is_destructive=is_destructive,
-    )  # fmt: skip
+        "preview.html.j2",
+        context,
+        request,
+        part=part,
+        command=command,
+        title=title,
+        path=request.path,
+        changes=changes,
+        events=events,
+        lines=lines or details,
+        notes=notes,
+        can_undo=can_undo,
+        no_undo=no_undo,
+        sent=fields_to_repeat(context, request),
+        confirmation=confirmation,
+        submit_label=submit_label,
+        is_destructive=is_destructive,
+    )

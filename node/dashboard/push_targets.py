@@ -32,11 +32,21 @@ def list_targets(context: ApiContext, request: Request) -> Response:
     edited = find_edited(request, targets)
     target_type = edited["type"] if edited else request.form.get("type") or request.query.get("new")
     return render_page(
-        "push_targets.html.j2", context, request, part="settings", tab="push", command="qdns push list",
-        targets=targets, edited=edited, target_type=target_type, titles=keys_of(Target)["type"].labelled_choices,
-        keys=fields_by_name(Target, target_type, TARGET_KEYS) if target_type and target_type in TARGET_KEYS else {},
+        "push_targets.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="push",
+        command="qdns push list",
+        targets=targets,
+        edited=edited,
+        target_type=target_type,
+        titles=keys_of(Target)["type"].labelled_choices,
+        keys=fields_by_name(Target, target_type, TARGET_KEYS)
+        if target_type and target_type in TARGET_KEYS
+        else {},
         key_names=[key.name for key in context.tsig_keys()],
-    )  # fmt: skip
+    )
 
 
 @page(PATH + "/{name}/diff")
@@ -50,10 +60,17 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
         error = problem.detail
     paging = read_page(request.query, len(changes))
     return render_page(
-        "push_diff.html.j2", context, request, part="settings", command=f"qdns push diff {quote(target.name)}",
-        target=target.name, changes=changes[paging.start : paging.end], paging=paging, error=error,
+        "push_diff.html.j2",
+        context,
+        request,
+        part="settings",
+        command=f"qdns push diff {quote(target.name)}",
+        target=target.name,
+        changes=changes[paging.start : paging.end],
+        paging=paging,
+        error=error,
         note=push.diff_note(target),
-    )  # fmt: skip
+    )
 
 
 @form(PATH, "services:write")

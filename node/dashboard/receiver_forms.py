@@ -138,8 +138,12 @@ RECEIVER_FORMS = {
         "Push to phones",
         destination="pover",
         fields=(
-            ChatField("secret", "User or group key", "Shown on your Pushover dashboard", "[A-Za-z0-9]+", "u7Kd2…"),
-            ChatField("token", "API token", "Create an application at Pushover to get one", "[A-Za-z0-9]+", "a9Xm4…"),
+            ChatField(
+                "secret", "User or group key", "Shown on your Pushover dashboard", "[A-Za-z0-9]+", "u7Kd2…"
+            ),
+            ChatField(
+                "token", "API token", "Create an application at Pushover to get one", "[A-Za-z0-9]+", "a9Xm4…"
+            ),
         ),
         make_url=lambda values: f"pover://{values['secret']}@{values['token']}",
     ),
@@ -174,7 +178,7 @@ RECEIVER_FORMS = {
             ),
         ),
     ),
-}  # fmt: skip
+}
 """The forms by their key in the address. Each type of receiver, except for scripts, is also a key."""
 
 

@@ -41,12 +41,23 @@ def _render_receivers(context: ApiContext, request: Request, tested: str = "") -
         with suppress(Problem):  # it is in the file, or its row says what is wrong
             present = _decrypt(context, edited["name"])
     return render_page(
-        "receivers.html.j2", context, request, part="settings", tab="notifications", command="qdns notify list",
-        receivers=rows, forms=RECEIVER_FORMS, form_key=form_key, service=service, edited=edited, tested=tested,
+        "receivers.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="notifications",
+        command="qdns notify list",
+        receivers=rows,
+        forms=RECEIVER_FORMS,
+        form_key=form_key,
+        service=service,
+        edited=edited,
+        tested=tested,
         keys=fields_by_name(NotifyTable, service.type, RECEIVER_KEYS) if service else {},
         present={name: value for name, value in present.items() if keys_of(NotifyTable)[name].key.public},
-        is_signed=bool(present.get("secret")), has_password=bool(present.get("password")),
-    )  # fmt: skip
+        is_signed=bool(present.get("secret")),
+        has_password=bool(present.get("password")),
+    )
 
 
 def _decrypt(context: ApiContext, name: str) -> Row:

@@ -44,10 +44,17 @@ def post_records(context: ApiContext, request: Request) -> Reply:
     changes = [change for change in row.changes if change.change != "left"]
     selection = {key: value for key, value in body.items() if value and key != "plan"}
     return render_page(
-        "records_plan.html.j2", context, request, part="zones",
-        command=_COMMAND, title="Change records", action="/records", submit_label="Change records",
+        "records_plan.html.j2",
+        context,
+        request,
+        part="zones",
+        command=_COMMAND,
+        title="Change records",
+        action="/records",
+        submit_label="Change records",
         back=(f"/records?{urlencode(selection)}", "Find and replace"),
-        changes=changes[:CHANGES_SHOWN], count=len(changes),
+        changes=changes[:CHANGES_SHOWN],
+        count=len(changes),
         kept=[change for change in row.changes if change.change == "left"],
         sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row.plan},
-    )  # fmt: skip
+    )

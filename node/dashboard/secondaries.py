@@ -27,9 +27,16 @@ async def show_secondaries(context: ApiContext, request: Request) -> Response:
     """Show which serial each secondary has."""
     rows, after = await survey_page(context, request)
     return render_page(
-        "secondaries.html.j2", context, request, part="settings", tab="secondaries", command="qdns zone secondaries",
-        rows=rows, after=after, duration=format_duration,
-    )  # fmt: skip
+        "secondaries.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="secondaries",
+        command="qdns zone secondaries",
+        rows=rows,
+        after=after,
+        duration=format_duration,
+    )
 
 
 @page("/settings/catalogs")
@@ -38,9 +45,16 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
     state = context.state()
     rows = CATALOGS.show_all(context, state)
     return render_page(
-        "catalogs.html.j2", context, request, part="settings", tab="catalogs", command="qdns catalog list",
-        catalogs=rows, edited=find_edited(request, rows), keys=keys_of(Catalog),
-    )  # fmt: skip
+        "catalogs.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="catalogs",
+        command="qdns catalog list",
+        catalogs=rows,
+        edited=find_edited(request, rows),
+        keys=keys_of(Catalog),
+    )
 
 
 @form("/settings/catalogs", "cluster:admin", has_preview=True)
@@ -54,10 +68,15 @@ def post_catalog(context: ApiContext, request: Request) -> Reply:
         body = read_fields(request.form, Catalog, {})
         proposal = call_api(CATALOGS.put, context, request, {"name": name}, body)
     return propose_or_preview(
-        context, request, proposal, part="settings", title=f"{action.capitalize()} catalog {name}",
-        command="qdns catalog list", next_path="/settings/catalogs",
+        context,
+        request,
+        proposal,
+        part="settings",
+        title=f"{action.capitalize()} catalog {name}",
+        command="qdns catalog list",
+        next_path="/settings/catalogs",
         message=f"Catalog {name} {'deleted' if action == 'delete' else 'saved'}.",
-    )  # fmt: skip
+    )
 
 
 @page("/secondary-zone")
@@ -66,10 +85,16 @@ def show_source(context: ApiContext, request: Request) -> Response:
     name = request.form.get("zone") or request.query.get("zone")
     source = SECONDARY_ZONE.find(context.state(), read_name(name)) if name else None
     return render_page(
-        "source.html.j2", context, request, part="zones", command="qdns zone follow ZONE --primary ADDRESS",
-        name=name, source=source_row(context.state(), read_name(name)) if name else None,
-        source_keys=options(SecondaryZone), present=to_data(source) if source else {},
-    )  # fmt: skip
+        "source.html.j2",
+        context,
+        request,
+        part="zones",
+        command="qdns zone follow ZONE --primary ADDRESS",
+        name=name,
+        source=source_row(context.state(), read_name(name)) if name else None,
+        source_keys=options(SecondaryZone),
+        present=to_data(source) if source else {},
+    )
 
 
 @form("/secondary-zone", "cluster:admin", has_preview=True)
@@ -86,5 +111,11 @@ def post_source(context: ApiContext, request: Request) -> Reply:
         body = read_fields(sent, SecondaryZone, {})
         proposal = call_api(put_source, context, request, values, body)
     return propose_or_preview(
-        context, request, proposal, part="zones", title=title, command=f"qdns zone show {quote(name)}", next_path="/zones"
-    )  # fmt: skip
+        context,
+        request,
+        proposal,
+        part="zones",
+        title=title,
+        command=f"qdns zone show {quote(name)}",
+        next_path="/zones",
+    )

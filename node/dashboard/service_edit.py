@@ -111,14 +111,23 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
         raise Problem("not_found", f"{origin} has no address records", "create a new service instead")
     count = sum(field.startswith("address_") for field in sent) + (sent.get("action") == "more")
     return render_page(
-        "service_new.html.j2", context, request, part="services", command="qdns service create NAME ADDRESS --check CHECK",
-        origin=origin and plain(read_name(origin)), addresses=addresses, records_seen=_digest(records),
+        "service_new.html.j2",
+        context,
+        request,
+        part="services",
+        command="qdns service create NAME ADDRESS --check CHECK",
+        origin=origin and plain(read_name(origin)),
+        addresses=addresses,
+        records_seen=_digest(records),
         former_ttl=max((current_ttl(context.state(), rrset) for rrset in records), default=0),
-        endpoint_keys=keys_of(Endpoint), test=test,
-        row_count=min(max(count, len(addresses), _ROWS_MIN), ENDPOINTS_MAX), is_adding_row=sent.get("action") == "more",
+        endpoint_keys=keys_of(Endpoint),
+        test=test,
+        row_count=min(max(count, len(addresses), _ROWS_MIN), ENDPOINTS_MAX),
+        is_adding_row=sent.get("action") == "more",
         nearest_warning=describe_missing_sites(context.state(), "nearest"),
-        has_zones=bool(context.state().zones), **_form_values(context, Check("http", 80)),
-    )  # fmt: skip
+        has_zones=bool(context.state().zones),
+        **_form_values(context, Check("http", 80)),
+    )
 
 
 def _records_at(state: State, fqdn: Name) -> list[RRset]:
@@ -221,9 +230,16 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
     # The check may hold secrets, so clients that only read get none of its fields.
     check = stored.service.check if may_change else Check("none", 0)
     return render_service_page(
-        "service_settings.html.j2", context, request, stored, tab="settings", groups=form_fields(Service), test=test,
-        service=full_row(stored, with_secrets=may_change), **_form_values(context, check),
-    )  # fmt: skip
+        "service_settings.html.j2",
+        context,
+        request,
+        stored,
+        tab="settings",
+        groups=form_fields(Service),
+        test=test,
+        service=full_row(stored, with_secrets=may_change),
+        **_form_values(context, check),
+    )
 
 
 @form("/services/{fqdn}/settings", "services:write", has_preview=True, accepts_zone_scopes=True)

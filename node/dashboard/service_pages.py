@@ -99,9 +99,18 @@ def _list_page(context: ApiContext, request: Request) -> Response:
     ]
     filters = {key: request.query[key] for key in ("q", "state") if request.query.get(key)}
     return render_page(
-        "services.html.j2", context, request, part="services", command="qdns service list",
-        rows=rows, has_services=bool(services), total=len(matching), number=number, size=PAGE_SIZE, filters=filters,
-    )  # fmt: skip
+        "services.html.j2",
+        context,
+        request,
+        part="services",
+        command="qdns service list",
+        rows=rows,
+        has_services=bool(services),
+        total=len(matching),
+        number=number,
+        size=PAGE_SIZE,
+        filters=filters,
+    )
 
 
 def _state_of(stored: ServiceState) -> str:
@@ -161,9 +170,14 @@ def post_overrides(context: ApiContext, request: Request) -> Reply:
     body = {"endpoints": split_list(sent.get("endpoints", "")), "action": sent.get("action", "")}
     proposal = call_api(overrides.post_overrides, context, request, {}, body | _read_duration(sent))
     return propose_or_preview(
-        context, request, proposal, part="services", title=f"{sent['action'].capitalize()} {sent['endpoints']}",
-        command="qdns endpoint list", next_path="/services",
-    )  # fmt: skip
+        context,
+        request,
+        proposal,
+        part="services",
+        title=f"{sent['action'].capitalize()} {sent['endpoints']}",
+        command="qdns endpoint list",
+        next_path="/services",
+    )
 
 
 # --- one service ----------------------------------------------------------------------------------
@@ -175,11 +189,19 @@ def render_service_page(
     """Render a template that extends ``service_frame``."""
     fqdn = plain(stored.service.fqdn)
     return render_page(
-        template, context, request, part="services", command=f"qdns service show {quote(fqdn)}",
-        fqdn=fqdn, tab=tab, base=service_path(fqdn), stored=stored,
+        template,
+        context,
+        request,
+        part="services",
+        command=f"qdns service show {quote(fqdn)}",
+        fqdn=fqdn,
+        tab=tab,
+        base=service_path(fqdn),
+        stored=stored,
         idle_preference=describe_idle_preference(context.state(), stored.service),
-        may_change=request.identity.may_change(stored.service), **values,
-    )  # fmt: skip
+        may_change=request.identity.may_change(stored.service),
+        **values,
+    )
 
 
 @page("/services/{fqdn}", accepts_zone_scopes=True)
@@ -209,16 +231,30 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
         row = service_row(stored)
         endpoints = _sort_by_state(_endpoints(context, stored, row, row.endpoints, histories))
         return render_service_page(
-            "service.html.j2", context, request, stored, tab="overview", service=row, endpoints=endpoints,
-            answer=_answer(stored), policy=describe_policy(service), dead=dead_published(stored),
-            is_signed=service.zone in state.signing, certificate_warnings=find_certificate_warnings(stored),
+            "service.html.j2",
+            context,
+            request,
+            stored,
+            tab="overview",
+            service=row,
+            endpoints=endpoints,
+            answer=_answer(stored),
+            policy=describe_policy(service),
+            dead=dead_published(stored),
+            is_signed=service.zone in state.signing,
+            certificate_warnings=find_certificate_warnings(stored),
             check=describe_probes(service, with_secrets=request.identity.may_change(service)),
             uptime=_uptime(context.prober.history.availability(service.fqdn, span="90d")[-30:]),
-            span=span, step_s=LATENCY_SPANS[span].step_s, series=_latency_series(row, histories),
-            measured_by=sorted(histories), endpoint_fields=endpoint_fields(service), test=test, pushes=pushes,
+            span=span,
+            step_s=LATENCY_SPANS[span].step_s,
+            series=_latency_series(row, histories),
+            measured_by=sorted(histories),
+            endpoint_fields=endpoint_fields(service),
+            test=test,
+            pushes=pushes,
             voters=sorted(member.name for member in state.members),
             drain_offer=find_drain_offer(state, request.identity, stored, request.query.get("drained", "")),
-        )  # fmt: skip
+        )
 
     return Compute(show)
 
@@ -346,9 +382,17 @@ async def get_endpoint(context: ApiContext, request: Request) -> Reply:
         (to_data(defined) for defined in stored.service.endpoints if defined.key == address), None
     )
     return render_service_page(
-        "endpoint.html.j2", context, request, stored, tab="overview", endpoint=endpoint, addresses=addresses, definition=definition,
-        endpoint_fields=endpoint_fields(stored.service), series={node: values for node, values in series.items() if values},
-    )  # fmt: skip
+        "endpoint.html.j2",
+        context,
+        request,
+        stored,
+        tab="overview",
+        endpoint=endpoint,
+        addresses=addresses,
+        definition=definition,
+        endpoint_fields=endpoint_fields(stored.service),
+        series={node: values for node, values in series.items() if values},
+    )
 
 
 @page("/services/{fqdn}/history", accepts_zone_scopes=True)
@@ -375,9 +419,15 @@ def get_history(context: ApiContext, request: Request) -> Response:
     latest = list(islice(iter_kept_events(state), EVENTS_SEARCHED))
     events = list(islice(filter(is_wanted, latest), EVENTS_SHOWN))
     return render_service_page(
-        "service_history.html.j2", context, request, stored, tab="history", uptimes=uptimes,
-        lines=list(activity_lines(state, events, service=text)), is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
-    )  # fmt: skip
+        "service_history.html.j2",
+        context,
+        request,
+        stored,
+        tab="history",
+        uptimes=uptimes,
+        lines=list(activity_lines(state, events, service=text)),
+        is_cut=len(events) == EVENTS_SHOWN or len(latest) == EVENTS_SEARCHED,
+    )
 
 
 # --- actions --------------------------------------------------------------------------------------

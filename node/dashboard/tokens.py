@@ -65,10 +65,16 @@ def _find_token(context: ApiContext, name: str) -> TokenState:
 def _form_page(context: ApiContext, request: Request, token: TokenState | None) -> Response:
     command = f"qdns token set {quote(token.spec.name)}" if token else "qdns token create NAME"
     return render_page(
-        "token.html.j2", context, request, part="settings", tab="tokens", command=f"{command} --scope SCOPE",
-        token=token, may_own=_may_own(context, request),
+        "token.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="tokens",
+        command=f"{command} --scope SCOPE",
+        token=token,
+        may_own=_may_own(context, request),
         picker=role_picker(context, request, token.spec.scopes if token else (), is_token=True),
-    )  # fmt: skip
+    )
 
 
 def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") -> Response:
@@ -81,10 +87,19 @@ def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") ->
     paging = read_page(request.query, len(keys))
     tokens = iter_token_statuses(context, state, keys[paging.start : paging.end])
     return render_page(
-        "tokens.html.j2", context, request, part="settings", tab="tokens", command=TOKEN.list_command,
-        rows=[(token, role_of(token.scopes)) for token in tokens], total=len(names), text=text, paging=paging,
-        may_own=_may_own(context, request), new_secret=new_secret,
-    )  # fmt: skip
+        "tokens.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="tokens",
+        command=TOKEN.list_command,
+        rows=[(token, role_of(token.scopes)) for token in tokens],
+        total=len(names),
+        text=text,
+        paging=paging,
+        may_own=_may_own(context, request),
+        new_secret=new_secret,
+    )
 
 
 @form(PATH, "read", accepts_zone_scopes=True)

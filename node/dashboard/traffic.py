@@ -93,9 +93,19 @@ async def _show(
     if name:
         command += f" --name {quote(name)}"
     return render_page(
-        "traffic.html.j2", context, request, command=command, range=chosen, pattern=name, path=request.path,
-        has_zones=bool(context.state().zones), traffic=summarize(traffic), tops=tops, recent=query_rows(traffic)[::-1][:QUERIES_SHOWN], **values,
-    )  # fmt: skip
+        "traffic.html.j2",
+        context,
+        request,
+        command=command,
+        range=chosen,
+        pattern=name,
+        path=request.path,
+        has_zones=bool(context.state().zones),
+        traffic=summarize(traffic),
+        tops=tops,
+        recent=query_rows(traffic)[::-1][:QUERIES_SHOWN],
+        **values,
+    )
 
 
 @page("/traffic", accepts_zone_scopes=True)

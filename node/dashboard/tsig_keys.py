@@ -35,9 +35,18 @@ def _render_keys(
 ) -> Response:
     rows = TSIG_KEYS.show_all(context, context.state())
     return render_page(
-        "tsig_keys.html.j2", context, request, part="settings", tab="tsig", command="qdns tsig list",
-        tsig_keys=rows, edited=find_edited(request, rows), keys=keys_of(TsigTable), created=created, tested=tested,
-    )  # fmt: skip
+        "tsig_keys.html.j2",
+        context,
+        request,
+        part="settings",
+        tab="tsig",
+        command="qdns tsig list",
+        tsig_keys=rows,
+        edited=find_edited(request, rows),
+        keys=keys_of(TsigTable),
+        created=created,
+        tested=tested,
+    )
 
 
 @form(PATH, "cluster:admin")

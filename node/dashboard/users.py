@@ -41,14 +41,20 @@ def get_users(context: ApiContext, request: Request) -> Response:
         paging = read_page(request.query, len(names))
         users = iter_user_statuses(context, state, names[paging.start : paging.end])
         return render(
-            "users.html.j2", command=USER.list_command, text=text, paging=paging, total=len(state.users),
+            "users.html.j2",
+            command=USER.list_command,
+            text=text,
+            paging=paging,
+            total=len(state.users),
             rows=[(user, role_of(user.scopes), bool(state.users[user.name].subject)) for user in users],
-        )  # fmt: skip
+        )
     user = state.users.get(name)
     return render(
-        "user.html.j2", user=user, picker=role_picker(context, request, user.scopes if user else (), is_token=False),
+        "user.html.j2",
+        user=user,
+        picker=role_picker(context, request, user.scopes if user else (), is_token=False),
         command=f"qdns user set {quote(name)} --scope SCOPE" if user else "qdns user create NAME --scope SCOPE",
-    )  # fmt: skip
+    )
 
 
 @form(PATH, USER.write_scope)
@@ -65,10 +71,16 @@ def post_user(context: ApiContext, request: Request) -> Reply:
         case "delete-user":
             command = USER.delete(name, force=not has_no_other_way(context, request))
             return propose_or_preview(
-                context, request, Proposal(command, write_response), part="settings", next_path=PATH,
-                title=f"Delete user {name}", command=f"qdns user delete {quote(name)}", message=f"User {name} deleted.",
+                context,
+                request,
+                Proposal(command, write_response),
+                part="settings",
+                next_path=PATH,
+                title=f"Delete user {name}",
+                command=f"qdns user delete {quote(name)}",
+                message=f"User {name} deleted.",
                 no_undo="The user is logged out, and their tokens are revoked.",
-            )  # fmt: skip
+            )
         case action:
             raise Problem("bad_request", f"{action!r} is not an action of this page")
 
@@ -83,13 +95,26 @@ def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Re
     scopes, before = read_scopes(request), user.scopes if user else ()
     password = read_password(request) if sent.get("password") or user is None else None
     command = PutUser(
-        name, scopes, password, if_index=index, keeps_administrator=has_no_other_way(context, request),
+        name,
+        scopes,
+        password,
+        if_index=index,
+        keeps_administrator=has_no_other_way(context, request),
         totp=b"" if "reset_totp" in sent else None,
-    )  # fmt: skip
+    )
     # The event of the change names only what the user gets.
     details = [f"-{scope}" for scope in before if scope not in scopes]
     return propose_or_preview(
-        context, request, Proposal(command, write_response), part="settings", next_path=PATH,
-        title=f"{'Change' if user else 'Add'} user {name}", command=f"qdns user {'set' if user else 'create'} {quote(name)}",
-        message=f"User {name} {'changed' if user else 'added'}.", details=details, no_undo="The cluster keeps no previous passwords or sessions." if user else "You can delete the user later.",
-    )  # fmt: skip
+        context,
+        request,
+        Proposal(command, write_response),
+        part="settings",
+        next_path=PATH,
+        title=f"{'Change' if user else 'Add'} user {name}",
+        command=f"qdns user {'set' if user else 'create'} {quote(name)}",
+        message=f"User {name} {'changed' if user else 'added'}.",
+        details=details,
+        no_undo="The cluster keeps no previous passwords or sessions."
+        if user
+        else "You can delete the user later.",
+    )

@@ -39,9 +39,19 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
             fields.append(("Its address", address, "Not reachable from the Internet" if is_unusable else ""))
     defaults = sorted(map(plain, context.default_name_servers(zone.name)))
     return render_zone_page(
-        "delegation.html.j2", context, request, state, zone, command="qdns zone list -o wide", tab="delegation",
-        status=status, badge=status and DELEGATION_BADGES[status.state], servers=fields, is_signed=zone.is_signed,
-        has_registrar=has_registrar, has_glue=any(server.glue is not None for server in servers),
+        "delegation.html.j2",
+        context,
+        request,
+        state,
+        zone,
+        command="qdns zone list -o wide",
+        tab="delegation",
+        status=status,
+        badge=status and DELEGATION_BADGES[status.state],
+        servers=fields,
+        is_signed=zone.is_signed,
+        has_registrar=has_registrar,
+        has_glue=any(server.glue is not None for server in servers),
         is_reverse=is_reverse(zone.name),
         defaults=[] if any(server.name in defaults for server in servers) else defaults,
-    )  # fmt: skip
+    )

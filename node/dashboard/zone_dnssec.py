@@ -47,12 +47,22 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
     parent = zone_for_ds(state, zone.name)
     parent_name = plain(parent.name) if parent else ""
     return render_zone_page(
-        "dnssec.html.j2", context, request, state, zone, tab="dnssec", command=f"qdns dnssec status {quote(plain(zone.name))}",
-        is_signed=zone.is_signed, may_sign=may_sign and not is_automatic(state, zone.name), dnssec=row, signing=signing,
-        steps=dnssec_steps(signing, parent_name), parent_name=parent_name,
+        "dnssec.html.j2",
+        context,
+        request,
+        state,
+        zone,
+        tab="dnssec",
+        command=f"qdns dnssec status {quote(plain(zone.name))}",
+        is_signed=zone.is_signed,
+        may_sign=may_sign and not is_automatic(state, zone.name),
+        dnssec=row,
+        signing=signing,
+        steps=dnssec_steps(signing, parent_name),
+        parent_name=parent_name,
         mnemonics={algorithm.name: algorithm.mnemonic for algorithm in BY_NUMBER.values()},
         ds_records=[_registrar_fields(ds, row) for ds in row.ds] if row else [],
-    )  # fmt: skip
+    )
 
 
 def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
@@ -85,19 +95,57 @@ def post_zone_dnssec(context: ApiContext, request: Request) -> Reply:
 def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposal | Response:
     replace_ds = "You will have to replace the DS at your registrar."
     actions = {
-        "sign": _Action("Sign {}", "Sign zone", dnssec.put_dnssec, {"nsec3": "nsec3" in request.form}, "You can stop signing later.", "Signing turned on."),
-        "roll": _Action("Replace the key of {}", "Replace key", dnssec.propose_roll, {}, replace_ds, "Key rollover started."),
-        "roll-algorithm": _Action("Change {} to P-256", "Change algorithm", dnssec.propose_roll, {"algorithm": "p256"}, replace_ds, "Algorithm rollover started."),
-        "ds-seen": _Action("Confirm that the DS of {} is published", "Confirm DS", dnssec.post_ds_seen, read_numbers(request.form, "tag"), "If the DS is missing, resolvers may reject the zone.", "DS confirmed."),
-        "unsign": _Action("Stop signing {}", "Stop signing", dnssec.delete_dnssec, {}, "The key is deleted once the DS is gone.", "DNSSEC is being turned off."),
-    }  # fmt: skip
+        "sign": _Action(
+            "Sign {}",
+            "Sign zone",
+            dnssec.put_dnssec,
+            {"nsec3": "nsec3" in request.form},
+            "You can stop signing later.",
+            "Signing turned on.",
+        ),
+        "roll": _Action(
+            "Replace the key of {}", "Replace key", dnssec.propose_roll, {}, replace_ds, "Key rollover started."
+        ),
+        "roll-algorithm": _Action(
+            "Change {} to P-256",
+            "Change algorithm",
+            dnssec.propose_roll,
+            {"algorithm": "p256"},
+            replace_ds,
+            "Algorithm rollover started.",
+        ),
+        "ds-seen": _Action(
+            "Confirm that the DS of {} is published",
+            "Confirm DS",
+            dnssec.post_ds_seen,
+            read_numbers(request.form, "tag"),
+            "If the DS is missing, resolvers may reject the zone.",
+            "DS confirmed.",
+        ),
+        "unsign": _Action(
+            "Stop signing {}",
+            "Stop signing",
+            dnssec.delete_dnssec,
+            {},
+            "The key is deleted once the DS is gone.",
+            "DNSSEC is being turned off.",
+        ),
+    }
     action = request.form.get("dnssec", "")
     if action not in actions:
         raise Problem("bad_request", f"{action!r} is none of {', '.join(actions)}")
     chosen = actions[action]
     arguments = f"roll {quote(zone)} --algorithm" if action == "roll-algorithm" else f"{action} {quote(zone)}"
     return propose_or_preview(
-        context, request, call_api(chosen.handler, context, request, {"zone": zone}, chosen.body), part="zones",
-        title=chosen.title.format(zone), submit_label=chosen.button, is_destructive=action == "unsign", message=chosen.message,
-        command=f"qdns dnssec {arguments}", next_path=f"/zones/{url_part(zone)}/dnssec", no_undo=chosen.no_undo,
-    )  # fmt: skip
+        context,
+        request,
+        call_api(chosen.handler, context, request, {"zone": zone}, chosen.body),
+        part="zones",
+        title=chosen.title.format(zone),
+        submit_label=chosen.button,
+        is_destructive=action == "unsign",
+        message=chosen.message,
+        command=f"qdns dnssec {arguments}",
+        next_path=f"/zones/{url_part(zone)}/dnssec",
+        no_undo=chosen.no_undo,
+    )

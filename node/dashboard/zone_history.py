@@ -48,9 +48,17 @@ def _history_page(context: ApiContext, request: Request) -> Response:
         if is_wanted:
             rows.append(_entry_row(entry, zone.name, can_undo=number >= log.first_own and bool(entry.changes)))
     return render_zone_page(
-        "zone_history.html.j2", context, request, state, zone, tab="history", entries=rows, older=older,
-        command=f"qdns event audit --name {quote(plain(zone.name))}", is_first_page="before" not in request.query,
-    )  # fmt: skip
+        "zone_history.html.j2",
+        context,
+        request,
+        state,
+        zone,
+        tab="history",
+        entries=rows,
+        older=older,
+        command=f"qdns event audit --name {quote(plain(zone.name))}",
+        is_first_page="before" not in request.query,
+    )
 
 
 def _entry_row(entry: AuditEntry, apex: Name, *, can_undo: bool) -> Row:

@@ -72,11 +72,18 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
         notes.append("Only the first differences are shown.")
     proposal = Proposal(commands[-1], write_response, staging=tuple(commands[:-1]), purpose=Purpose("import"))
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"Import {name}", message="Zone file imported.",
+        context,
+        request,
+        proposal,
+        part="zones",
+        title=f"Import {name}",
+        message="Zone file imported.",
         command=f"qdns import FILE --zone {name}",
         next_path=zone_path(apex) if apex in context.state().zones else f"{zone_path(apex)}/delegation",
-        lines=[*service_lines, *row.diff], notes=notes, submit_label="Import",
-    )  # fmt: skip
+        lines=[*service_lines, *row.diff],
+        notes=notes,
+        submit_label="Import",
+    )
 
 
 def _read_form(state: State, request: Request, apex: Name, generated_max: int) -> UploadedFile:

@@ -98,14 +98,26 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     )
 
     return render_zone_page(
-        "zone.html.j2", context, request, state, zone, tab="records", command=f"qdns record list {quote(plain(apex))}",
+        "zone.html.j2",
+        context,
+        request,
+        state,
+        zone,
+        tab="records",
+        command=f"qdns record list {quote(plain(apex))}",
         findings=findings,
-        rows=rows, paging=paging, view=view, types={text: text for text in types}, editor=_editor(state, zone, request),
+        rows=rows,
+        paging=paging,
+        view=view,
+        types={text: text for text in types},
+        editor=_editor(state, zone, request),
         address=lambda **more: _address(zone, {name: text for name, text in (view | more).items() if text}),
         read_only=why_read_only(state, apex) if is_read_only(state, zone) else "",
-        default_ttl=write_seconds(default_ttl(state, apex)), record_fields=record_fields,
-        class_rows=rrset_rows(state, class_rrsets[:CLASS_RRSETS_SHOWN]), class_count=len(class_rrsets),
-    )  # fmt: skip
+        default_ttl=write_seconds(default_ttl(state, apex)),
+        record_fields=record_fields,
+        class_rows=rrset_rows(state, class_rrsets[:CLASS_RRSETS_SHOWN]),
+        class_count=len(class_rrsets),
+    )
 
 
 def _find_problems(state: State, zone: Zone, shown: list[IndexedRecord]) -> list[Finding]:
@@ -282,7 +294,15 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
             more = pluralize(unselected, "more record")
             notes.append(f"Records of the same name and type share their TTL, so this also changes {more}.")
     return propose_or_preview(
-        context, request, _proposal(edit), part="zones", title=title, notes=notes, message=message,
-        submit_label=f"Delete {count}" if is_deletion else "Set TTL", is_destructive=is_deletion,
-        command=f"qdns record list {quote(plain(zone.name))}", next_path=_address(zone, _read_view(request)),
-    )  # fmt: skip
+        context,
+        request,
+        _proposal(edit),
+        part="zones",
+        title=title,
+        notes=notes,
+        message=message,
+        submit_label=f"Delete {count}" if is_deletion else "Set TTL",
+        is_destructive=is_deletion,
+        command=f"qdns record list {quote(plain(zone.name))}",
+        next_path=_address(zone, _read_view(request)),
+    )

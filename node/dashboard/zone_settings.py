@@ -51,11 +51,19 @@ def get_zone_settings(context: ApiContext, request: Request) -> Response:
     zone = named_zone(state, request.values["zone"])
     row = zone_row(state, zone)
     return render_zone_page(
-        "zone_settings.html.j2", context, request, state, zone, tab="settings",
-        command=f"qdns zone show {quote(row.zone)}", policies=_POLICIES, is_read_only=is_read_only(state, zone),
+        "zone_settings.html.j2",
+        context,
+        request,
+        state,
+        zone,
+        tab="settings",
+        command=f"qdns zone show {quote(row.zone)}",
+        policies=_POLICIES,
+        is_read_only=is_read_only(state, zone),
         times=[(key, label, about, write_seconds(getattr(row, key))) for key, (label, about) in _TIMES.items()],
-        usage=zone_usage(state, zone.name), quota=zone_limits(state, zone.name),
-    )  # fmt: skip
+        usage=zone_usage(state, zone.name),
+        quota=zone_limits(state, zone.name),
+    )
 
 
 @page("/zones/{zone}/check", accepts_zone_scopes=True)
@@ -65,9 +73,16 @@ def get_zone_check(context: ApiContext, request: Request) -> Response:
     zone = named_zone(state, request.values["zone"])
     findings = zone_files.finding_rows(state, zone)
     return render_zone_page(
-        "zone_check.html.j2", context, request, state, zone, tab="settings",
-        command=f"qdns zone check {quote(plain(zone.name))}", findings=findings[:FINDINGS_SHOWN], count=len(findings),
-    )  # fmt: skip
+        "zone_check.html.j2",
+        context,
+        request,
+        state,
+        zone,
+        tab="settings",
+        command=f"qdns zone check {quote(plain(zone.name))}",
+        findings=findings[:FINDINGS_SHOWN],
+        count=len(findings),
+    )
 
 
 @page("/zones/{zone}/file", accepts_zone_scopes=True)
@@ -100,11 +115,19 @@ def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
     proposal = call_api(delete_zone, context, request, {"zone": name})
     records = pluralize(count_records(context.state(), zone), "record")
     return propose_or_preview(
-        context, request, proposal, part="zones", title=f"Delete zone {name}", next_path="/zones",
-        command=f"qdns zone delete {quote(name)}", submit_label="Delete zone", is_destructive=True,
-        notes=[f"This deletes {records}."], message=f"Zone {name} deleted.",
+        context,
+        request,
+        proposal,
+        part="zones",
+        title=f"Delete zone {name}",
+        next_path="/zones",
+        command=f"qdns zone delete {quote(name)}",
+        submit_label="Delete zone",
+        is_destructive=True,
+        notes=[f"This deletes {records}."],
+        message=f"Zone {name} deleted.",
         no_undo="The DNSSEC keys of the zone are deleted too." if zone.name in context.state().signing else "",
-    )  # fmt: skip
+    )
 
 
 def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposal:

@@ -45,9 +45,16 @@ def _zones_page(context: ApiContext, request: Request) -> Response:
     shown = list(islice(sort_names(until_cancelled(names), _alphabetic_key), paging.start, paging.end))
     changes = _last_changes(state, shown)
     return render_page(
-        "zones.html.j2", context, request, part="zones", command="qdns zone list", text=text, paging=paging,
-        zones=[_list_row(context, state, state.zones[name], changes.get(name)) for name in shown], total=len(state.zones),
-    )  # fmt: skip
+        "zones.html.j2",
+        context,
+        request,
+        part="zones",
+        command="qdns zone list",
+        text=text,
+        paging=paging,
+        zones=[_list_row(context, state, state.zones[name], changes.get(name)) for name in shown],
+        total=len(state.zones),
+    )
 
 
 def _alphabetic_key(name: Name) -> tuple[bytes, ...]:
@@ -112,11 +119,18 @@ def render_zone_page(
     """Render a template that extends ``zone_frame.html.j2``."""
     scopes = request.identity.scopes
     return render_page(
-        template, context, request, part="zones", command=command, zone=zone_row(state, zone),
-        zone_name=plain(zone.name), zone_path=zone_path(zone.name),
+        template,
+        context,
+        request,
+        part="zones",
+        command=command,
+        zone=zone_row(state, zone),
+        zone_name=plain(zone.name),
+        zone_path=zone_path(zone.name),
         may_add=includes_in_zone(scopes, "records:write", zone.name) and not is_read_only(state, zone),
-        may_manage=allows(scopes, Need("records:write", zone.name)), **values,
-    )  # fmt: skip
+        may_manage=allows(scopes, Need("records:write", zone.name)),
+        **values,
+    )
 
 
 def read_field(field: str, read: Callable[[], T]) -> T:

@@ -29,10 +29,30 @@ _TITLE_CHARACTERS_MAX = 200
 _BODY_CHARACTERS_MAX = 1_500
 """Discord rejects a message of more than 2,000 characters."""
 _SERVICES = (
-    "discord", "gchat", "gotify", "gotifys", "matrix", "matrixs", "mmost", "mmosts", "ntfy", "ntfys", "opsgenie",
-    "pagerduty", "pover", "rocket", "rockets", "signal", "signals", "slack", "splunk", "tgram", "workflows", "wxteams",
+    "discord",
+    "gchat",
+    "gotify",
+    "gotifys",
+    "matrix",
+    "matrixs",
+    "mmost",
+    "mmosts",
+    "ntfy",
+    "ntfys",
+    "opsgenie",
+    "pagerduty",
+    "pover",
+    "rocket",
+    "rockets",
+    "signal",
+    "signals",
+    "slack",
+    "splunk",
+    "tgram",
+    "workflows",
+    "wxteams",
     "zulip",
-)  # fmt: skip
+)
 """The permitted services. Others read local files or reach the machine itself, which an API token must not allow."""
 _turns: "WeakValueDictionary[str, threading.Semaphore]" = WeakValueDictionary()
 """One lock for each URL, held by the thread that is sending to it."""

@@ -42,8 +42,19 @@ def test_image_is_built_with_health_checks() -> None:
 
 
 INSTRUCTIONS = {
-    "ARG", "FROM", "RUN", "WORKDIR", "COPY", "USER", "VOLUME", "EXPOSE", "STOPSIGNAL", "HEALTHCHECK", "ENTRYPOINT", "CMD",
-}  # fmt: skip
+    "ARG",
+    "FROM",
+    "RUN",
+    "WORKDIR",
+    "COPY",
+    "USER",
+    "VOLUME",
+    "EXPOSE",
+    "STOPSIGNAL",
+    "HEALTHCHECK",
+    "ENTRYPOINT",
+    "CMD",
+}
 
 
 def test_containerfile_instructions() -> None:

@@ -28,8 +28,13 @@ def test_a_foreign_package_is_refused(command: str, tmp_path: Path) -> None:
     program = "import sys; from node.cli.main import main; sys.exit(main())"
     done = subprocess.run(
         [sys.executable, "-c", program, command],
-        check=False, capture_output=True, text=True, env=environ, cwd=tmp_path, timeout=60,
-    )  # fmt: skip
+        check=False,
+        capture_output=True,
+        text=True,
+        env=environ,
+        cwd=tmp_path,
+        timeout=60,
+    )
     assert 3 == done.returncode, done.stderr
     assert f"{foreign} hides a package of quorumdns" in done.stderr
     assert "imported" not in done.stdout

@@ -40,11 +40,16 @@ def build_call(service: str, host: str, *, is_secure: bool) -> bytes:
     # "https". The others are literals without indexing, for ":path", ":authority", "content-type" and "te".
     header = (
         (b"\x83\x87" if is_secure else b"\x83\x86")
-        + b"\x04" + _string(_PATH)
-        + b"\x01" + _string(host.encode())
-        + b"\x0f\x10" + _string(b"application/grpc")
-        + b"\x00" + _string(b"te") + _string(b"trailers")
-    )  # fmt: skip
+        + b"\x04"
+        + _string(_PATH)
+        + b"\x01"
+        + _string(host.encode())
+        + b"\x0f\x10"
+        + _string(b"application/grpc")
+        + b"\x00"
+        + _string(b"te")
+        + _string(b"trailers")
+    )
     frames = _frame(_SETTINGS, 0, 0) + _frame(_HEADERS, _END_HEADERS, 1, header)
     return _PREFACE + frames + _frame(_DATA, _END_STREAM, 1, message)
 

@@ -7,6 +7,14 @@ TargetType = Literal[
 ]
 TARGET_TYPES: tuple[str, ...] = get_args(TargetType)
 TARGET_TITLES = (
-    "Name server", "PowerDNS", "deSEC", "Gandi", "Hetzner", "DigitalOcean", "Cloudflare", "Dynu", "Amazon Route 53"
-)  # fmt: skip
+    "Name server",
+    "PowerDNS",
+    "deSEC",
+    "Gandi",
+    "Hetzner",
+    "DigitalOcean",
+    "Cloudflare",
+    "Dynu",
+    "Amazon Route 53",
+)
 """What forms call the types, in the same order."""

@@ -48,8 +48,17 @@ CONTENTS = {
     "A": ["192.0.2.1", "192.0.2.2", "192.0.2.10"],
     "AAAA": ["2001:DB8:0::1", "2001:db8::2", "2001:db8:0:0:1:0:0:1", "::1"],
     "MX": ["10 Mail.example.net.", "9 mx.example.net.", "0 ."],
-    "TXT": [r'"v=DMARC1\; p=none"', '"a;b"', '"é"', r'"\195\188"', '""', '"a" "b"', r'"q\"\\"', f'"{"k" * 400}"',
-            f'"{"l" * 255}" "l"'],
+    "TXT": [
+        r'"v=DMARC1\; p=none"',
+        '"a;b"',
+        '"é"',
+        r'"\195\188"',
+        '""',
+        '"a" "b"',
+        r'"q\"\\"',
+        f'"{"k" * 400}"',
+        f'"{"l" * 255}" "l"',
+    ],
     "SPF": [r'"v=spf1 \-all"', f'"{"k" * 300}"'],
     "SRV": ["1 2 3 sip.example.net.", "0 0 0 ."],
     "CAA": ['0 issue "ca.example; a=b"', r'128 issuewild "\;"', '0 iodef "mailto:a@example.net"'],
@@ -59,11 +68,18 @@ CONTENTS = {
     "OPENPGPKEY": [BASE64],
     "CERT": [f"1 2 8 {BASE64}"],
     "DHCID": [BASE64],
-    "HTTPS": ["1 . alpn=h2,h3", "2 svc.example.net. mandatory=alpn alpn=h2 no-default-alpn port=8443",
-              '3 . ipv4hint=192.0.2.1,192.0.2.2 ech="AAT+DQAA" ipv6hint=2001:db8::1', '4 . key7="/q" key99="b"'],
+    "HTTPS": [
+        "1 . alpn=h2,h3",
+        "2 svc.example.net. mandatory=alpn alpn=h2 no-default-alpn port=8443",
+        '3 . ipv4hint=192.0.2.1,192.0.2.2 ech="AAT+DQAA" ipv6hint=2001:db8::1',
+        '4 . key7="/q" key99="b"',
+    ],
     "SVCB": ["0 svc.example.net."],
     "NAPTR": [r'1 1 "u" "E2U+sip" "!^.*$!\\1!" .', '2 1 "" "" "" next.example.net.'],
-    "LOC": ["51 30 12.748 N 0 7 39.611 W 0.00m 1.00m 10000.00m 10.00m", "1 2 3.000 S 4 5 6.000 E 10.00m 20.00m 30.00m 40.00m"],
+    "LOC": [
+        "51 30 12.748 N 0 7 39.611 W 0.00m 1.00m 10000.00m 10.00m",
+        "1 2 3.000 S 4 5 6.000 E 10.00m 20.00m 30.00m 40.00m",
+    ],
     "HINFO": ['"a b" "c"'],
     "URI": ['1 2 "https://example.net/a;b"'],
     "PTR": ["Host.example.net.", "a@b.example.net."],
@@ -71,7 +87,7 @@ CONTENTS = {
     "EUI48": ["00-AA-00-00-00-01"],
     "NID": ["1 2001:0DB8:0001:0002"],
     "TYPE65280": [rf"\# 91 {HEX}"],
-}  # fmt: skip
+}
 BAD_FIELDS: list[Json] = [
     {"type": "A", "records": [{"content": "192.0.2.300"}]},
     {"type": "TXT", "records": [{"content": "bare words"}]},
@@ -116,8 +132,20 @@ class Generator:
         zone = self.chance.choice(ZONES)
         if zone not in self.zones and self.chance.random() < 0.8:
             return self.create(zone)
-        weights = {self.patch: 24, self.cname: 3, self.apex: 2, self.soa: 1, self.delegation: 2, self.settings: 3, self.metadata: 3, self.create: 1,
-                   self.delete: 1, self.tsig: 3, self.secondary: 3, self.other: 3}  # fmt: skip
+        weights = {
+            self.patch: 24,
+            self.cname: 3,
+            self.apex: 2,
+            self.soa: 1,
+            self.delegation: 2,
+            self.settings: 3,
+            self.metadata: 3,
+            self.create: 1,
+            self.delete: 1,
+            self.tsig: 3,
+            self.secondary: 3,
+            self.other: 3,
+        }
         return self.chance.choices(list(weights), list(weights.values()))[0](zone)
 
     def some(self, fields: Json) -> Json:
@@ -220,8 +248,16 @@ class Generator:
         return Call("PATCH", path_of(zone), {"rrsets": rrsets}, zone)
 
     def zone_settings(self) -> Json:
-        return self.some({"account": ["", "acme"], "soa_edit_api": ["DEFAULT", "INCREASE", "EPOCH", ""],
-                          "api_rectify": [True], "masters": [[]], "dnsssec": [False], "url": [""]})  # fmt: skip
+        return self.some(
+            {
+                "account": ["", "acme"],
+                "soa_edit_api": ["DEFAULT", "INCREASE", "EPOCH", ""],
+                "api_rectify": [True],
+                "masters": [[]],
+                "dnsssec": [False],
+                "url": [""],
+            }
+        )
 
     def create(self, zone: str) -> Call:
         soa = "ns.example.net. host.example.net. 5 3600 600 604800 60"

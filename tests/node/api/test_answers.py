@@ -228,7 +228,15 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/upgrade/finish", {}),
     ("POST", "/v1/push/{name}/refresh", {}),
     ("POST", "/v1/notify/{name}/test", {}),
-    ("POST", "/v1/batch", {"json": {"operations": [{"method": "DELETE", "path": "/v1/zones/example.org/rrsets/b.example.org/A"}]}}),
+    (
+        "POST",
+        "/v1/batch",
+        {
+            "json": {
+                "operations": [{"method": "DELETE", "path": "/v1/zones/example.org/rrsets/b.example.org/A"}]
+            }
+        },
+    ),
     ("PUT", "/v1/tokens/{name}", {"json": {"sha256": "ab" * 32, "scopes": ["admin"]}}),
     ("PATCH", "/v1/tokens/{name}", {"json": {"expires_in_s": 600}}),
     ("PUT", "/v1/join-tokens/{name}", {"json": {"sha256": "cd" * 32}}),
@@ -243,7 +251,18 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("PATCH", "/v1/notify/{name}", {"json": {"severity": "critical"}}),
     ("DELETE", "/v1/notify/{name}", {}),
     ("PUT", "/v1/settings", {"json": {"also_notify": ["192.0.2.53"]}}),
-    ("PUT", "/v1/oidc", {"json": {"issuer": "https://id.test", "client_id": "a", "client_secret": "b", "roles": [{"value": "*", "scopes": "read"}]}}),
+    (
+        "PUT",
+        "/v1/oidc",
+        {
+            "json": {
+                "issuer": "https://id.test",
+                "client_id": "a",
+                "client_secret": "b",
+                "roles": [{"value": "*", "scopes": "read"}],
+            }
+        },
+    ),
     ("DELETE", "/v1/oidc", {}),
     ("PUT", "/v1/catalogs/{name}", {"json": {"zones": ["*"]}}),
     ("DELETE", "/v1/catalogs/{name}?force=true", {}),
@@ -258,8 +277,12 @@ WRITES: tuple[tuple[str, str, Mapping[str, Any]], ...] = (
     ("POST", "/v1/zones/{zone}/refresh", {}),
     ("POST", "/v1/zones/{zone}/promote", {}),
     ("DELETE", "/v1/zones/{zone}", {}),
-    ("PUT", "/v1/zones/{zone}/backup", {"content": msgspec.msgpack.encode(ZoneBackup(ZONE, 0, tuple(apex_rrsets(ZONE, SETTINGS))))}),
-)  # fmt: skip
+    (
+        "PUT",
+        "/v1/zones/{zone}/backup",
+        {"content": msgspec.msgpack.encode(ZoneBackup(ZONE, 0, tuple(apex_rrsets(ZONE, SETTINGS))))},
+    ),
+)
 
 
 def test_writes_match_openapi(full: Api, described: Description, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -82,10 +82,16 @@ def test_one_token_gets_a_share_of_the_slots() -> None:
                 raise AssertionError
 
             scope = {
-                "type": "http", "method": "GET", "path": "/v1/zones/example.org/file", "query_string": b"",
-                "headers": [(b"authorization", b"Bearer " + token.encode())], "client": ("127.0.0.1", 1),
-                "http_version": "1.1", "scheme": "http", "server": ("127.0.0.1", 80),
-            }  # fmt: skip
+                "type": "http",
+                "method": "GET",
+                "path": "/v1/zones/example.org/file",
+                "query_string": b"",
+                "headers": [(b"authorization", b"Bearer " + token.encode())],
+                "client": ("127.0.0.1", 1),
+                "http_version": "1.1",
+                "scheme": "http",
+                "server": ("127.0.0.1", 80),
+            }
             await app(scope, receive, send)
 
         started = asyncio.Semaphore(0)

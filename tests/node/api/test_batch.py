@@ -62,7 +62,11 @@ def test_one_entry(api: Api) -> None:
         ({"method": "PUT", "path": "/v1/nothing"}, 404, "/operations/2: no such path: /v1/nothing"),
         ({"method": "POST", "path": "/v1/zones/fresh.test"}, 405, "/operations/2: "),
         ({"method": "PUT", "path": "/v2/keys/helix/org/example/www/TXT"}, 422, "is not a write of /v1"),
-        ({"method": "POST", "path": "/v1/batch", "body": {"operations": [FILLED]}}, 422, "not possible in a batch"),
+        (
+            {"method": "POST", "path": "/v1/batch", "body": {"operations": [FILLED]}},
+            422,
+            "not possible in a batch",
+        ),
         ({"method": "PUT", "path": "/v1/tokens/x", "body": body("admin")}, 422, "not possible in a batch"),
         ({"method": "DELETE", "path": "/v1/nodes/ns1"}, 422, "not possible in a batch"),
         ({"method": "POST", "path": "/v1/plan", "body": {}}, 422, "not possible in a batch"),
@@ -71,7 +75,7 @@ def test_one_entry(api: Api) -> None:
         ({**FRESH, "if_none_match": "*"}, 412, "/operations/2: "),
         ({**FRESH, "method": "GET"}, 422, "/operations/2/method"),
     ],
-)  # fmt: skip
+)
 def test_one_refusal_refuses_all(api: Api, bad: dict[str, Any], status: int, said: str) -> None:
     """The refusal of one operation is told with its place, and nothing of the others is done."""
     before = api.cluster.state

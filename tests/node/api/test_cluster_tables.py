@@ -259,10 +259,18 @@ def test_pages(cluster: FakeCluster) -> None:
 @pytest.mark.parametrize(
     ("path", "added", "changed"),
     [
-        ("/settings/notifications", {"service": "webhook", "url": "https://hooks.test/s3cret"}, {"service": "webhook", "severity": "info"}),
-        ("/settings/push", {"type": "desec", "zones": "a.test", "token": "s3cret"}, {"type": "gandi", "zones": "a.test", "token": "s3cret2"}),
+        (
+            "/settings/notifications",
+            {"service": "webhook", "url": "https://hooks.test/s3cret"},
+            {"service": "webhook", "severity": "info"},
+        ),
+        (
+            "/settings/push",
+            {"type": "desec", "zones": "a.test", "token": "s3cret"},
+            {"type": "gandi", "zones": "a.test", "token": "s3cret2"},
+        ),
     ],
-)  # fmt: skip
+)
 def test_undo_restores_secrets(
     cluster: FakeCluster, path: str, added: dict[str, str], changed: dict[str, str]
 ) -> None:

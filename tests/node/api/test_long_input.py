@@ -43,9 +43,14 @@ from tests.support.long_values import KINDS, long_value
 FILE = "/v1/zones/example.org/file"
 TXT = "/v1/zones/example.org/rrsets/a.example.org/TXT"
 SEGMENTS = {
-    "zone": "example.org", "id": "example.org.", "fqdn": "www.example.org", "name": "a.example.org",
-    "type": "MX", "address": "192.0.2.10", "key...": "helix/org/example/a/TXT",
-}  # fmt: skip
+    "zone": "example.org",
+    "id": "example.org.",
+    "fqdn": "www.example.org",
+    "name": "a.example.org",
+    "type": "MX",
+    "address": "192.0.2.10",
+    "key...": "helix/org/example/a/TXT",
+}
 HEADERS = (
     "Authorization",
     "X-API-Key",
@@ -59,9 +64,25 @@ HEADERS = (
 PARAMETERS = ("name", "q", "zone", "hostname", "myip", "value", "code", "state")
 """For the routes that do not declare theirs."""
 FORM_FIELDS = (
-    "name", "zone", "fqdn", "type", "ttl", "rdatas", "address", "endpoints", "nameservers", "contact", "scopes",
-    "record", "value", "user", "password", "token", "code", "confirmation",
-)  # fmt: skip
+    "name",
+    "zone",
+    "fqdn",
+    "type",
+    "ttl",
+    "rdatas",
+    "address",
+    "endpoints",
+    "nameservers",
+    "contact",
+    "scopes",
+    "record",
+    "value",
+    "user",
+    "password",
+    "token",
+    "code",
+    "confirmation",
+)
 LONG_FIELD = re.compile(rb'(rdatas|add|remove|targets|zone|data)(":|=)')
 """Records and files have higher limits."""
 WRITES = [route for route in ROUTES if route.method != "GET"]

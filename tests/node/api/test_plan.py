@@ -72,8 +72,11 @@ def test_every_kind_of_change(api: Api) -> None:
     desired = DesiredState(
         (PutZone(ZONE, msgspec.structs.replace(settings, negative_ttl=9), records),),
         (changed, new),
-        (TARGET.put(Target("new", "rfc2136", "192.0.2.53:53", (ZONE,), tsig="k")), TARGET.put(msgspec.structs.replace(TARGET.decode_spec(SEED.objects[0].spec), fence=True))),
-    )  # fmt: skip
+        (
+            TARGET.put(Target("new", "rfc2136", "192.0.2.53:53", (ZONE,), tsig="k")),
+            TARGET.put(msgspec.structs.replace(TARGET.decode_spec(SEED.objects[0].spec), fence=True)),
+        ),
+    )
     found = {
         "plan": post(api, "/v1/plan", desired).json()["changes"],
         "prune": post(api, "/v1/plan", desired, prune=True).json()["changes"],

@@ -126,9 +126,15 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
 
 @pytest.mark.parametrize(
     "question",
-    [f"{SERVICES}?verdict=dwon", f"{SERVICES}?published=yes", f"{RECORDS}?published=", f"{ENDPOINTS}?verdict=&limit=1",
-     f"{ZONES}?name={'x' * 256}", "/v1/push?limit=0"],
-)  # fmt: skip
+    [
+        f"{SERVICES}?verdict=dwon",
+        f"{SERVICES}?published=yes",
+        f"{RECORDS}?published=",
+        f"{ENDPOINTS}?verdict=&limit=1",
+        f"{ZONES}?name={'x' * 256}",
+        "/v1/push?limit=0",
+    ],
+)
 def test_invalid_values(api: Api, question: str) -> None:
     """A value that means nothing is refused, with what it could be."""
     refused = api.get(question)

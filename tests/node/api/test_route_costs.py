@@ -31,9 +31,15 @@ CALLS_PER_ITEM_MAX = 15_000
 """For each unit of size, which adds one of everything. The names of all types in one CSYNC took 700,000."""
 ALL_TYPES = bytes(6) + b"".join(bytes((window, 32)) + b"\xff" * 32 for window in range(1, 256))
 VALUES = {
-    "zone": ["example.org"], "id": ["example.org."], "fqdn": ["www.example.org"], "name": ["n0.example.org"],
-    "type": ["MX", "CSYNC"], "address": ["192.0.2.10"], "index": ["3"], "key...": ["helix"],
-}  # fmt: skip
+    "zone": ["example.org"],
+    "id": ["example.org."],
+    "fqdn": ["www.example.org"],
+    "name": ["n0.example.org"],
+    "type": ["MX", "CSYNC"],
+    "address": ["192.0.2.10"],
+    "index": ["3"],
+    "key...": ["helix"],
+}
 QUERIES = ("q=192.0.2.10", "q=n", "name=n0.example.org", "recursive=true", "service=www.example.org")
 
 

@@ -31,7 +31,10 @@ COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
     (STANDBY | {"endpoints": [B, {"address": A, "name": "spare"}]}, [B]),
     (STANDBY | {"endpoints": [{"address": A, "priority": 2}, B]}, [B]),
     (STANDBY | {"endpoints": [A, B, {"address": C, "priority": 2}], "selection": "sticky"}, [A, B]),
-    (STANDBY | {"endpoints": [A, "2001:db8::1", B, "2001:db8::2"], "separate_families": True}, [A, "2001:db8::1"]),
+    (
+        STANDBY | {"endpoints": [A, "2001:db8::1", B, "2001:db8::2"], "separate_families": True},
+        [A, "2001:db8::1"],
+    ),
     (STANDBY | second(priority=1), "all endpoints have the same priority"),
     (STANDBY | {"selection": "weighted"}, "only one address is published"),
     (second(priority=2), "priority of 192.0.2.2 has no effect"),
@@ -71,9 +74,12 @@ COMBINATIONS: list[tuple[dict[str, Any], list[str] | str]] = [
     ({"healthcheck": {"url": "grpc://{}:1", "verify": False}}, "no effect without TLS"),
     ({"healthcheck": {"url": "tcp://{}:1", "follow_redirects": False}}, "no meaning in a check of kind tcp"),
     ({"healthcheck": {"url": "dns://{}:53", "expect": "www"}}, "not a record of the query's type"),
-    ({"healthcheck": {"parts": [PING, PING | {"must_pass": True}], "min_passing": 1}}, "the others have no effect"),
+    (
+        {"healthcheck": {"parts": [PING, PING | {"must_pass": True}], "min_passing": 1}},
+        "the others have no effect",
+    ),
     ({"healthcheck": "http://me:hunter2@{}/"}, "cannot contain a user or password"),
-]  # fmt: skip
+]
 IDS = [str(settings)[:100] for settings, _ in COMBINATIONS]
 
 

@@ -157,23 +157,55 @@ NARROW = "records:write zone=example.org name=**.lab.example.org type=A,TXT"
         (NARROW, "DELETE", RECORD.format("a.lab.example.org", "TXT"), None, 200),
         (NARROW, "DELETE", "/v1/zones/example.org", None, 403),
         (NARROW, "PUT", "/v1/zones/example.net", {"nameservers": ["ns1.example.net"]}, 403),
-        ("records:write zone=example.net", "PUT", "/v1/zones/example.net", {"nameservers": ["ns1.example.net"]}, 200),
+        (
+            "records:write zone=example.net",
+            "PUT",
+            "/v1/zones/example.net",
+            {"nameservers": ["ns1.example.net"]},
+            200,
+        ),
         ("records:write zone=example.net", "DELETE", "/v1/zones/example.org", None, 403),
         ("acme", "PUT", RECORD.format("_acme-challenge.www.example.org", "TXT"), {"rdatas": ['"t"']}, 200),
         ("acme", "PUT", RECORD.format("_acme-challenge.www.example.org", "A"), {"rdatas": ["192.0.2.1"]}, 403),
-        ("acme zone=example.net", "PUT", RECORD.format("_acme-challenge.example.org", "TXT"), {"rdatas": ['"t"']}, 404),
+        (
+            "acme zone=example.net",
+            "PUT",
+            RECORD.format("_acme-challenge.example.org", "TXT"),
+            {"rdatas": ['"t"']},
+            404,
+        ),
         ("acme", "PUT", "/v2/keys/helix/org/example/www/TXT?value=x", None, 403),
-        ("acme", "PATCH", "/api/v1/servers/localhost/zones/example.org.", {
-            "rrsets": [{"name": "www.example.org.", "type": "TXT", "changetype": "REPLACE", "ttl": 5,
-                        "records": [{"content": '"x"'}]}]}, 403),
+        (
+            "acme",
+            "PATCH",
+            "/api/v1/servers/localhost/zones/example.org.",
+            {
+                "rrsets": [
+                    {
+                        "name": "www.example.org.",
+                        "type": "TXT",
+                        "changetype": "REPLACE",
+                        "ttl": 5,
+                        "records": [{"content": '"x"'}],
+                    }
+                ]
+            },
+            403,
+        ),
         ("records:write", "PUT", "/v1/services/www.example.org/maintenance", {}, 403),
         ("endpoints:operate", "PUT", "/v1/services/www.example.org/maintenance", {}, 200),
         ("endpoints:operate", "DELETE", "/v1/services/www.example.org", None, 403),
         ("services:write", "DELETE", "/v1/services/www.example.org", None, 200),
-        ("endpoints:operate", "POST", "/v1/overrides", {"endpoints": ["www.example.org/*"], "action": "failback"}, 200),
+        (
+            "endpoints:operate",
+            "POST",
+            "/v1/overrides",
+            {"endpoints": ["www.example.org/*"], "action": "failback"},
+            200,
+        ),
         ("write", "GET", "/v1/backup", None, 403),
     ],
-)  # fmt: skip
+)
 def test_conditions_in_all_apis(kept: Api, scope: str, method: str, path: str, given: Any, status: int) -> None:
     """A scope with conditions lets change what they say, whichever door the change comes through."""
     kept.put("/v1/tokens/ci", json=body(scope), headers=bearer(ADMIN))

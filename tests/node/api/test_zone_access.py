@@ -95,14 +95,31 @@ def _api(cluster: FakeCluster) -> Api:
 def urls(route: Route, zone: str) -> list[str]:
     """Return requests of a route for a zone, and for everything."""
     values = {
-        "zone": [zone], "id": [f"{zone}."], "fqdn": [f"www.{zone}"], "name": [f"www.{zone}"], "type": ["A"],
-        "address": ["192.0.2.10"], "index": ["2", "3", "4"], "key...": ["", "helix"], "class": ["office"],
-    }  # fmt: skip
+        "zone": [zone],
+        "id": [f"{zone}."],
+        "fqdn": [f"www.{zone}"],
+        "name": [f"www.{zone}"],
+        "type": ["A"],
+        "address": ["192.0.2.10"],
+        "index": ["2", "3", "4"],
+        "key...": ["", "helix"],
+        "class": ["office"],
+    }
     parts = (values.get(each[1:-1], ["1"]) if "{" in each else [each] for each in route.pattern.split("/"))
     queries = [
-        "q=192.0.2.10", "q=*ver*", "q=ver", f"name=www.{zone}", "name=192.0.2.10", "at=3",
-        "at=4", "done=3", "recursive=true", "scope=local", f"service=www.{zone}", "after=0",
-    ]  # fmt: skip
+        "q=192.0.2.10",
+        "q=*ver*",
+        "q=ver",
+        f"name=www.{zone}",
+        "name=192.0.2.10",
+        "at=3",
+        "at=4",
+        "done=3",
+        "recursive=true",
+        "scope=local",
+        f"service=www.{zone}",
+        "after=0",
+    ]
     if route.pattern.startswith("/v1/"):
         queries = [each for each in queries if any(each.startswith(f"{one.name}=") for one in route.parameters)]
     elif route.method != "GET" or "{" in route.pattern.replace("{key...}", ""):

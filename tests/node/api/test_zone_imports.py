@@ -20,7 +20,10 @@ NET = from_text("example.net")
 
 def put(api: Api, query: str = "", **files: object) -> httpx.Response:
     """Send zones; ``_`` in a name is a dot."""
-    rows = [{"zone": name.replace("_", ".")} | (row if isinstance(row, dict) else {"file": row}) for name, row in files.items()]  # fmt: skip
+    rows = [
+        {"zone": name.replace("_", ".")} | (row if isinstance(row, dict) else {"file": row})
+        for name, row in files.items()
+    ]
     content = "\n".join(map(json.dumps, rows)).encode()
     return api.put(f"/v1/zone-files?{query}", content=content, headers={"Content-Type": "application/jsonl"})
 

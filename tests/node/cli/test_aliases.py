@@ -16,9 +16,16 @@ SET_ALIAS = "record set example.org ALIAS lb.example.org --ttl 30"
 
 def test_an_alias_is_a_record(run_commands: RunCommands) -> None:
     *_, written, get, listed, find, audit, services, status, show = run_commands(
-        LB, SET_ALIAS, "record get example.org", "record list --type A", "find lb.example", "event audit",
-        "service list", "status", "service show example.org",
-    )  # fmt: skip
+        LB,
+        SET_ALIAS,
+        "record get example.org",
+        "record list --type A",
+        "find lb.example",
+        "event audit",
+        "service list",
+        "status",
+        "service show example.org",
+    )
     assert "example.org. 30 ALIAS lb.example.org." in written.out
     assert "example.org. 30 ALIAS lb.example.org. now 198.51.100.1" in " ".join(get.out.split())
     assert 1 == listed.out.count("198.51.100.1")
@@ -103,8 +110,12 @@ def test_plan_warns_of_a_target_without_its_final_dot(run_commands: RunCommands,
 
 def test_export_says_that_services_become_static(run_commands: RunCommands) -> None:
     *_, with_service, _, without = run_commands(
-        LB, SET_ALIAS, "zone export example.org", "service delete www.example.org --yes", "zone export example.org"
-    )  # fmt: skip
+        LB,
+        SET_ALIAS,
+        "zone export example.org",
+        "service delete www.example.org --yes",
+        "zone export example.org",
+    )
     assert "warning: the file has only the current records of 1 service," in with_service.err
     assert "\n; Services are written as their present records" in with_service.out
     assert (0, "", False) == (without.code, without.err, "; Services" in without.out)

@@ -217,10 +217,33 @@ def test_one_disabled_record(api: Api) -> None:
         ("PUT", {"name": "other.example."}, "renamed"),
         ("PUT", {"rrsets": [change("DELETE", "a.example.org.", "A")]}, "PATCH"),
         ("PATCH", {"account": "acme", "rrsets": []}, "PUT"),
-        ("PATCH", {"rrsets": [change("REPLACE", "a.example.org.", "A", records=[{"content": "192.0.2.1", "set-ptr": True}])]}, "set-ptr"),
-        ("PATCH", {"rrsets": [change("REPLACE", "www.example.org.", "A", records=[{"content": "192.0.2.10", "disabled": True}])]}, "drain"),
+        (
+            "PATCH",
+            {
+                "rrsets": [
+                    change(
+                        "REPLACE", "a.example.org.", "A", records=[{"content": "192.0.2.1", "set-ptr": True}]
+                    )
+                ]
+            },
+            "set-ptr",
+        ),
+        (
+            "PATCH",
+            {
+                "rrsets": [
+                    change(
+                        "REPLACE",
+                        "www.example.org.",
+                        "A",
+                        records=[{"content": "192.0.2.10", "disabled": True}],
+                    )
+                ]
+            },
+            "drain",
+        ),
     ],
-)  # fmt: skip
+)
 def test_fields_without_effect_are_refused(api: Api, method: str, body: dict[str, Any], word: str) -> None:
     index = api.cluster.state.index
     if method == "POST":

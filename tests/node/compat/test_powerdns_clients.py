@@ -51,10 +51,25 @@ def contents(api: Api, name: str, type_: str) -> list[str]:
 # --- external-dns, provider pdns -------------------------------------------------------------------
 
 GO_ZONE: dict[str, type] = {
-    "id": str, "name": str, "type": str, "url": str, "kind": str, "serial": int, "notified_serial": int,
-    "masters": list, "dnssec": bool, "nsec3param": str, "nsec3narrow": bool, "presigned": bool, "soa_edit": str,
-    "soa_edit_api": str, "api_rectify": bool, "account": str, "master_tsig_key_ids": list, "slave_tsig_key_ids": list,
-}  # fmt: skip
+    "id": str,
+    "name": str,
+    "type": str,
+    "url": str,
+    "kind": str,
+    "serial": int,
+    "notified_serial": int,
+    "masters": list,
+    "dnssec": bool,
+    "nsec3param": str,
+    "nsec3narrow": bool,
+    "presigned": bool,
+    "soa_edit": str,
+    "soa_edit_api": str,
+    "api_rectify": bool,
+    "account": str,
+    "master_tsig_key_ids": list,
+    "slave_tsig_key_ids": list,
+}
 """Where a Go client finds another kind of value it takes none of the answer."""
 OWNER = '"heritage=external-dns,external-dns/owner=default,external-dns/resource=service/default/web"'
 
@@ -123,8 +138,17 @@ def test_terraform(api: Api) -> None:
     )
     path = f"{ZONES}/tf.test."
     ask(api, "GET", path, status=404)
-    zone = {"id": "", "name": "tf.test.", "url": "", "kind": "Native", "dnsssec": False, "serial": 0, "account": "",
-            "nameservers": ["ns1.tf.test.", "ns2.tf.test."], "soa_edit_api": ""}  # fmt: skip
+    zone = {
+        "id": "",
+        "name": "tf.test.",
+        "url": "",
+        "kind": "Native",
+        "dnsssec": False,
+        "serial": 0,
+        "account": "",
+        "nameservers": ["ns1.tf.test.", "ns2.tf.test."],
+        "soa_edit_api": "",
+    }
     made = ask(api, "POST", ZONES, zone, 201)
     assert "tf.test." == made["id"]
     assert "error" in ask(api, "POST", ZONES, zone, 409)
@@ -244,8 +268,14 @@ def test_powerdns_admin_zones(api: Api) -> None:
     """It lists the zones with these keys, makes one, changes its settings, and takes it away."""
     for each in ask(api, "GET", ZONES):
         assert set(LISTED) <= set(each)
-    body = {"name": "pda.test.", "kind": "NATIVE", "masters": [], "nameservers": ["ns1.pda.test."],
-            "soa_edit_api": "DEFAULT", "account": None}  # fmt: skip
+    body = {
+        "name": "pda.test.",
+        "kind": "NATIVE",
+        "masters": [],
+        "nameservers": ["ns1.pda.test."],
+        "soa_edit_api": "DEFAULT",
+        "account": None,
+    }
     assert "error" not in ask(api, "POST", ZONES, body, 201)
     assert set(LISTED) <= set(ask(api, "GET", f"{ZONES}/pda.test"))
     for settings in (

@@ -21,8 +21,9 @@ def test_examples_are_valid(path: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["[dsn]\nlisten = []\n", "[dns]\ndefault_ttl = 0\n", "[[nodes]]\nname = 'a'\n", '[log]\nlevel = "x"\n']
-)  # fmt: skip
+    "text",
+    ["[dsn]\nlisten = []\n", "[dns]\ndefault_ttl = 0\n", "[[nodes]]\nname = 'a'\n", '[log]\nlevel = "x"\n'],
+)
 def test_invalid_files(text: str) -> None:
     assert not VALIDATOR.is_valid(tomli.loads(text))
 

@@ -20,9 +20,40 @@ from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 
 PAGES = (
-    "/", "/services", SERVICE, f"{SERVICE}?range=24h", "/zones", "/zones/example.org", "/activity", "/activity/events", "/audit", "/activity?at=1",
-    "/settings/push", "/settings/notifications", "/settings/tsig", "/settings/classes", "/nodes", "/settings/tokens", "/new-node", "/zones/example.org/delegation", "/new-zone", "/zones/example.org/settings", "/zones/example.org/history", "/zones/example.org/dnssec", "/new-service", f"{SERVICE}/settings", f"{SERVICE}/history", f"{SERVICE}/endpoints/192.0.2.10", "/records", "/api-reference", "/search", "/search?q=www", "/query", "/query?name=www.example.org", "/query?name=www.example.org&at=1",
-)  # fmt: skip
+    "/",
+    "/services",
+    SERVICE,
+    f"{SERVICE}?range=24h",
+    "/zones",
+    "/zones/example.org",
+    "/activity",
+    "/activity/events",
+    "/audit",
+    "/activity?at=1",
+    "/settings/push",
+    "/settings/notifications",
+    "/settings/tsig",
+    "/settings/classes",
+    "/nodes",
+    "/settings/tokens",
+    "/new-node",
+    "/zones/example.org/delegation",
+    "/new-zone",
+    "/zones/example.org/settings",
+    "/zones/example.org/history",
+    "/zones/example.org/dnssec",
+    "/new-service",
+    f"{SERVICE}/settings",
+    f"{SERVICE}/history",
+    f"{SERVICE}/endpoints/192.0.2.10",
+    "/records",
+    "/api-reference",
+    "/search",
+    "/search?q=www",
+    "/query",
+    "/query?name=www.example.org",
+    "/query?name=www.example.org&at=1",
+)
 
 
 @pytest.mark.parametrize("path", PAGES)

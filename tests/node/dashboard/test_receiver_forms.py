@@ -29,15 +29,23 @@ MAIL = {
     [
         ("slack", {"url": "https://hooks.slack.com/services/T1/B2/s3cret"}, {"token_c": "s3cret"}),
         ("discord", {"url": "https://discord.com/api/webhooks/12/s3cret"}, {"webhook_token": "s3cret"}),
-        ("telegram", {"token": "123:s3cret", "chat": "-100"}, {"bot_token": "123:s3cret", "targets": [(-100, None)]}),
+        (
+            "telegram",
+            {"token": "123:s3cret", "chat": "-100"},
+            {"bot_token": "123:s3cret", "targets": [(-100, None)]},
+        ),
         ("teams", {"url": TEAMS}, {"signature": "s3cret"}),
         ("ntfy", {"secret": "s3cret"}, {"host": "ntfy.sh", "secure": True, "topics": ["s3cret"]}),
-        ("ntfy", {"secret": "dns", "server": "http://ntfy:81/", "token": "s3cret"}, {"host": "ntfy", "port": 81, "token": "s3cret", "topics": ["dns"]}),
+        (
+            "ntfy",
+            {"secret": "dns", "server": "http://ntfy:81/", "token": "s3cret"},
+            {"host": "ntfy", "port": 81, "token": "s3cret", "topics": ["dns"]},
+        ),
         ("pushover", {"secret": "user1", "token": "s3cret"}, {"user_key": "user1", "token": "s3cret"}),
         ("pagerduty", {"secret": "s3cret", "region": "eu"}, {"integration_key": "s3cret", "region_name": "eu"}),
         ("chat", {"url": "gotifys://gotify.test/s3cret"}, {"token": "s3cret"}),
     ],
-)  # fmt: skip
+)
 def test_apprise_reads_what_was_typed(
     cluster: FakeCluster, service: str, typed: dict[str, str], parsed: dict[str, Any]
 ) -> None:

@@ -56,12 +56,18 @@ def names(page: httpx.Response) -> list[str]:
         ({"type": "MX", "mx_priority": "20", "mx_server": "mx2"}, "20 mx2.example.org."),
         ({"type": "TXT", "text": 'say "a"; b'}, '"say \\"a\\"; b"'),
         ({"type": "TXT", "text": "k" * 300}, f'"{"k" * 255}" "{"k" * 45}"'),
-        ({"type": "CAA", "caa_flags": "0", "caa_tag": "issue", "caa_value": "ca.test; a=1"}, '0 issue "ca.test; a=1"'),
-        ({"type": "SRV", "srv_priority": "1", "srv_weight": "2", "srv_port": "3", "srv_target": "a.test"}, "1 2 3 a.test."),
+        (
+            {"type": "CAA", "caa_flags": "0", "caa_tag": "issue", "caa_value": "ca.test; a=1"},
+            '0 issue "ca.test; a=1"',
+        ),
+        (
+            {"type": "SRV", "srv_priority": "1", "srv_weight": "2", "srv_port": "3", "srv_target": "a.test"},
+            "1 2 3 a.test.",
+        ),
         ({"type": "SSHFP", "data": f"4 2 {'ab' * 32}"}, f"4 2 {'ab' * 32}"),
         ({"type": "Other", "other_type": "hinfo", "data": "a b"}, '"a" "b"'),
     ],
-)  # fmt: skip
+)
 def test_add_with_the_fields_of_the_type(api: Api, sent: dict[str, str], rdata: str) -> None:
     saved = post(api, name="new", ttl="1h30m", **sent)
     type_ = sent.get("other_type", sent["type"]).upper()

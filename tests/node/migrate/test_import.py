@@ -53,7 +53,7 @@ def fixture_bind() -> None:
         "var/named/net": ZONE.replace("\n", "\r\n") + "old LUA A 'x'\nbad A 192.0.2.300\n; caf\xe9\n",
         "var/named/net.jnl": "",
         "var/named/info": "\0\0\0\2\0\0\0\1",
-    }  # fmt: skip
+    }
     for name, text in files.items():
         path = Path("old") / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -64,8 +64,11 @@ def fixture_bind() -> None:
 def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
     command = "import old/etc/named.conf --root old --accept-loss"
     no_view, preview, done, again = run_commands(
-        command, f"{command} --view external --dry-run", f"{command} --view external --yes", f"{command} --view external --yes"
-    )  # fmt: skip
+        command,
+        f"{command} --view external --dry-run",
+        f"{command} --view external --yes",
+        f"{command} --view external --yes",
+    )
     assert (2, True) == (no_view.code, "choose one view: internal, external" in no_view.err)
     assert [3, 3, 3] == [preview.code, done.code, again.code], (preview, done, again)
     for line in (

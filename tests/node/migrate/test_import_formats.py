@@ -18,11 +18,21 @@ from tests.support.import_sources import write
 ZONE = "@ 3600 IN SOA ns1 host 7 3600 600 604800 60\n@ 3600 IN NS ns1\nns1 60 IN A 192.0.2.53\n"
 ROUTE53 = {
     "ResourceRecordSets": [
-        {"Name": "example.org.", "Type": "SOA", "TTL": 3600, "ResourceRecords": [{"Value": "ns1. host. 7 3600 600 604800 60"}]},
-        {"Name": "\\052.example.org.", "Type": "A", "TTL": 60, "ResourceRecords": [{"Value": "192.0.2.1"}, {"Value": "192.0.2.2"}]},
+        {
+            "Name": "example.org.",
+            "Type": "SOA",
+            "TTL": 3600,
+            "ResourceRecords": [{"Value": "ns1. host. 7 3600 600 604800 60"}],
+        },
+        {
+            "Name": "\\052.example.org.",
+            "Type": "A",
+            "TTL": 60,
+            "ResourceRecords": [{"Value": "192.0.2.1"}, {"Value": "192.0.2.2"}],
+        },
         {"Name": "example.org.", "Type": "A", "AliasTarget": {"DNSName": "lb.example.net."}},
     ]
-}  # fmt: skip
+}
 CLOUDFLARE = """\
 ;;
 ;; Domain:     example.org.
@@ -50,10 +60,18 @@ zone:
 
 CASES = {
     "route53.json": (json.dumps(ROUTE53), ["* 60 IN A 192.0.2.1", "* 60 IN A 192.0.2.2"], []),
-    "cloudflare.txt": (CLOUDFLARE, ["www 300 IN A 192.0.2.1 ; the shop", "www 300 IN A 192.0.2.2 ; spare"], ["line 9: example.org. CNAME hosting.example."]),
+    "cloudflare.txt": (
+        CLOUDFLARE,
+        ["www 300 IN A 192.0.2.1 ; the shop", "www 300 IN A 192.0.2.2 ; spare"],
+        ["line 9: example.org. CNAME hosting.example."],
+    ),
     "knot.conf": (KNOT, ["ns1 60 IN A 192.0.2.53"], ["knotc zone-flush", "example.net: secondary zone"]),
-    "zone-read": ("[example.org.] example.org. 60 SOA ns1 host 7 1 1 1 1\n[example.org.] a.example.org. 60 A 192.0.2.1\n", ["a 60 IN A 192.0.2.1"], []),
-}  # fmt: skip
+    "zone-read": (
+        "[example.org.] example.org. 60 SOA ns1 host 7 1 1 1 1\n[example.org.] a.example.org. 60 A 192.0.2.1\n",
+        ["a 60 IN A 192.0.2.1"],
+        [],
+    ),
+}
 
 
 def read(source: str) -> tuple[Preview, str]:

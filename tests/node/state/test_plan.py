@@ -99,7 +99,9 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
             ],
         ),
         (
-            file_with(zones=(PutZone(ZONE, SETTINGS, (*FILE.zones[0].rrsets[:2], record("mx", MX, "1 mAIL"))),)),
+            file_with(
+                zones=(PutZone(ZONE, SETTINGS, (*FILE.zones[0].rrsets[:2], record("mx", MX, "1 mAIL"))),)
+            ),
             [],  # names are the same in any case
         ),
         (file_with(zones=(PutZone(ZONE, SETTINGS),)), []),
@@ -132,7 +134,7 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
             ["~ target knot server 192.0.2.53:53 -> 192.0.2.54:53"],
         ),
     ],
-)  # fmt: skip
+)
 def test_differences(desired: DesiredState, expected: list[str]) -> None:
     assert expected == lines(SEEDED, desired)
     plan = make_plan(SEEDED, desired)

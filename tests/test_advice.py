@@ -260,12 +260,12 @@ def source_of(test: str) -> str:
 
 def test_each_advice_has_a_live_test() -> None:
     known = {place for advice in ADVICE.values() for place in advice.places}
-    assert [] == [text for text in advice_texts() if text.place not in known]
+    assert [text for text in advice_texts() if text.place not in known] == []
 
 
 def test_no_advice_destroys_data() -> None:
     """``qdns node set-aside`` has the same effect, and keeps the data."""
-    assert [] == [text for text in advice_texts() if destroys_data(text.words)]
+    assert [text for text in advice_texts() if destroys_data(text.words)] == []
 
 
 def test_live_tests_run_the_advised_commands() -> None:
@@ -273,12 +273,12 @@ def test_live_tests_run_the_advised_commands() -> None:
         tests = [test for advice in ADVICE.values() if text.place in advice.places for test in advice.tests]
         code = " ".join(map(source_of, tests))
         advised = [command for command in _COMMANDS if re.search(rf"qdns [a-z -]*{command}\b", text.words)]
-        assert [] == [command for command in advised if command not in code], text
+        assert [command for command in advised if command not in code] == [], text
 
 
 def test_lists_have_nothing_that_is_gone() -> None:
     places = {text.place for text in advice_texts()}
-    assert [] == [place for advice in ADVICE.values() for place in advice.places if place not in places]
+    assert [place for advice in ADVICE.values() for place in advice.places if place not in places] == []
     for place, words in NO_ADVICE.items():
         assert any(text.place == place and words in text.words for text in found_texts()), place
 
@@ -300,4 +300,5 @@ def test_lists_have_nothing_that_is_gone() -> None:
     ],
 )
 def test_search_finds_advice(words: str, destroys: bool) -> None:
-    assert (True, destroys) == (is_advice(words), destroys_data(words))
+    assert is_advice(words) is True
+    assert destroys_data(words) == destroys

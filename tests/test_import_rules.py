@@ -22,7 +22,7 @@ def import_graph(*folders: str) -> dict[str, set[str]]:
 
 def test_every_form_of_import_is_found() -> None:
     source = "import a.b\nfrom a import c\nif TYPE_CHECKING:\n    from a.d import Name\nimport os"
-    assert {"a.b", "a.c", "a.d"} == imported_modules(source, {"a", "a.b", "a.c", "a.d", "a.e"})
+    assert imported_modules(source, {"a", "a.b", "a.c", "a.d", "a.e"}) == {"a.b", "a.c", "a.d"}
 
 
 def test_no_circle_of_imports() -> None:
@@ -39,4 +39,4 @@ def test_test_modules_are_not_imported() -> None:
     graph = import_graph("tests", "scripts")
     test_modules = {name for name in graph if name.rpartition(".")[2].startswith("test_")}
     importers = {name for name, imported in graph.items() if imported & test_modules}
-    assert {RUNS_OTHER_TESTS} == importers
+    assert importers == {RUNS_OTHER_TESTS}

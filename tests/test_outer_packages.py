@@ -35,7 +35,7 @@ def test_only_the_two_lists_name_outer_modules_in_code() -> None:
         for path in (ROOT / "node").rglob("*.py")
         if path.relative_to(ROOT).parts[1] not in OUTER_PACKAGES and pattern.search(path.read_text())
     }
-    assert {ROUTE_LIST, COMMAND_LIST} == naming_files
+    assert naming_files == {ROUTE_LIST, COMMAND_LIST}
 
 
 @pytest.fixture(name="inner_tree")
@@ -73,4 +73,4 @@ def test_node_serves_without_them(inner_tree: Path) -> None:
 
         wait_until(lambda: read_addresses() == ["192.0.2.1"], "the record is served")
         expected = {"/v1/status": 200, "/metrics": 200, "/": 404, "/v2/keys/helix": 404}
-        assert expected == {path: requests.get(api + path, timeout=30).status_code for path in expected}
+        assert {path: requests.get(api + path, timeout=30).status_code for path in expected} == expected

@@ -56,7 +56,7 @@ def test_only_a_leaked_memory_file_fails(kind: str, tmp_path: Path) -> None:
 
 
 def test_slow_tests_are_those_beyond_the_share() -> None:
-    assert ["a", "c"] == select_slow({"c": 10.0, "b": 5.0, "a": 84.0, "d": 1.0})
+    assert select_slow({"c": 10.0, "b": 5.0, "a": 84.0, "d": 1.0}) == ["a", "c"]
 
 
 def test_recorded_slow_tests_are_left_out_and_new_ones_run(tmp_path: Path) -> None:

@@ -47,7 +47,7 @@ def imports(path: Path, library: str) -> bool:
 def test_library_is_imported_only_by_listed_files(library: str) -> None:
     allowed = SINGLE_IMPORTERS[library]
     found = [str(path.relative_to(ROOT)) for path in SOURCES if imports(path, library)]
-    assert [] == [path for path in found if not path.startswith(allowed or ("nowhere",))]
+    assert [path for path in found if not path.startswith(allowed or ("nowhere",))] == []
 
 
 def test_public_class_names_are_unique() -> None:
@@ -56,7 +56,7 @@ def test_public_class_names_are_unique() -> None:
     for path in SOURCES:
         for name in re.findall(r"^class ([A-Z]\w*)", path.read_text(), re.MULTILINE):
             paths_by_name.setdefault(name, []).append(str(path.relative_to(ROOT)))
-    assert {} == {name: paths for name, paths in paths_by_name.items() if len(paths) > 1}
+    assert {name: paths for name, paths in paths_by_name.items() if len(paths) > 1} == {}
 
 
 def count_branches(source: str) -> int:
@@ -127,7 +127,7 @@ def commands(group: click.Group, context: click.Context) -> Iterator[click.Comma
 def test_short_help_has_at_most_45_characters() -> None:
     context = click.Context(cli, info_name="qdns", obj=Session())
     lines = [(command.help or "").split("\n")[0] for command in commands(cli, context)]
-    assert [] == [line for line in lines if len(line) > 45 or not line.endswith(".")]
+    assert [line for line in lines if len(line) > 45 or not line.endswith(".")] == []
     assert {text for _, text in COMMANDS.values() if text} <= set(lines)
 
 
@@ -146,7 +146,7 @@ def test_names_and_texts_use_usual_words() -> None:
         if path.suffix in (".py", ".j2", ".md")
         and (words := set(OLD_WORDS.findall(_separated(path.read_text()))))
     }
-    assert {} == found
+    assert found == {}
 
 
 def _separated(text: str) -> str:
@@ -159,7 +159,7 @@ def test_documented_paths_exist() -> None:
     paths = [
         path for page in pages for path in re.findall(r"`((?:node|raft|tests)/[\w/.]*)`", page.read_text())
     ]
-    assert [] == [path for path in paths if not (ROOT / path).exists()]
+    assert [path for path in paths if not (ROOT / path).exists()] == []
 
 
 def test_documented_layers_match_the_import_rules() -> None:

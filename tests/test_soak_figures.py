@@ -31,24 +31,24 @@ def complaints(samples: list[Sample]) -> list[str]:
 )
 def test_steady_change_fails_only_for_the_worse(figure: str, step: float) -> None:
     samples = [replace(STEADY, **{figure: getattr(STEADY, figure) + number * step}) for number in range(60)]
-    assert [figure] == complaints(samples)
-    assert [] == complaints(samples[::-1])
+    assert complaints(samples) == [figure]
+    assert complaints(samples[::-1]) == []
 
 
 def test_growth_during_the_warm_up_passes() -> None:
     warm_up = [replace(STEADY, writes=400 * number, main_mb=50 + number) for number in range(30)]
-    assert [] == complaints(warm_up + [STEADY] * 30)
+    assert complaints(warm_up + [STEADY] * 30) == []
 
 
 def test_a_few_bad_samples_pass() -> None:
     busy = replace(STEADY, main_mb=150, cpu_ms_per_write=90, achieved_share=0.2)
-    assert [] == complaints([STEADY] * 27 + [busy] * 3)
+    assert complaints([STEADY] * 27 + [busy] * 3) == []
 
 
 def test_short_run_does_not_pass() -> None:
-    assert ["too short"] == complaints([])
-    assert ["too short"] == complaints([replace(STEADY, writes=100)] * 50 + [STEADY] * (SAMPLES_MIN - 1))
-    assert [] == complaints([STEADY] * SAMPLES_MIN)
+    assert complaints([]) == ["too short"]
+    assert complaints([replace(STEADY, writes=100)] * 50 + [STEADY] * (SAMPLES_MIN - 1)) == ["too short"]
+    assert complaints([STEADY] * SAMPLES_MIN) == []
 
 
 def test_usage_of_a_process_is_read() -> None:

@@ -15,7 +15,7 @@ with_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="pro
 
 def promtool(*words: str) -> str:
     done = subprocess.run(["promtool", *words], check=False, capture_output=True, text=True, timeout=60)
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
@@ -31,7 +31,7 @@ def test_every_metric_is_exposed() -> None:
     known = set(re.findall(r"^# TYPE (\w+) ", exposed(), re.MULTILINE))
     asked = [name for each in expressions() for name in re.findall(r"\bqdns_\w+", each)]
     assert len(asked) >= len(expressions()) == RULES.read_text().count("- alert:")
-    assert [] == [name for name in asked if name not in known]
+    assert [name for name in asked if name not in known] == []
 
 
 def test_every_label_value_is_exposed() -> None:

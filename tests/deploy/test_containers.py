@@ -25,7 +25,7 @@ def test_image_copies_existing_files() -> None:
     for source in " ".join(sources).split():
         assert (ROOT / source).exists(), source
     assert {"pyproject.toml", "node", "raft", "LICENSE", "hatch_build.py"} <= set(" ".join(sources).split())
-    assert ["65532:65532"] == re.findall(r"^USER (.+)$", CONTAINERFILE, re.MULTILINE)
+    assert re.findall(r"^USER (.+)$", CONTAINERFILE, re.MULTILINE) == ["65532:65532"]
 
 
 def test_image_runs_existing_commands() -> None:
@@ -38,7 +38,7 @@ def test_image_runs_existing_commands() -> None:
 def test_image_is_built_with_health_checks() -> None:
     """Podman omits them from images in its default format."""
     told = CONTAINERFILE + (ROOT / "docs/guides/containers.md").read_text()
-    assert {"--format docker"} == set(re.findall(r"podman build (.*?) -f deploy/Containerfile", told))
+    assert set(re.findall(r"podman build (.*?) -f deploy/Containerfile", told)) == {"--format docker"}
 
 
 INSTRUCTIONS = {
@@ -60,11 +60,11 @@ INSTRUCTIONS = {
 def test_containerfile_instructions() -> None:
     joined = re.sub(r"\\\n\s*", "", CONTAINERFILE)
     lines = [line for line in joined.splitlines() if line and not line.startswith("#")]
-    assert INSTRUCTIONS == {line.partition(" ")[0] for line in lines}
-    assert 1 == len(
-        re.findall(r"^ARG BASE=docker\.io/library/python:3\.\d+-slim$", CONTAINERFILE, re.MULTILINE)
+    assert {line.partition(" ")[0] for line in lines} == INSTRUCTIONS
+    assert (
+        len(re.findall(r"^ARG BASE=docker\.io/library/python:3\.\d+-slim$", CONTAINERFILE, re.MULTILINE)) == 1
     )
-    assert 2 == len(re.findall(r"^FROM \$\{BASE\}( AS \w+)?$", CONTAINERFILE, re.MULTILINE))
+    assert len(re.findall(r"^FROM \$\{BASE\}( AS \w+)?$", CONTAINERFILE, re.MULTILINE)) == 2
     copied = re.findall(r"^COPY --from=(\w+) (\S+) (\S+)$", CONTAINERFILE, re.MULTILINE)
     stages = re.findall(r"^FROM \S+ AS (\w+)$", CONTAINERFILE, re.MULTILINE)
     assert [(stages[0], "/opt/quorumdns", "/opt/quorumdns")] == copied
@@ -91,7 +91,7 @@ def test_compose() -> None:
         assert is_command(service["command"])
         assert name == service["command"][-1]
         assert service["read_only"]
-        assert ["ALL"] == service["cap_drop"]
+        assert service["cap_drop"] == ["ALL"]
         assert f"{name}:{config.data_dir}" in service["volumes"]
         assert f"./cluster.toml:{service['command'][2]}:ro" in service["volumes"]
         assert set(service["secrets"]) == set(COMPOSE["secrets"])
@@ -111,29 +111,32 @@ def test_kubernetes() -> None:
     assert {container["args"][-1], str(config.data_dir.parent), "/etc/quorumdns/secrets"} <= set(mounts)
     assert set(mounts.values()) == {claim["metadata"]["name"], *(each["name"] for each in pod["volumes"])}
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
-    assert {"dns-udp": 53, "dns-tcp": 53, "raft": 7300, "api": 7380} == ports
+    assert ports == {"dns-udp": 53, "dns-tcp": 53, "raft": 7300, "api": 7380}
     for probe in ("readinessProbe", "livenessProbe"):
         asked = container[probe]["httpGet"]
         route, _ = find_route("GET", asked["path"].partition("?")[0])
-        assert (None, True) == (route.scope, asked["port"] in ports)
+        assert route.scope is None
+        assert asked["port"] in ports
     security = container["securityContext"]
-    assert ({"drop": ["ALL"]}, False) == (security["capabilities"], security["allowPrivilegeEscalation"])
+    assert security["capabilities"] == {"drop": ["ALL"]}
+    assert security["allowPrivilegeEscalation"] is False
     assert pod["securityContext"]["runAsNonRoot"]
     assert f"USER {pod['securityContext']['runAsUser']}:" in (DEPLOY / "Containerfile").read_text()
-    assert [{"name": "CREDENTIALS_DIRECTORY", "value": "/etc/quorumdns/secrets"}] == container["env"]
+    assert container["env"] == [{"name": "CREDENTIALS_DIRECTORY", "value": "/etc/quorumdns/secrets"}]
     assert security["readOnlyRootFilesystem"]
     labels = by_kind["StatefulSet"]["spec"]["template"]["metadata"]["labels"]
     assert labels == by_kind["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"]
     majority = len(config.nodes) // 2 + 1
     assert majority == by_kind["PodDisruptionBudget"]["spec"]["minAvailable"]
-    assert "RollingUpdate" == by_kind["StatefulSet"]["spec"]["updateStrategy"]["type"]
+    assert by_kind["StatefulSet"]["spec"]["updateStrategy"]["type"] == "RollingUpdate"
 
 
 def test_pods_have_the_host_names_of_the_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     by_name = {(each["kind"], each["metadata"]["name"]): each for each in KUBERNETES}
     spec = by_name["StatefulSet", "ns"]["spec"]
     headless = by_name["Service", spec["serviceName"]]["spec"]
-    assert ("None", True) == (headless["clusterIP"], headless["publishNotReadyAddresses"])
+    assert headless["clusterIP"] == "None"
+    assert headless["publishNotReadyAddresses"] is True
     assert (spec["template"]["metadata"]["labels"], "Parallel") == (
         headless["selector"],
         spec["podManagementPolicy"],
@@ -143,7 +146,7 @@ def test_pods_have_the_host_names_of_the_nodes(monkeypatch: pytest.MonkeyPatch) 
         monkeypatch.setattr("socket.gethostname", lambda pod=pod: pod)
         config = load(DEPLOY / "kubernetes/cluster.toml", {}, None)
         assert (f"{pod}.{spec['serviceName']}:7300", spec["replicas"]) == (config.node.raft, len(config.nodes))
-        assert [pod] == list(by_name["Service", f"dns-{number}"]["spec"]["selector"].values())
+        assert list(by_name["Service", f"dns-{number}"]["spec"]["selector"].values()) == [pod]
 
 
 def test_comments_name_existing_files_and_commands() -> None:

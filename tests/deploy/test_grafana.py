@@ -41,13 +41,13 @@ def test_every_metric_and_label_exists() -> None:
 def test_rows_and_panels() -> None:
     """No two panels overlap."""
     rows = [panel["title"] for panel in BOARD["panels"] if panel["type"] == "row"]
-    assert ["State", "Services", "Probes", "DNS", "Pushes and notifications", "Raft log"] == rows
+    assert rows == ["State", "Services", "Probes", "DNS", "Pushes and notifications", "Raft log"]
     kinds = {panel["title"]: panel["type"] for panel in BOARD["panels"]}
-    assert ("state-timeline", "state-timeline", "heatmap") == (
+    assert (
         kinds["Published endpoints"],
         kinds["Health votes"],
         kinds["Probe duration"],
-    )
+    ) == ("state-timeline", "state-timeline", "heatmap")
     places: set[tuple[int, int]] = set()
     for panel in BOARD["panels"]:
         at = panel["gridPos"]
@@ -69,4 +69,4 @@ def test_expressions_are_valid(tmp_path: Path) -> None:
     done = subprocess.run(
         ["promtool", "check", "rules", str(path)], capture_output=True, text=True, check=False, timeout=60
     )
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -24,7 +24,7 @@ def read_lock(lock: str) -> str:
 @pytest.mark.parametrize("lock", DECLARED)
 def test_lock_has_only_pins_with_hashes(lock: str) -> None:
     """An address would tie the file to the package index of one developer."""
-    assert "" == PIN.sub("", read_lock(lock))
+    assert PIN.sub("", read_lock(lock)) == ""
 
 
 @pytest.mark.parametrize("lock", DECLARED)

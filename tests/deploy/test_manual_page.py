@@ -26,4 +26,5 @@ def test_manual_page() -> None:
         pytest.skip("man is missing: the page was made, and not formatted")
     words = ["man", "--warnings", "-E", "UTF-8", "-l", "-Tutf8", "-"]
     shown = subprocess.run(words, input=done.stdout, check=True, capture_output=True, text=True)
-    assert ("", True) == (shown.stderr, len(shown.stdout) > 10_000)
+    assert shown.stderr == ""
+    assert len(shown.stdout) > 10_000

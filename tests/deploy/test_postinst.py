@@ -41,7 +41,7 @@ def test_restart_follows_the_upgrade_check(
 
 
 def test_only_another_version_of_python_restarts_the_node(tmp_path: Path) -> None:
-    assert (0, False) == run_postinst(tmp_path, "configure")
-    assert (0, False) == run_postinst(tmp_path, "triggered")
-    assert (0, True) == run_postinst(tmp_path, "triggered", python="3.13")
-    assert (0, False) == run_postinst(tmp_path, "triggered", python="3.13")
+    assert run_postinst(tmp_path, "configure") == (0, False)
+    assert run_postinst(tmp_path, "triggered") == (0, False)
+    assert run_postinst(tmp_path, "triggered", python="3.13") == (0, True)
+    assert run_postinst(tmp_path, "triggered", python="3.13") == (0, False)

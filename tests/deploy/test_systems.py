@@ -14,7 +14,7 @@ from tests.support.repository import ROOT
 def read_refusal(program: str) -> str:
     words = [sys.executable, "-c", f"import runpy, sys; {program}"]
     done = subprocess.run(words, cwd=ROOT, check=False, capture_output=True, text=True)
-    assert ExitCode.CONFIG == done.returncode, done.stderr
+    assert done.returncode == ExitCode.CONFIG, done.stderr
     (line,) = done.stderr.splitlines()
     return line
 

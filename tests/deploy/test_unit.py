@@ -30,7 +30,7 @@ def analyzed(unit: Path, *words: str) -> str:
     done = subprocess.run(
         ["systemd-analyze", *words, str(unit)], check=False, capture_output=True, text=True, timeout=60
     )
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout + done.stderr
 
 
@@ -42,7 +42,7 @@ def test_units_are_valid(unit: Path, tmp_path: Path) -> None:
     for each in (UNIT, SOCKET, BACKUP, BACKUP.with_suffix(".timer")):
         (tmp_path / each.name).write_text(each.read_text().replace("/usr/bin/qdns", "/bin/true"))
     found = analyzed(tmp_path / unit.name, "verify").splitlines()
-    assert [] == [line for line in found if "quorumdns" in line]
+    assert [line for line in found if "quorumdns" in line] == []
 
 
 @analyze
@@ -51,9 +51,9 @@ def test_credentials_drop_in_is_valid(tmp_path: Path) -> None:
     folder = tmp_path / f"{UNIT.name}.d"
     folder.mkdir()
     text = (UNIT.parent / "credentials.conf").read_text()
-    assert 2 == len(re.findall(r"^LoadCredential=[\w-]+:/etc/quorumdns/secrets/", text, re.MULTILINE))
+    assert len(re.findall(r"^LoadCredential=[\w-]+:/etc/quorumdns/secrets/", text, re.MULTILINE)) == 2
     (folder / "credentials.conf").write_text(text)
-    assert [] == [line for line in analyzed(tmp_path / UNIT.name, "verify").splitlines() if "quorumdns" in line]
+    assert [line for line in analyzed(tmp_path / UNIT.name, "verify").splitlines() if "quorumdns" in line] == []
 
 
 @analyze
@@ -68,10 +68,10 @@ def test_security_exposure_is_at_most_2(unit: Path) -> None:
 
 def test_unit_runs_existing_commands() -> None:
     lines = re.findall(r"^ExecStart(?:Pre)?=-?/usr/bin/qdns (.*)$", UNIT.read_text(), re.MULTILINE)
-    assert 2 == len(lines)
+    assert len(lines) == 2
     for line in lines:
-        assert 0 == main([*shlex.split(line), "--help"]), line
-    assert 2 == main(["run", "--no-such-option", "--help"])
+        assert main([*shlex.split(line), "--help"]) == 0, line
+    assert main(["run", "--no-such-option", "--help"]) == 2
 
 
 @pytest.mark.live
@@ -93,8 +93,8 @@ def test_node_notifies_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
             node.process.send_signal(signal.SIGHUP)
             reloading = manager.recv(512).decode()
             assert re.fullmatch(r"RELOADING=1\nMONOTONIC_USEC=\d+", reloading)
-            assert b"READY=1" == manager.recv(512)
-        assert b"STOPPING=1\nSTATUS=stopping" == manager.recv(512)
+            assert manager.recv(512) == b"READY=1"
+        assert manager.recv(512) == b"STOPPING=1\nSTATUS=stopping"
 
 
 SUCCESSOR = """
@@ -118,7 +118,7 @@ def test_tcp_clients_wait_during_a_restart(tmp_path: Path, monkeypatch: pytest.M
             node.wait_for("cluster.seeded")
             assert node.process is not None
             node.process.send_signal(signal.SIGUSR1)
-            assert 0 == node.process.wait(20)
+            assert node.process.wait(20) == 0
             with socket.create_connection(("127.0.0.1", node.port), timeout=30) as waiting:
                 waiting.sendall(len(query).to_bytes(2, "big") + query)
                 words = [sys.executable, "-c", SUCCESSOR, str(fd), name, str(tmp_path / "cluster.toml")]
@@ -159,7 +159,7 @@ def test_socket_activation(tmp_path: Path, udp_workers: int) -> None:
         node.wait_for("cluster.seeded")
         assert node.process is not None
         node.process.terminate()
-        assert 0 == node.process.wait(20)
+        assert node.process.wait(20) == 0
         datagram.bind(("127.0.0.1", node.port))
         for bound, port in ((stream, node.port), (api, node.api)):
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -199,7 +199,7 @@ assert {(kind, f"{host}:{port}") for kind, (host, port) in wanted} == set(found)
 [each.detach() for each in opened]
 """
     done = subprocess.run([sys.executable, "-c", code], check=False, capture_output=True, text=True)
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
 
 
 def test_sockets_of_another_process_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -209,8 +209,8 @@ def test_sockets_of_another_process_are_ignored(monkeypatch: pytest.MonkeyPatch)
         {"LISTEN_PID": str(os.getpid()), "LISTEN_FDS": "x"},
         {"LISTEN_PID": str(os.getpid()), "LISTEN_FDS": "0", "LISTEN_FDNAMES": ""},
     ):
-        assert {} == SystemdNotifier(environ).inherited
-        assert {} == environ
+        assert SystemdNotifier(environ).inherited == {}
+        assert environ == {}
 
 
 def test_unused_sockets_are_removed_from_the_store(tmp_path: Path) -> None:
@@ -220,8 +220,8 @@ def test_unused_sockets_are_removed_from_the_store(tmp_path: Path) -> None:
         notifier = SystemdNotifier({"NOTIFY_SOCKET": str(tmp_path / "notify")})
         notifier.inherited = {("tcp", "[::1]:53"): bound, ("tcp", "127.0.0.1:53"): bound}
         notifier.keep({("tcp", "127.0.0.1:53"): bound, ("tls", "127.0.0.1:853"): bound})
-        assert b"FDSTOREREMOVE=1\nFDNAME=tcp [%3A%3A1]%3A53" == manager.recv(512)
-        assert b"FDSTORE=1\nFDNAME=tls 127.0.0.1%3A853" == manager.recv(512)
+        assert manager.recv(512) == b"FDSTOREREMOVE=1\nFDNAME=tcp [%3A%3A1]%3A53"
+        assert manager.recv(512) == b"FDSTORE=1\nFDNAME=tls 127.0.0.1%3A853"
 
 
 def test_only_a_restart_keeps_the_udp_workers() -> None:

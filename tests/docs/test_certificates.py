@@ -16,7 +16,7 @@ from tests.docs.commands import ROOT, blocks
 
 def run(line: str) -> None:
     program, *words = shlex.split(line)
-    assert ("qdns", 0) == (program, main(words)), line
+    assert (program, main(words)) == ("qdns", 0), line
 
 
 def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,7 +27,7 @@ def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run(create)
     section = page.read_text().partition("\n## Offline CA\n")[2].partition("\n## ")[0]
     steps = re.findall(r"`(qdns cert [^`]+)`", section)
-    assert 6 == len(steps)
+    assert len(steps) == 6
     nodes = ("ns1", "ns2", "ns3")
     for step in steps:
         for node in (*nodes, "ns4") if "NODE" in step else ("",):

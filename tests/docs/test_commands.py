@@ -14,14 +14,14 @@ from tests.support.command_lines import understood
 def test_commands(page: Path) -> None:
     """Whoever types what stands there is understood."""
     found = {line: understood(words_of(line)) for line in qdns_lines(page)}
-    assert {} == {line: problem for line, problem in found.items() if problem}
+    assert {line: problem for line, problem in found.items() if problem} == {}
 
 
 def test_the_check_sees_faults() -> None:
     """A command or an option that there is not would be told."""
     assert "statu" in understood(["statu"])
     assert "no option --fast" in understood(["record", "set", "a", "A", "1", "--fast"])
-    assert "" == understood(["record", "set", "a", "A", "1", "--ttl", "60"])
+    assert understood(["record", "set", "a", "A", "1", "--ttl", "60"]) == ""
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.name))

@@ -10,5 +10,5 @@ def test_a_seed_is_repeated() -> None:
     (command,) = blocks(ROOT / "CONTRIBUTING.md", "sh", heading="Simulation")
     command = command.replace("python ", f"{sys.executable} ")
     done = subprocess.run(command, shell=True, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "committed" in done.stdout

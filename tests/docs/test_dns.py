@@ -22,7 +22,7 @@ def test_the_configurations_load(tmp_path: Path) -> None:
     certificate.private_key_pem.write_to_path(tmp_path / "dns.key")
     for title in ("with DNS over TLS", "for updates", "for secondaries"):
         (tmp_path / "cluster.toml").write_text(titled(PAGE, f"cluster.toml {title}"))
-        assert () == load(tmp_path / "cluster.toml", {}).warnings
+        assert load(tmp_path / "cluster.toml", {}).warnings == ()
 
 
 def test_every_rfc_that_the_code_cites_is_listed() -> None:

@@ -8,13 +8,13 @@ from tests.node.config.helpers import accepted
 def test_configuration() -> None:
     example, _ = blocks(ROOT / "docs" / "reference" / "health.md", "toml")
     config = accepted(example)
-    assert ["https", "composite"] == [service.check.kind for service in config.services]
-    assert {"queue"} == set(config.checks.exec)
+    assert [service.check.kind for service in config.services] == ["https", "composite"]
+    assert set(config.checks.exec) == {"queue"}
     web, database = config.services
     all_down = [EndpointFacts(endpoint.key, verdict="down") for endpoint in web.endpoints]
     undecided = [EndpointFacts(endpoint.key, endpoint.priority) for endpoint in database.endpoints]
-    assert ("198.51.100.1",) == select(web, all_down).published
-    assert ("192.0.2.20",) == select(database, undecided).published
+    assert select(web, all_down).published == ("198.51.100.1",)
+    assert select(database, undecided).published == ("192.0.2.20",)
 
 
 def test_credentials() -> None:

@@ -18,6 +18,6 @@ def test_an_rrdnsd_configuration_is_converted(
     _, convert, check = blocks(PAGE, "sh", heading="Migration from rrdnsd")[0].splitlines()
     source = ROOT / "tests" / "node" / "config" / "data" / "rrdnsd.json"
     command, _, target = convert.replace("/etc/rrdnsd.json", str(source)).partition(" > ")
-    assert 0 == main(command.split()[1:])
+    assert main(command.split()[1:]) == 0
     Path(target).write_text(capsys.readouterr().out)
-    assert 0 == main(check.split()[1:])
+    assert main(check.split()[1:]) == 0

@@ -28,4 +28,4 @@ def test_links(page: Path) -> None:
         target = page.parent / file if file else page
         if not target.exists() or (anchor and anchor not in anchors(target)):
             broken.append(f"{file}#{anchor}")
-    assert [] == broken
+    assert broken == []

@@ -86,7 +86,7 @@ def test_the_configurations_load(tmp_path: Path) -> None:
         (tmp_path / name).write_text("https://hooks.example.net/")
         (tmp_path / name).chmod(0o600)
     config = accepted(MINIMAL + notify + statsd, base=tmp_path)
-    assert ["ops", "pager", "chat", "mail"] == [receiver.name for receiver in config.notify]
+    assert [receiver.name for receiver in config.notify] == ["ops", "pager", "chat", "mail"]
     assert config.statsd is not None
 
 

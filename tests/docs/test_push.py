@@ -15,7 +15,7 @@ def test_the_configurations_load(tmp_path: Path) -> None:
         (tmp_path / name).write_text("4DgtOFuxTrbrSIuWSYKyoQ0ckSIV1AlEcw5m4u1rm9k=")
         (tmp_path / name).chmod(0o600)
     config = accepted(MINIMAL + "\n".join(blocks(PAGE, "toml")), base=tmp_path)
-    assert ["rfc2136", "route53"] == [target.kind for target in config.targets]
+    assert [target.kind for target in config.targets] == ["rfc2136", "route53"]
 
 
 def test_every_provider_is_listed() -> None:

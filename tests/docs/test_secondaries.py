@@ -11,7 +11,8 @@ from tests.node.state.conftest import Cluster
 def test_the_configurations_seed_a_cluster(tmp_path: Path) -> None:
     config = accepted("".join(blocks(ROOT / "docs" / "reference" / "secondaries.md", "toml")), base=tmp_path)
     state = Cluster().do(config.seed()).state
-    assert ["catalog.invalid", "example.net"] == [
-        plain(name) for name in (*state.catalogs, *state.secondary_zones)
+    assert [plain(name) for name in (*state.catalogs, *state.secondary_zones)] == [
+        "catalog.invalid",
+        "example.net",
     ]
     assert tmp_path / "transfer-ca.pem" == config.dns.tls.transfer_ca

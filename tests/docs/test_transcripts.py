@@ -35,7 +35,7 @@ def test_comparison(shown: str, output: str, is_shown: bool) -> None:
 def test_a_comment_applies_to_the_next_block_only() -> None:
     page = "<!-- exit 7 -->\n```console\nns2$ cat <<EOF\n$ a\nEOF\nb\n```\n<!-- run true -->\n"
     commands = [(one.machine, one.text, one.shown_lines, one.exit_codes) for one in read_commands(page)]
-    assert [("ns2", "cat <<EOF\n$ a\nEOF", ["b"], (7,)), ("ns1", "true", None, (0,))] == commands
+    assert commands == [("ns2", "cat <<EOF\n$ a\nEOF", ["b"], (7,)), ("ns1", "true", None, (0,))]
 
 
 @pytest.mark.parametrize("page", GUIDES, ids=lambda page: str(page.stem))

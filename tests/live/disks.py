@@ -50,7 +50,7 @@ class SmallDisks:
             command_prefix, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
         assert self._keeper.stdout is not None
-        assert "made\n" == self._keeper.stdout.readline()
+        assert self._keeper.stdout.readline() == "made\n"
         return self
 
     def __exit__(

@@ -52,7 +52,7 @@ def kill_all(cluster: LoadedCluster) -> None:
             cluster.nodes.start()
             cluster.wait_writes(10)
             cluster.nodes.wait_ready()
-    assert {} == committed.duplicates()
+    assert committed.duplicates() == {}
 
 
 def stop_leader(cluster: LoadedCluster) -> None:
@@ -161,7 +161,7 @@ def _fill_disk_of(cluster: LoadedCluster, full: int, *, restarts: bool) -> None:
             nodes.start(full)
             wait_until(lambda: problem_text(cluster, others[0], "node_halted"), "it halts again")
             wait_until(lambda: nodes.answer(full, "example.org", "SOA") is not None, "it responds")
-    assert 503 == nodes.api("GET", full, "/readyz").status_code
+    assert nodes.api("GET", full, "/readyz").status_code == 503
     ballast.unlink()
     cluster.wait_writes(5, full)
 

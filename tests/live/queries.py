@@ -78,5 +78,5 @@ class Queries:
 
     def check(self) -> None:
         """Fail if a running node did not answer."""
-        assert [] == self.missed
+        assert self.missed == []
         assert all(self.answered[node] > 0 for node in self._nodes.numbers)

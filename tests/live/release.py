@@ -22,7 +22,7 @@ def run(*words: object) -> str:
     done = subprocess.run(
         [*map(str, words)], check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL
     )
-    assert 0 == done.returncode, f"{words}\n{done.stdout}{done.stderr}"
+    assert done.returncode == 0, f"{words}\n{done.stdout}{done.stderr}"
     return done.stdout
 
 

@@ -33,7 +33,7 @@ def read(records: bytes, count: int = 1) -> Sections:
 def test_query_with_any_bytes_and_client_subnet() -> None:
     name = from_text(r"\255\..example.org")
     query = dns.message.from_wire(build_query(name, 65, recursion=True, client="2001:db8::1"))
-    assert (name, 65, 0x0100) == (query.question[0].name.to_wire(), query.question[0].rdtype, query.flags)
+    assert (query.question[0].name.to_wire(), query.question[0].rdtype, query.flags) == (name, 65, 0x0100)
     assert [dns.edns.ECSOption("2001:db8::1", 128)] == list(query.options)
 
 
@@ -75,7 +75,7 @@ def test_damaged_record(record: bytes, reason: str) -> None:
 
 
 def test_largest_honest_response_is_read() -> None:
-    assert 4000 == len(read((pointer(12) + FIELDS) * 4000, 4000).answer)
+    assert len(read((pointer(12) + FIELDS) * 4000, 4000).answer) == 4000
 
 
 def test_many_records_behind_a_chain_of_pointers_are_refused() -> None:

@@ -54,7 +54,7 @@ def test_ports_of_nodes_cannot_be_allowed() -> None:
         egress.set_listeners([("198.51.100.1", 7300), ("0.0.0.0", 7380)])
     assert "an address of a node" in (closed.refusal("198.51.100.1", 80) or "")
     for host, port in (("198.51.100.1", 7300), ("198.51.100.1", 7380), ("127.0.0.9", 7380)):
-        assert f"{host}:{port} is a port of a node" == opened.refusal(host, port)
+        assert opened.refusal(host, port) == f"{host}:{port} is a port of a node"
     for host, port in (("198.51.100.1", 80), ("198.51.100.2", 7380), ("127.0.0.9", 7300)):
         assert opened.refusal(host, port) is None
 

@@ -37,19 +37,19 @@ SHOP = Monitor("shop", 90_000, (80,), ("a",), Login("ann", "hunter2"))
 def test_written_form_is_read_again() -> None:
     data = fields.to_data(SHOP)
     login = {"user": "ann", "password": "hunter2"}
-    assert {"name": "shop", "interval": "90s", "ports": [80], "tags": ["a"], "login": login} == data
+    assert data == {"name": "shop", "interval": "90s", "ports": [80], "tags": ["a"], "login": login}
     assert read(Monitor, data | {"tags": "a"}, DocumentErrors()) == SHOP
 
 
 def test_all_errors_are_reported_with_keys_and_units() -> None:
     faults = DocumentErrors()
     read(Monitor, {"name": "shop", "interval": "5ms", "revision": 1, "ports": [0], "login": {}}, faults)
-    assert {
+    assert {fault.path: fault.message for fault in faults} == {
         ("interval",): "must be at least 100ms",
         ("revision",): "is not a key here",
         ("ports",): "cannot have the port 0",
         ("login", "user"): "is required",
-    } == {fault.path: fault.message for fault in faults}
+    }
 
 
 @pytest.mark.parametrize(
@@ -69,20 +69,20 @@ def test_stored_objects_are_decoded_and_then_checked(monitor: Monitor, problem: 
 def test_keys_are_secret_unless_they_are_public() -> None:
     shown = fields.hide_secrets(Monitor, fields.to_data(SHOP) | {"unknown": "hunter2"})
     login = {"user": "ann", "password": HIDDEN}
-    assert {"name": "shop", "interval": "90s", "ports": [HIDDEN], "tags": ["a"], "login": login} == shown
+    assert shown == {"name": "shop", "interval": "90s", "ports": [HIDDEN], "tags": ["a"], "login": login}
 
 
 def test_options_and_form_read_what_people_type() -> None:
     interval, ports, tags = fields.options(Monitor)
-    assert ("--interval", "TIME", "Time between probes") == (interval.flag, interval.metavar, interval.help)
-    assert ("5s", [80, 443]) == (interval.read_typed("5"), ports.read_typed("80, 443"))
-    assert {"Other": [interval, tags], "Network": [ports]} == fields.form_fields(Monitor)
+    assert (interval.flag, interval.metavar, interval.help) == ("--interval", "TIME", "Time between probes")
+    assert (interval.read_typed("5"), ports.read_typed("80, 443")) == ("5s", [80, 443])
+    assert fields.form_fields(Monitor) == {"Other": [interval, tags], "Network": [ports]}
 
 
 def test_schema_and_reference_describe_the_written_form() -> None:
     schemas = fields.json_schemas(Monitor)
-    assert {"Monitor", "Login"} == set(schemas)
-    assert "string" == schemas["Monitor"]["properties"]["interval"]["type"]
+    assert set(schemas) == {"Monitor", "Login"}
+    assert schemas["Monitor"]["properties"]["interval"]["type"] == "string"
     assert '| `interval` | text | `"2s"` | time between `probes` |' in fields.reference(Monitor)
 
 
@@ -92,4 +92,4 @@ def test_a_reference_to_a_file_keeps_its_text() -> None:
 
     certificate = read(Certificate, {"file": "tls/a.pem"}, DocumentErrors())
     assert Certificate(Path("tls/a.pem")) == certificate
-    assert {"file": "tls/a.pem"} == fields.to_data(certificate)
+    assert fields.to_data(certificate) == {"file": "tls/a.pem"}

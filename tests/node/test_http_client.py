@@ -50,7 +50,7 @@ def serving(
 def test_deadline_ends_a_dripping_response(start: bytes) -> None:
     with serving(start, b"x") as (url, _), pytest.raises(HttpError) as caught:
         fetch("GET", url, Limits(deadline_s=0.3, body_bytes=1_000_000))
-    assert "timeout" == caught.value.kind
+    assert caught.value.kind == "timeout"
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_status_only_needs_no_end_of_the_body(status: int, content: bytes) -> No
 def test_header_is_not_parsed_as_mail(content_type: bytes) -> None:
     with serving(OK + b"Content-Length: 2\r\nContent-Type: " + content_type + b"\r\n\r\nok") as (url, _):
         response = fetch("GET", url, LIMITS)
-    assert b"ok" == response.content
+    assert response.content == b"ok"
     assert response.headers["Content-Type"].strip().startswith("x-")
 
 
@@ -102,27 +102,27 @@ def test_header_is_not_parsed_as_mail(content_type: bytes) -> None:
 def test_bad_header_is_blamed_on_the_response(head: bytes) -> None:
     with serving(head + b"Content-Length: 2\r\n\r\nok") as (url, _), pytest.raises(HttpError) as caught:
         fetch("GET", url, LIMITS)
-    assert "not-http" == caught.value.kind
+    assert caught.value.kind == "not-http"
 
 
 def test_chunk_sizes_do_not_count_as_header() -> None:
     chunks = (b"1;" + b"e" * 1000 + b"\r\nx\r\n") * 100 + b"0\r\n\r\n"
     with serving(OK + b"Transfer-Encoding: chunked\r\n\r\n" + chunks) as (url, _):
-        assert b"x" * 100 == fetch("GET", url, LIMITS).content
+        assert fetch("GET", url, LIMITS).content == b"x" * 100
 
 
 def test_redirects_and_proxies_are_not_used(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
     monkeypatch.setenv("no_proxy", "")
     with serving(b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n") as (url, ports):
-        assert 302 == fetch("GET", url, LIMITS).status_code
-    assert 1 == len(ports)
+        assert fetch("GET", url, LIMITS).status_code == 302
+    assert len(ports) == 1
 
 
 def test_connection_is_closed_while_the_response_is_kept() -> None:
     with serving(OK + b"Content-Length: 2\r\n\r\nok") as (url, _):  # its end waits for the connection to close
         response = fetch("GET", url, LIMITS)
-    assert b"ok" == response.content
+    assert response.content == b"ok"
 
 
 def test_pool_reuses_its_connection() -> None:
@@ -130,7 +130,7 @@ def test_pool_reuses_its_connection() -> None:
         serving(OK + b"Content-Length: 2\r\n\r\nok") as (url, ports),
         contextlib.closing(ConnectionPool()) as pool,
     ):
-        assert [b"ok", b"ok"] == [fetch("GET", url, LIMITS, pool=pool).content for _ in range(2)]
+        assert [fetch("GET", url, LIMITS, pool=pool).content for _ in range(2)] == [b"ok", b"ok"]
     assert ports[0] == ports[1]
 
 

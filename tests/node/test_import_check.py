@@ -15,7 +15,7 @@ ROOT = Path(__file__).parent.parent.parent
 
 def test_ours_are_ours() -> None:
     """Here nobody stands in the way."""
-    assert "" == foreign_package()
+    assert foreign_package() == ""
 
 
 @pytest.mark.parametrize("command", ["dev", "run"])
@@ -35,7 +35,7 @@ def test_a_foreign_package_is_refused(command: str, tmp_path: Path) -> None:
         cwd=tmp_path,
         timeout=60,
     )
-    assert 3 == done.returncode, done.stderr
+    assert done.returncode == 3, done.stderr
     assert f"{foreign} hides a package of quorumdns" in done.stderr
     assert "imported" not in done.stdout
 
@@ -49,6 +49,6 @@ def test_a_package_installed_over_ours_is_refused(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(sys, "path", [str(tmp_path)])
     for package in ("node", "raft"):
         monkeypatch.delitem(sys.modules, package, raising=False)
-    assert "" == foreign_package()
+    assert foreign_package() == ""
     (tmp_path / "raft" / "__init__.py").write_text("")
     assert str(tmp_path / "raft") == foreign_package()

@@ -65,24 +65,24 @@ def test_repeats_are_summed() -> None:
     """Five lines that say the same within a minute, then how many more; other texts are other lines."""
     clock = Clock()
     repeats = RepeatLimit(clock)
-    assert (5, 5, 20) == (
+    assert (
         written(repeats, 20, target="a"),
         written(repeats, 5, target="b"),
         written(repeats, 20, "info", target="a"),
-    )
-    assert [] == list(repeats.omitted())
+    ) == (5, 5, 20)
+    assert list(repeats.omitted()) == []
     clock.now_s += 61
-    assert 0 == written(repeats, 3, target="a")
-    assert [("push.failed target=a", 18)] == list(repeats.omitted())
-    assert [] == list(repeats.omitted())
-    assert 5 == written(repeats, 20, target="a")
+    assert written(repeats, 3, target="a") == 0
+    assert list(repeats.omitted()) == [("push.failed target=a", 18)]
+    assert list(repeats.omitted()) == []
+    assert written(repeats, 20, target="a") == 5
 
 
 def test_one_event_cannot_flood_with_ever_other_texts() -> None:
     """Two hundred lines a minute, whatever they say; what is remembered is bounded."""
     clock = Clock()
     repeats = RepeatLimit(clock)
-    assert 200 == sum(written(repeats, 1, detail=str(number)) for number in range(3_000))
+    assert sum(written(repeats, 1, detail=str(number)) for number in range(3_000)) == 200
     assert len(repeats._windows) <= 1_000
     clock.now_s += 61
     assert ("push.failed", 2_800) in list(repeats.omitted())
@@ -107,7 +107,7 @@ def test_lines_left_out_are_told_of() -> None:
         patch.setattr("node.util.logs._REPORT_INTERVAL_S", 0.01)
         asyncio.run(main())
     (line,) = logs
-    assert ("log.repeated", "push.failed target=a", 4) == (line["event"], line["of"], line["count"])
+    assert (line["event"], line["of"], line["count"]) == ("log.repeated", "push.failed target=a", 4)
 
 
 @pytest.mark.parametrize(
@@ -219,14 +219,14 @@ except LookupError:
     assert failed["CODE_LINE"].isdigit()
     assert crashed["MESSAGE"].startswith("[main] request.failed")
     assert crashed["MESSAGE"].endswith("LookupError: no such row")
-    assert "3" == crashed["PRIORITY"]
+    assert crashed["PRIORITY"] == "3"
 
 
 def test_a_journal_that_is_gone_leaves_standard_error() -> None:
     """The line is not lost, and the node goes on; JOURNAL_STREAM of another stream is not ours."""
     assert any("[main] a.shown target=t" in line for line in said("journal"))
     (line,) = said("auto", JOURNAL_STREAM="1:2")
-    assert "a.shown" == json.loads(line)["event"]
+    assert json.loads(line)["event"] == "a.shown"
 
 
 _GO_ON = """
@@ -249,7 +249,7 @@ def test_log_file_on_a_full_disk_does_not_fail_the_caller() -> None:
             text=True,
             check=False,
         )
-    assert "went on\n" == done.stdout
+    assert done.stdout == "went on\n"
 
 
 _FLOOD = """
@@ -301,7 +301,7 @@ def test_process_goes_on_and_ends_while_nothing_reads_its_log(tmp_path: Path, lo
         process = flood(stderr.fileno(), log_format, tmp_path / "socket")
         dropped, problem = process.communicate(timeout=60)[0].split()
         assert os.get_blocking(stderr.fileno())
-    assert (0, "log_blocked") == (process.returncode, problem)
+    assert (process.returncode, problem) == (0, "log_blocked")
     assert int(dropped) > 100
 
 
@@ -314,7 +314,7 @@ def test_log_that_is_read_again_says_what_it_dropped() -> None:
     assert [int(dropped)] == [line["lines_since_start"] for line in lines if line["event"] == "log.dropped"][
         -1:
     ]
-    assert "a.last" == lines[-1]["event"]
+    assert lines[-1]["event"] == "a.last"
 
 
 def test_closed_pipe_stays_a_problem() -> None:
@@ -323,4 +323,4 @@ def test_closed_pipe_stays_a_problem() -> None:
     process = flood(stderr)
     os.close(stderr)
     output, _ = process.communicate("\n\n\n", timeout=60)
-    assert (0, 4) == (process.returncode, output.count("log_blocked"))
+    assert (process.returncode, output.count("log_blocked")) == (0, 4)

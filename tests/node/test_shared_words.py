@@ -16,8 +16,8 @@ def test_all_bits_of_one_word_are_stored() -> None:
     words = memoryview(bytearray(32)).cast("Q")
     ordered = OrderedWords(words[1:])
     ordered.store(1, 2**64 - 2)
-    assert [0, 0, 2**64 - 2, 0] == words.tolist()
-    assert 2**64 - 2 == ordered.load(1)
+    assert words.tolist() == [0, 0, 2**64 - 2, 0]
+    assert ordered.load(1) == 2**64 - 2
 
 
 def test_other_memory_is_never_touched() -> None:

@@ -78,7 +78,7 @@ def test_old_format_is_read_as_by_the_old_version(fields: dict[str, Any]) -> Non
     data = msgspec.msgpack.encode([{"spec": {"type": "check", "port": 1} | fields}])
     if isinstance(expected := outcome(lambda: msgspec.msgpack.decode(data, type=list[Row[OldCheck]])), list):
         assert isinstance(decode_in_format(data, list[Row[Check]], 1)[0].spec, Check)
-    assert expected == outcome(lambda: decode_in_format(data, list[Row[Check]], 1))
+    assert outcome(lambda: decode_in_format(data, list[Row[Check]], 1)) == expected
 
 
 def outcome(decode: Any) -> Any:

@@ -34,10 +34,10 @@ def test_calls_that_hang_are_limited_for_each_subject() -> None:
                 await asyncio.wait_for(run_in_own_thread("disk", release.wait, discarded.append), 0.01)
         with pytest.raises(TimeoutError, match="still hang"):
             await run_in_own_thread("disk", int)
-        assert 0 == await run_in_own_thread("other disk", int)
+        assert await run_in_own_thread("other disk", int) == 0
         release.set()
         await asyncio.to_thread(wait_until, lambda: len(discarded) == ABANDONED_MAX, "the calls end")
-        assert 0 == await run_in_own_thread("disk", int)
+        assert await run_in_own_thread("disk", int) == 0
 
     asyncio.run(main())
 
@@ -58,8 +58,8 @@ async def main():
 asyncio.run(main())
 """
     assert (
-        b"free\n"
-        == subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, timeout=60).stdout
+        subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, timeout=60).stdout
+        == b"free\n"
     )
 
 
@@ -98,7 +98,7 @@ def test_no_request_after_a_lookup_that_outlasts_the_deadline(monkeypatch: pytes
         with pytest.raises(HttpError, match="timed out"):
             fetch("POST", f"http://127.0.0.1:{server.getsockname()[1]}/", Limits(0.2, 100, 5, 5), body=b"down")
         with server.accept()[0] as connection:
-            assert b"" == connection.recv(100)
+            assert connection.recv(100) == b""
 
 
 def test_checks_keep_their_credentials_while_the_file_hangs() -> None:
@@ -115,8 +115,8 @@ def test_checks_keep_their_credentials_while_the_file_hangs() -> None:
         for clock[0] in (0.0, REREAD_S, 2 * REREAD_S):
             await store.refresh("shop")
             assert (
-                "Bearer 0"
-                == store.find(Check("http", 80, credentials="shop"), from_text("a.test")).authorization
+                store.find(Check("http", 80, credentials="shop"), from_text("a.test")).authorization
+                == "Bearer 0"
             )
 
     asyncio.run(main())

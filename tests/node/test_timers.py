@@ -18,6 +18,6 @@ def test_tasks_share_a_timer_that_outlasts_a_cancelled_one() -> None:
         await asyncio.sleep(0)
         cancelled.cancel()
         await asyncio.gather(*others)
-        assert (1, 0.2) == (loop.call_at.call_count, round(loop.time() - started_s, 3))
+        assert (loop.call_at.call_count, round(loop.time() - started_s, 3)) == (1, 0.2)
 
     run_virtually(main)

@@ -32,8 +32,8 @@ def _machine(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_dev_mode_leaves_it_out() -> None:
     """An address that nobody configured is left out, and the log says so."""
     plan = dev_settings(DevSettings(None, dns_port=9000))
-    assert ("127.0.0.1:9000",) == plan.config.node.dns
-    assert ["this machine has no ::1: DNS is answered on 127.0.0.1 only"] == list(plan.config.notes)
+    assert plan.config.node.dns == ("127.0.0.1:9000",)
+    assert list(plan.config.notes) == ["this machine has no ::1: DNS is answered on 127.0.0.1 only"]
 
 
 def test_the_wildcard_address_is_no_problem() -> None:
@@ -49,7 +49,7 @@ def test_the_wildcard_address_is_no_problem() -> None:
             await check.close()
             await server.stop()
 
-    assert () == asyncio.run(silent())
+    assert asyncio.run(silent()) == ()
 
 
 def test_a_configured_address_is_reported() -> None:
@@ -65,4 +65,4 @@ def test_a_configured_address_is_reported() -> None:
             await check.close()
             await server.stop()
 
-    assert ((), ("[::1]:9000",)) == asyncio.run(silent_and_unassigned())
+    assert asyncio.run(silent_and_unassigned()) == ((), ("[::1]:9000",))

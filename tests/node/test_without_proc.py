@@ -31,7 +31,7 @@ def _nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_no_answerers_that_could_not_be_told_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without start times of processes there are none beside the node: it answers by itself."""
-    assert "" == process.start_ticks(os.getpid())
+    assert process.start_ticks(os.getpid()) == ""
     assert not udp_workers.is_supported()
     monkeypatch.undo()
     assert sys.platform != "linux" or process.start_ticks(os.getpid())
@@ -74,4 +74,4 @@ def test_a_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         wait_until(lambda: ask("127.0.0.1", node.port, "ns1.example.org") == {"192.0.2.53"}, "it answers")
         assert node.process is not None
         seen = Path(f"/proc/{node.process.pid}/root/proc")
-        assert [] == list(seen.iterdir())
+        assert list(seen.iterdir()) == []

@@ -29,7 +29,7 @@ def leave_data_only_on_ns3(cluster: ThreeNodes, folder: Path) -> None:
     cluster.start("ns1", "ns2")
     for node in cluster.nodes.values():
         wait_until(lambda n=node: n.status().survey.empty_voters == ("ns1", "ns2"), "it sees the loss")
-        assert ("ns3",) == node.status().survey.holders
+        assert node.status().survey.holders == ("ns3",)
 
 
 def test_repeated_request_creates_one_cluster(cluster: ThreeNodes) -> None:

@@ -53,8 +53,8 @@ def test_failing_callback_is_logged() -> None:
         pending.add_done_callback(lambda done: results.append(done.result()))
         pending.set_result(LATE)
         pending.add_done_callback(lambda _: 1 / 0)
-    assert [LATE] == results
-    assert ["outcome.callback_failed"] * 2 == [line["event"] for line in lines]
+    assert results == [LATE]
+    assert [line["event"] for line in lines] == ["outcome.callback_failed"] * 2
 
 
 def test_result_from_another_thread() -> None:
@@ -62,7 +62,7 @@ def test_result_from_another_thread() -> None:
     with pytest.raises(TimeoutError):
         pending.result(0)
     threading.Timer(0.01, pending.set_result, [LATE]).start()
-    assert LATE == pending.result(10)
+    assert pending.result(10) == LATE
 
 
 def test_callback_added_during_set_result_is_called_once() -> None:
@@ -78,7 +78,7 @@ def test_callback_added_during_set_result_is_called_once() -> None:
     pending._callbacks = Interrupted()
     pending.add_done_callback(calls.append)
     settling.join()
-    assert [pending] == calls
+    assert calls == [pending]
 
 
 def test_deadlines_in_any_order(time: VirtualTime) -> None:
@@ -87,8 +87,8 @@ def test_deadlines_in_any_order(time: VirtualTime) -> None:
         deadlines.add(pending, timeout_s, LATE, STOPPED)
     for now_s, expected in ((0.9, []), (1.0, [1]), (1.9, [1]), (2.0, [1, 2, 3]), (3.5, [0, 1, 2, 3])):
         time.turn(now_s)
-        assert expected == [number for number, pending in enumerate(waiting) if pending.done()]
-    assert {LATE} == {pending.result() for pending in waiting}
+        assert [number for number, pending in enumerate(waiting) if pending.done()] == expected
+    assert {pending.result() for pending in waiting} == {LATE}
 
 
 def test_deadline_does_not_replace_a_result(time: VirtualTime) -> None:
@@ -131,7 +131,7 @@ def test_number_of_requests_is_limited() -> None:
     assert limit.enter(second, 0) is None
     refused = limit.enter(third, 0)
     assert isinstance(refused, NotCommitted)
-    assert "busy" == refused.reason
+    assert refused.reason == "busy"
     first.set_result(Committed(1, None))
     assert limit.enter(third, 0) is None
 
@@ -163,7 +163,7 @@ def test_proposals_are_refused_while_apply_blocks() -> None:
         count = PROPOSED_BYTES_MAX // len(command)
         futures += [replica.propose(command, 20) for _ in range(count + 3)]
         refused = [each.result(0) for each in futures if each.done()]
-        assert 4 == len(refused)
+        assert len(refused) == 4
         assert all(isinstance(each, NotCommitted) and each.reason == "busy" for each in refused)
         resume.set()
         taken = [each.result(20) for each in futures if each.result(20) not in refused]

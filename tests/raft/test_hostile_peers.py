@@ -44,7 +44,7 @@ def assert_leader_survives(folder: Path, messages: list[Message]) -> None:
         replica.read_index().result(60)  # follows on the same connection
         assert cluster.core("n1").fault is None
         assert isinstance(cluster.propose("n1", "after"), Committed)
-        assert {} == cluster.exit_codes
+        assert cluster.exit_codes == {}
     finally:
         for name in list(cluster.nodes):
             cluster.stop(name)
@@ -144,9 +144,9 @@ def test_only_votes_of_voters_for_this_term_count(clock: Clock) -> None:
         core.election.start()
     core.on_message(Node("guest"), {"type": "response_vote", "term": 2})
     harness.receive("n2", type="response_vote", term=1)
-    assert CANDIDATE == core.engine.role
+    assert core.engine.role == CANDIDATE
     harness.receive("n2", type="response_vote", term=2)
-    assert LEADER == core.engine.role
+    assert core.engine.role == LEADER
 
 
 def test_voter_of_an_earlier_election_counts_again(clock: Clock) -> None:
@@ -156,7 +156,7 @@ def test_voter_of_an_earlier_election_counts_again(clock: Clock) -> None:
     harness.core.election.start()
     for name in ("n2", "n3"):
         harness.receive(name, type="response_vote", term=2)
-    assert LEADER == harness.core.engine.role
+    assert harness.core.engine.role == LEADER
 
 
 def test_only_the_leader_can_force_an_election(clock: Clock) -> None:
@@ -164,9 +164,9 @@ def test_only_the_leader_can_force_an_election(clock: Clock) -> None:
     harness.append("n2", 2, (1, 0))
     harness.receive("n3", type="timeout_now", term=2)
     harness.receive("n2", type="timeout_now", term=1)
-    assert 2 == harness.core.engine.term
+    assert harness.core.engine.term == 2
     harness.receive("n2", type="timeout_now", term=2)
-    assert 3 == harness.core.engine.term
+    assert harness.core.engine.term == 3
 
 
 def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
@@ -174,7 +174,7 @@ def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
     harness.win_election()
     sender, engine = harness.core.sender, harness.core.engine
     harness.acknowledge("n2", engine.last_index + 1, round=sender.round + 100)
-    assert 0 == engine.match_index[harness.peers["n2"]]
+    assert engine.match_index[harness.peers["n2"]] == 0
     number = sender.request_round()
     harness.tick()
     assert not sender.is_round_acknowledged(number)

@@ -47,7 +47,7 @@ def test_single_node_commits() -> None:
     with running_node(single_node_settings(), machine) as node:
         outcome = node.propose(b"x").result(60)
         assert isinstance(outcome, Committed)
-        assert 1 == outcome.result
+        assert outcome.result == 1
         assert isinstance(node.read_index().result(60), Committed)
         assert node.status().ready
     assert isinstance(node.propose(b"y").result(60), NotCommitted)
@@ -91,7 +91,7 @@ def test_followers_sync_while_the_leader_syncs(cluster: ThreeNodes, monkeypatch:
 
     monkeypatch.setattr(raft.storage.disk._RealFile, "fdatasync", watched)
     assert isinstance(cluster.propose(leader, "x"), Committed)
-    assert [True] == waited
+    assert waited == [True]
 
 
 def test_concurrent_proposals_have_one_order(cluster: ThreeNodes) -> None:
@@ -135,7 +135,7 @@ def test_read_index_waits_until_a_follower_has_applied(cluster: ThreeNodes) -> N
         read = cluster.nodes[reader].read_index(60)
         assert isinstance(cluster.nodes[reader].read_index(0.3).result(60), NotCommitted)
     assert isinstance(read.result(60), Committed)
-    assert [b"x"] == cluster.state_machines[reader].commands
+    assert cluster.state_machines[reader].commands == [b"x"]
 
 
 def test_cluster_accepts_writes_after_the_leader_stops(cluster: ThreeNodes) -> None:
@@ -187,7 +187,7 @@ def test_proposal_without_quorum_is_not_committed(cluster: ThreeNodes) -> None:
     wait_until(lambda: cluster.nodes[survivor].status().role != "leader", "steps down")
     second = cluster.propose(survivor, "refused", 3.0)
     assert isinstance(second, NotCommitted)
-    assert "no-leader" == second.reason
+    assert second.reason == "no-leader"
     read = cluster.nodes[survivor].read_index(2.0).result(60)
     assert isinstance(read, NotCommitted)
 
@@ -306,9 +306,9 @@ def test_proposal_above_the_size_limit_is_refused() -> None:
     with running_node(replace(single_node_settings(), proposal_bytes_max=10), machine) as node:
         outcome = node.propose(b"x" * 11).result(60)
         assert isinstance(outcome, NotCommitted)
-        assert "too-large" == outcome.reason
+        assert outcome.reason == "too-large"
         assert isinstance(node.propose(b"x" * 10).result(60), Committed)
-    assert [b"x" * 10] == machine.commands
+    assert machine.commands == [b"x" * 10]
 
 
 def test_cluster_of_several_nodes_needs_a_data_directory() -> None:
@@ -383,7 +383,7 @@ def test_disk_error_in_the_last_sync_does_not_turn_a_stop_into_a_failure(tmp_pat
     node.start()
     with patch.object(WalJournal, "close", fail_to_close), capture_logs() as lines:
         node.stop(60)
-    assert [] == exit_codes
+    assert exit_codes == []
     assert "disk.failed" in [line["event"] for line in lines]
 
 
@@ -395,7 +395,7 @@ def test_node_ends_if_tls_lacks_memory(tmp_path: Path, method: str) -> None:
             for name in ("n1", "n2"):
                 cluster.start(name, "n1", "n2")
             wait_until(lambda: cluster.exit_codes, "a node ends")
-        assert {EXIT_TRY_AGAIN} == set(cluster.exit_codes.values())
+        assert set(cluster.exit_codes.values()) == {EXIT_TRY_AGAIN}
     finally:
         for node in cluster.nodes.values():
             node.stop()

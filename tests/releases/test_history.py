@@ -21,4 +21,4 @@ def test_missing_release_is_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_workflow_fetches_the_history() -> None:
     steps = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["test"]["steps"]
     (checkout,) = (step for step in steps if step.get("uses", "").startswith("actions/checkout@"))
-    assert 0 == checkout["with"]["fetch-depth"]
+    assert checkout["with"]["fetch-depth"] == 0

@@ -26,7 +26,7 @@ def _library(tmp_path: Path) -> Path:
 
 def test_build_without_warnings(library: Path, capfd: pytest.CaptureFixture[str]) -> None:
     assert build(library, ("-D_FORTIFY_SOURCE=3", "-Wconversion", "-Wshadow", "-Werror"))
-    assert ("", "") == capfd.readouterr()
+    assert capfd.readouterr() == ("", "")
     before = library.stat().st_mtime_ns
     assert build(library, only_if_changed=True)
     assert before == library.stat().st_mtime_ns
@@ -43,7 +43,7 @@ def test_failing_compiler_is_ignored(library: Path, broken: str, monkeypatch: py
 def test_missing_compiler_is_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(build_native, "compiler", list)
     assert not build(tmp_path / "libnative.so")
-    assert [] == list(tmp_path.iterdir())
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_random_packets_with_sanitizers(library: Path) -> None:
@@ -57,7 +57,7 @@ def test_random_packets_with_sanitizers(library: Path) -> None:
         text=True,
         env=os.environ,
     )
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "4000 packets" in done.stdout
     assert "0 broken" in done.stdout
 

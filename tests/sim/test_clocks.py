@@ -62,7 +62,8 @@ def test_two_voters_that_disagree_keep_the_last_agreed_time() -> None:
         )
         jump(cluster, leader, 3 * HOUR_S)
         for name in (leader, follower):
-            assert (False, True) == (clock_of(cluster, name).is_agreed, clock_of(cluster, name).is_disputed)
+            assert clock_of(cluster, name).is_agreed is False
+            assert clock_of(cluster, name).is_disputed is True
         cluster.write(leader)
         jump(cluster, leader, 0)
         assert clock_of(cluster, leader).is_agreed
@@ -129,4 +130,4 @@ def test_time_from_refused_nodes(readings_s: dict[str, int], latest_s: int) -> N
                 clocks.on_handshake(name, int(1000 * (true_s + offset_s)))
             assert pytest.approx(latest_s, abs=1) == clocks.compare().latest_ms() / 1000 - true_s
         cluster.run_until(cluster.now_s + UNCONNECTED_S + NOTICED_S)
-        assert {"n1"} == set(clock_of(cluster, "n1").offsets_s)
+        assert set(clock_of(cluster, "n1").offsets_s) == {"n1"}

@@ -34,7 +34,7 @@ def wait_until_equal(cluster: FaultFreeCluster) -> None:
     cluster.wait(
         lambda: all(cluster.driver(name).status.applied_index >= acknowledged for name in cluster.names)
     )
-    assert {None} == {cluster.driver(name).status.halt for name in cluster.names}
+    assert {cluster.driver(name).status.halt for name in cluster.names} == {None}
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -78,7 +78,7 @@ def test_timeouts_are_short_again_after_an_idle_disk_has_become_fast() -> None:
         cluster.run_until(cluster.now_s + 20.0)
         for name in cluster.names:
             assert cluster.driver(name).status.election_timeout_s < ELECTION_TIMEOUT_S + 0.05
-            assert 0.0 == cluster.driver(name).status.sync_s
+            assert cluster.driver(name).status.sync_s == 0.0
 
 
 @pytest.mark.parametrize("fault", ["is_full", "is_broken", "is_read_only"])
@@ -95,8 +95,8 @@ def test_node_halts_while_its_disk_fails_and_then_catches_up(fault: str, is_lead
         assert "halted" in refused.detail
         leader = cluster.find_leader()
         cluster.write(leader, 60)
-        assert [name] == [peer.name for peer in cluster.driver(leader).status.peers if peer.halt is not None]
-        assert 2 == cluster.driver(leader).status.reached_voters
+        assert [peer.name for peer in cluster.driver(leader).status.peers if peer.halt is not None] == [name]
+        assert cluster.driver(leader).status.reached_voters == 2
         setattr(disk, fault, False)
         wait_until_equal(cluster)
         assert process is cluster.process(name)
@@ -174,10 +174,11 @@ def test_leader_that_cannot_commit_has_no_quorum_and_names_the_lost_entries() ->
         cluster.run_until(cluster.now_s + 5.0)
         driver = cluster.driver(leader)
         assert driver.status.has_quorum
-        assert {old: 60, down: 0} == {peer.name: peer.lost_entries for peer in driver.status.peers}
+        assert {peer.name: peer.lost_entries for peer in driver.status.peers} == {old: 60, down: 0}
         cluster.crash(down, power=True)
         cluster.wait(lambda: driver.status.stalled_s > 0)
-        assert ("leader", False) == (driver.status.role, driver.status.has_quorum)
+        assert driver.status.role == "leader"
+        assert driver.status.has_quorum is False
         transport.send = send  # type: ignore[method-assign]
         cluster.wait(lambda: driver.status.has_quorum, 10.0)
         cluster.write(leader)

@@ -118,7 +118,7 @@ def test_repair_keeps_a_state_whose_snapshot_is_deleted_meanwhile() -> None:
 
         compaction.prepare_received = delete_once  # type: ignore[method-assign]
         cluster.wait(lambda: not is_damaged(cluster, name), 120)
-        assert [("repair", True)] == [(reason, "snapshot" in files) for reason, files in disk.copies]
+        assert [(reason, "snapshot" in files) for reason, files in disk.copies] == [("repair", True)]
 
 
 def test_leader_gives_up_leadership_before_its_repair() -> None:
@@ -159,7 +159,7 @@ def test_nobody_repairs_without_a_majority() -> None:
         for name in cluster.names:
             assert Divergence(sides=(("n1",), ("n2",), ("n3",))) == cluster.driver(name).status.divergence
         values = [value_of(cluster.process(name).machine.state, "damage") for name in cluster.names]
-        assert ["one", "two", None] == values
+        assert values == ["one", "two", None]
 
 
 def test_wrong_leader_sends_no_snapshot_before_it_is_found_out() -> None:
@@ -174,7 +174,7 @@ def test_wrong_leader_sends_no_snapshot_before_it_is_found_out() -> None:
         cluster.start(lagging)
         cluster.run_until(cluster.now_s + 3 * INTERVAL_S)
         assert not is_damaged(cluster, lagging)
-        assert 2 == len(cluster.driver(right).status.divergence.sides)
+        assert len(cluster.driver(right).status.divergence.sides) == 2
         # The operator stops the wrong node until the lagging one has caught up.
         cluster.crash(leader, power=False)
         cluster.wait(lambda: all_agree(cluster), 2 * REPAIRED_S)
@@ -191,7 +191,7 @@ def test_permanent_fault_is_repaired_less_and_less_often() -> None:
             if not is_damaged(cluster, name):
                 damage(cluster, name)
             cluster.run_until(cluster.now_s + 1)
-        assert 3 == cluster.machines[name].restores
+        assert cluster.machines[name].restores == 3
         assert cluster.driver(name).status.is_diverged
         assert cluster.driver(name).status.repair.next_attempt_s > 400
 
@@ -254,7 +254,7 @@ def test_entry_that_fails_on_one_node_arrives_by_repair(monkeypatch: pytest.Monk
         fail_next_entry(cluster, monkeypatch, name)
         cluster.write(cluster.find_leader())
         cluster.wait(lambda: node.skipped is not None)
-        assert "1" == value_of(node.state, "k")
+        assert value_of(node.state, "k") == "1"
         cluster.wait(lambda: value_of(node.state, "k") == "2", REPAIRED_S)
         assert node.skipped is None
 
@@ -343,7 +343,7 @@ def test_change_of_the_program_starts_no_repair(programs: dict[str, str]) -> Non
         for name, program in programs.items():
             restart_as(cluster, name, program)
             cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
-        assert [False, True, True] == [is_damaged(cluster, name) for name in cluster.names]
+        assert [is_damaged(cluster, name) for name in cluster.names] == [False, True, True]
         assert cluster.driver("n1").status.repair.is_other_program
 
 
@@ -354,7 +354,7 @@ def test_operator_chooses_the_state_of_the_minority(monkeypatch: pytest.MonkeyPa
         for name in ("n2", "n3"):
             restart_as(cluster, name, "")
             cluster.run_until(cluster.now_s + REPAIRED_S)
-            assert ["repair"] == [reason for reason, _ in cluster.machines[name].disk.copies]
+            assert [reason for reason, _ in cluster.machines[name].disk.copies] == ["repair"]
         cluster.wait(lambda: all_agree(cluster), REPAIRED_S)
         assert not is_damaged(cluster, "n1")
 
@@ -382,7 +382,7 @@ def test_snapshot_that_is_written_again_names_no_wrong_program() -> None:
                 cluster.driver(name).compaction.write_snapshot_at_stop()
             restart_as(cluster, name, "")
         cluster.run_until(cluster.now_s + 2 * REPAIRED_S)
-        assert [False, True, True] == [is_damaged(cluster, name) for name in cluster.names]
+        assert [is_damaged(cluster, name) for name in cluster.names] == [False, True, True]
 
 
 def test_repairs_are_automatic_again_after_all_voters_agreed() -> None:
@@ -405,6 +405,6 @@ def test_snapshot_of_another_program_sets_the_state_aside() -> None:
         cluster.wait(lambda: cluster.driver(leader).core.engine.base_index > last_index)
         cluster.start("n1")
         cluster.wait(lambda: is_damaged(cluster, "n1"), REPAIRED_S)
-        assert ["other-version"] == [reason for reason, _ in cluster.machines["n1"].disk.copies]
+        assert [reason for reason, _ in cluster.machines["n1"].disk.copies] == ["other-version"]
         cluster.wait(lambda: cluster.driver("n1").status.files.set_aside_at_s is not None, 1.0)
         assert cluster.driver(leader).status.files.set_aside_at_s is None

@@ -75,7 +75,7 @@ def test_idle_node_writes_a_file_again_and_keeps_the_bad_one(what: str, path: Pa
             [] if what == "was deleted" else [(f"{path.name}-damaged", {path.name: disk.read(path, 0, 10**6)})]
         )
         cluster.wait(lambda: bool(reported(cluster, "n1")), READ_S_MIN + 10 if what == "was damaged" else 5)
-        assert ({path: what}, bad) == (reported(cluster, "n1"), disk.copies)
+        assert (reported(cluster, "n1"), disk.copies) == ({path: what}, bad)
         restart_all(cluster)
 
 
@@ -130,7 +130,7 @@ def test_sound_files_raise_no_alarm() -> None:
             cluster.run_until(cluster.now_s + READ_S_MIN)
         restart_all(cluster)
         cluster.run_until(cluster.now_s + READ_S_MIN + 5)
-        assert ((), []) == (cluster.driver("n1").status.files.damage, cluster.machines["n1"].disk.copies)
+        assert (cluster.driver("n1").status.files.damage, cluster.machines["n1"].disk.copies) == ((), [])
 
 
 def contents(disk: SimDisk) -> tuple[bytes, bytes]:
@@ -202,7 +202,7 @@ def test_rewritten_journal_that_loses_its_end_keeps_term_and_vote() -> None:
         cluster.machines["n1"].disk.cut_in_half(JOURNAL)
         cluster.start("n1")
         journal = cluster.driver("n1").core.engine.log
-        assert (term, "n1") == (journal.getCurrentTerm(), journal.getVotedForNodeId())
+        assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (term, "n1")
 
 
 @pytest.mark.parametrize("snapshot_entries", [20, 1000])
@@ -257,7 +257,7 @@ def test_no_node_starts_from_the_copy_that_it_left_under_a_mount_point() -> None
         header, _ = journal_records.decode_header(hidden.synced_bytes(JOURNAL))
         with pytest.raises(RaftError, match="Mount the former volume") as caught:
             WalJournal(JOURNAL, header.cluster, header.node, hidden)
-        assert EXIT_TRY_AGAIN == caught.value.exit_code
+        assert caught.value.exit_code == EXIT_TRY_AGAIN
         restart_all(cluster)
 
 
@@ -280,7 +280,7 @@ def test_node_without_data_leaves_the_data_that_appears_under_it(way: str) -> No
         cluster.wait(lambda: "restart the node" in halt_reason(cluster, "n1").lower())
         cluster.stop("n1")
         cluster.wait(lambda: machine.process is None)
-        assert (data, []) == (contents(machine.disk), machine.disk.copies)
+        assert (contents(machine.disk), machine.disk.copies) == (data, [])
         for name in cluster.names:
             cluster.start(name)
         cluster.wait(lambda: has_all(cluster, "n1"))
@@ -306,7 +306,7 @@ def test_node_without_data_leaves_a_journal_of_a_newer_format() -> None:
             newer = journal_records.encode_header(journal_records.Header("test", "n1", b"salt"))
         disk.put(JOURNAL, newer)
         cluster.wait(lambda: "Restart the node" in halt_reason(cluster, "n1"))
-        assert (newer, []) == (disk.synced_bytes(JOURNAL), disk.copies)
+        assert (disk.synced_bytes(JOURNAL), disk.copies) == (newer, [])
 
 
 def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:
@@ -314,7 +314,7 @@ def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:
         disk = cluster.machines["n1"].disk
         disk.put(SNAPSHOT, b"other")
         cluster.wait(lambda: SNAPSHOT in reported(cluster, "n1"))
-        assert [("snapshot-damaged", {"snapshot": b"other"})] == disk.copies
+        assert disk.copies == [("snapshot-damaged", {"snapshot": b"other"})]
         restart_all(cluster)
 
 
@@ -385,7 +385,7 @@ def test_snapshot_is_not_sent_again_while_the_follower_restores_it() -> None:
         cluster.process(away).loop._worker_delay_s = lambda: 5 * snapshot_sender.RESTORE_S
         cluster.wait(lambda: has_all(cluster, away), 30.0)
         offsets = [message["serialized"][0][1] for message in sent if message.get("serialized")]
-        assert 1 == offsets.count(0)
+        assert offsets.count(0) == 1
 
 
 def test_follower_that_gets_the_same_bytes_again_and_again_is_stuck() -> None:
@@ -399,7 +399,7 @@ def test_follower_that_gets_the_same_bytes_again_and_again_is_stuck() -> None:
 
         transport.send = lose_later_chunks  # type: ignore[method-assign]
         cluster.start(away)
-        assert STUCK_S * 0.9 < cluster.wait(lambda: cluster.driver(away).status.stuck_s > 0, 2 * STUCK_S)
-        assert 0 == cluster.driver(leader).status.stuck_s
+        assert cluster.wait(lambda: cluster.driver(away).status.stuck_s > 0, 2 * STUCK_S) > STUCK_S * 0.9
+        assert cluster.driver(leader).status.stuck_s == 0
         transport.send = send  # type: ignore[method-assign]
         cluster.wait(lambda: has_all(cluster, away) and not cluster.driver(away).status.stuck_s)

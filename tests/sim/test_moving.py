@@ -68,7 +68,7 @@ def test_node_added_again_starts_without_acknowledged_entries() -> None:
         cluster.wait(lambda: not driver.changes.is_pending)
         with cluster.in_turn(cluster.find_leader()):
             assert driver.changes.propose(MembershipChange("add", name, cluster.address(name))) is not None
-        assert 0 == core.engine.match_index[node]
+        assert core.engine.match_index[node] == 0
         assert node not in core.members.connected
 
 

@@ -23,5 +23,5 @@ def set_formats(folder: Path, **formats: int) -> None:
 def edit(path: Path, pattern: str, replacement: str) -> None:
     """Replace the only match of a regular expression."""
     text, count = re.subn(pattern, replacement, path.read_text(), flags=re.MULTILINE)
-    assert 1 == count, f"{path.name} has changed: adapt the pattern {pattern}"
+    assert count == 1, f"{path.name} has changed: adapt the pattern {pattern}"
     path.write_text(text)

@@ -103,9 +103,9 @@ def test_administrator_with_second_factor() -> None:
             alice.click("button", "Log in")
             alice.add_user()
             alice.add_token()
-            assert [] == alice.defects
+            assert alice.defects == []
 
     run_in_thread(cluster, work)
-    assert ("records:write zone=example.org",) == cluster.state.users["bob"].scopes
-    assert ("acme",) == cluster.state.tokens["certbot"].spec.scopes
-    assert [] == [error for error in errors if "status of 401" not in error]  # the log-in pages have it
+    assert cluster.state.users["bob"].scopes == ("records:write zone=example.org",)
+    assert cluster.state.tokens["certbot"].spec.scopes == ("acme",)
+    assert [error for error in errors if "status of 401" not in error] == []  # the log-in pages have it

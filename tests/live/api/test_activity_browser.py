@@ -35,13 +35,13 @@ def test_copied_values_form_the_ds_of_the_copied_key(cluster: FakeCluster) -> No
                     button.click()
                 copied[label] = page.evaluate("navigator.clipboard.readText()")
             page.set_viewport_size({"width": 390, "height": 800})
-            assert [] == page_defects(page)
+            assert page_defects(page) == []
 
     run_in_thread(cluster, work)
     key = dns.rdata.from_text("IN", "DNSKEY", copied.pop("DNSKEY"))
     ds = dns.rdata.from_text("IN", "DS", " ".join(copied.values()))
     assert dns.dnssec.make_ds("example.org.", key, "SHA256") == ds
-    assert [] == errors
+    assert errors == []
 
 
 def test_export_follows_the_filter_while_typing(cluster: FakeCluster) -> None:
@@ -52,7 +52,7 @@ def test_export_follows_the_filter_while_typing(cluster: FakeCluster) -> None:
             page.goto("/audit")
             page.get_by_label("User or token").fill("nobody")
             page.get_by_text("Nothing matches").wait_for()
-            assert "/audit/export?actor=nobody" == page.get_by_role("link", name="Export").get_attribute("href")
+            assert page.get_by_role("link", name="Export").get_attribute("href") == "/audit/export?actor=nobody"
 
     run_in_thread(cluster, work)
-    assert [] == errors
+    assert errors == []

@@ -68,7 +68,7 @@ def test_new_verdict_is_shown_without_a_reload(cluster: FakeCluster) -> None:
                 asyncio.run_coroutine_threadsafe(streaming(), loop).result(10)
                 loop.call_soon_threadsafe(lambda: cluster.vote("192.0.2.11", False, evidence="refused"))
                 page.get_by_text("192.0.2.11 is down.").wait_for()
-                assert 1 == page.evaluate("window.before")
+                assert page.evaluate("window.before") == 1
 
         async def streaming() -> None:
             app = server._app
@@ -77,7 +77,7 @@ def test_new_verdict_is_shown_without_a_reload(cluster: FakeCluster) -> None:
         await asyncio.to_thread(look)
 
     serve(cluster, work, limit_s=200)
-    assert [] == errors
+    assert errors == []
 
 
 def test_skip_link_search_key_and_theme(cluster: FakeCluster) -> None:
@@ -85,8 +85,8 @@ def test_skip_link_search_key_and_theme(cluster: FakeCluster) -> None:
         with page_of(server, []) as page:
             page.goto("/")
             page.keyboard.press("Tab")
-            assert "Skip to content" == page.evaluate("document.activeElement.textContent")
-            assert "none" != page.evaluate("getComputedStyle(document.activeElement).outlineStyle")
+            assert page.evaluate("document.activeElement.textContent") == "Skip to content"
+            assert page.evaluate("getComputedStyle(document.activeElement).outlineStyle") != "none"
             light = page.evaluate("getComputedStyle(document.body).backgroundColor")
             tab_to(page, page.get_by_role("button", name="Account"))
             page.keyboard.press("Enter")
@@ -129,7 +129,7 @@ def test_undo_takes_one_click(cluster: FakeCluster) -> None:
             assert "?" not in page.url
 
     run_in_thread(cluster, work)
-    assert [] == errors
+    assert errors == []
 
 
 def test_login_and_logout(cluster: FakeCluster) -> None:
@@ -211,7 +211,7 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
 
     run_in_thread(cluster, work)
     assert not found, "\n".join(found)
-    assert [] == errors
+    assert errors == []
     if not AXE.exists():
         pytest.skip("axe-core, which .ci/run installs, is missing: only the width was checked")
 
@@ -260,10 +260,11 @@ def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
         assert f"http://{second.addresses[0]}/?range=1h" == page.url
         offered = writing.locator("#connection")
         offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
-        assert ["ns2 ready", "ns3 no answer"] == [
-            " ".join(offer.split()) for offer in offered.locator("[data-other]").all_inner_texts()
+        assert [" ".join(offer.split()) for offer in offered.locator("[data-other]").all_inner_texts()] == [
+            "ns2 ready",
+            "ns3 no answer",
         ]
-        assert "half a wor" == writing.get_by_role("searchbox", name="Search", exact=True).input_value()
+        assert writing.get_by_role("searchbox", name="Search", exact=True).input_value() == "half a wor"
         offered.get_by_role("link", name="ns2").click()
         writing.get_by_text("Served by ns2").wait_for()
         assert f"http://{second.addresses[0]}{SERVICE}" == writing.url
@@ -292,7 +293,7 @@ def test_page_with_login_offers_other_nodes(cluster: FakeCluster) -> None:
         offered = page.locator("#connection")
         offered.get_by_text("ready", exact=True).wait_for(timeout=60_000)
         assert "log in there" in offered.inner_text()
-        assert f"http://{address}{SERVICE}" == page.url
+        assert page.url == f"http://{address}{SERVICE}"
         page.context.clear_cookies()  # those of 127.0.0.1 hold for all its ports, those of two hosts do not
         offered.get_by_role("link", name="ns2").click()
         log_in(page)

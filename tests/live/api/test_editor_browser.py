@@ -64,7 +64,7 @@ def in_large_zone(task: Callable[[User], None], has_mouse: bool) -> FakeCluster:
             task(user)
 
     run_in_thread(cluster, work)
-    assert [] == errors
+    assert errors == []
     return cluster
 
 
@@ -77,11 +77,11 @@ def test_add_an_mx_record(has_mouse: bool) -> None:
             user.page.keyboard.press("Tab")
         user.page.keyboard.press("Enter")
         user.page.get_by_text("Added the MX record for").wait_for()
-        assert (3, 0) == (user.clicks, user.page.evaluate("scrollY"))
+        assert (user.clicks, user.page.evaluate("scrollY")) == (3, 0)
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(ZONE, MX)
     assert rrset is not None
-    assert (3600, "20 mx2.example.net.") == (rrset.ttl, rdata_to_text(MX, rrset.rdatas[0]))
+    assert (rrset.ttl, rdata_to_text(MX, rrset.rdatas[0])) == (3600, "20 mx2.example.net.")
 
 
 def test_find_and_change_a_record(has_mouse: bool) -> None:
@@ -91,7 +91,7 @@ def test_find_and_change_a_record(has_mouse: bool) -> None:
         page.keyboard.type("mail")
         user.use("link", "Edit mail A 0.0.0.0")
         user.wait_for_focus("[name=ipv4]")
-        assert [] == page_defects(page)
+        assert page_defects(page) == []
         page.keyboard.press("Escape")
         user.wait_for_focus("a[aria-label^='Edit mail']")
         page.keyboard.press("Enter")
@@ -99,7 +99,7 @@ def test_find_and_change_a_record(has_mouse: bool) -> None:
         page.keyboard.press("Control+a")
         page.keyboard.type("192.0.2.26\n")
         page.get_by_text("Saved the A record for").wait_for()
-        assert (4, ["mail"]) == (user.clicks, page.get_by_role("rowheader").all_inner_texts())
+        assert (user.clicks, page.get_by_role("rowheader").all_inner_texts()) == (4, ["mail"])
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(MAIL, A)
     assert rrset is not None

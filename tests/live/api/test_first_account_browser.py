@@ -24,7 +24,7 @@ def test_secret_is_only_in_body_of_form() -> None:
             page.goto(f"/setup#{CODE}")
             assert CODE not in page.url
             for name in ("admin-token", "admin"):  # the first is taken, so the form comes back
-                assert [] == page_defects(page)
+                assert page_defects(page) == []
                 page.get_by_label("Username").fill(name)
                 page.get_by_label("Password", exact=True).fill("a long password")
                 page.get_by_label("Repeat the password").fill("a long password")
@@ -36,5 +36,6 @@ def test_secret_is_only_in_body_of_form() -> None:
     run_in_thread(
         cluster, work, file=FileSettings(tokens, setup_sha256=hashlib.sha256(CODE.encode()).hexdigest())
     )
-    assert ["admin"] == list(cluster.state.users)
-    assert (True, False) == (bool(sent), any(CODE in request for request in sent))
+    assert list(cluster.state.users) == ["admin"]
+    assert bool(sent)
+    assert not any(CODE in request for request in sent)

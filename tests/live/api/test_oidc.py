@@ -79,10 +79,10 @@ def test_log_in() -> None:
 
     try:
         assert provider.stdout is not None
-        assert b"ready\n" == provider.stdout.readline()
+        assert provider.stdout.readline() == b"ready\n"
         run_in_thread(cluster, log_in)
     finally:
         provider.kill()
         provider.wait()
-    assert ["alice"] == list(cluster.state.users)
-    assert "alice" == cluster.entries[-1].actor
+    assert list(cluster.state.users) == ["alice"]
+    assert cluster.entries[-1].actor == "alice"

@@ -52,7 +52,7 @@ def test_log_in_and_write_behind_nginx(tmp_path: Path) -> None:
             page.get_by_label("Password", exact=True).fill(PASSWORD)
             page.keyboard.press("Enter")
             page.get_by_role("link", name="Zones").first.wait_for()
-            assert f"https://localhost:{port}/new-zone" == page.url
+            assert page.url == f"https://localhost:{port}/new-zone"
             assert all(cookie["secure"] for cookie in page.context.cookies())
             page.goto(f"https://localhost:{port}/services/www.example.org/settings")
             page.get_by_role("button", name="Delete service").first.click()

@@ -63,12 +63,12 @@ def test_see_why_an_endpoint_is_down_and_drain_it(cluster: FakeCluster, device: 
             assert is_on_first_screen(page, page.get_by_role("cell", name="Down HTTP 503"))
             activate(page, drain, device)
             page.get_by_text(f"{FAILED} drained.").wait_for()
-            assert "drain" == dict(cluster.state.services[WWW].overrides)[FAILED].kind
+            assert dict(cluster.state.services[WWW].overrides)[FAILED].kind == "drain"
             activate(page, page.get_by_role("button", name="Undo"), device)
             drain.wait_for()
 
     run_in_thread(cluster, work)
-    assert ((), []) == (cluster.state.services[WWW].overrides, errors)
+    assert (cluster.state.services[WWW].overrides, errors) == ((), [])
 
 
 @pytest.mark.parametrize("device", ["mouse", "keyboard"])
@@ -91,11 +91,11 @@ def test_give_an_a_record_a_health_check(cluster: FakeCluster, device: str) -> N
             page.get_by_text("Health check added.").wait_for()
 
     run_in_thread(cluster, work)
-    assert (index + 1, ("192.0.2.7",), []) == (
+    assert (
         cluster.state.index,
         cluster.state.services[SHOP].published,
         errors,
-    )
+    ) == (index + 1, ("192.0.2.7",), [])
 
 
 def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeCluster) -> None:
@@ -107,14 +107,15 @@ def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeClu
             page.get_by_label("Name", exact=True).fill("shop.example.org")
             page.get_by_label("IP address or host name 1").fill("192.0.2.7")
             fields = [page.get_by_label(label, exact=True).first for label in ("Path", "Send", "Weight")]
-            assert [True, False, False] == [field.is_visible() for field in fields]
+            assert [field.is_visible() for field in fields] == [True, False, False]
             page.get_by_label("Check type").select_option("tcp")
             page.get_by_role("radio", name="Weighted").check()
-            assert [False, True, True] == [field.is_visible() for field in fields]
+            assert [field.is_visible() for field in fields] == [False, True, True]
             page.get_by_label("Port", exact=True).fill("25")
             page.get_by_role("button", name="Test now").click()
             page.get_by_role("cell", name="Failed connection refused").wait_for()
-            assert ([], False) == (page_defects(page), SHOP in cluster.state.services)
+            assert page_defects(page) == []
+            assert SHOP not in cluster.state.services
             page.get_by_label("Port", exact=True).press("Enter")
             page.get_by_text("Service created.").wait_for()
 
@@ -147,7 +148,7 @@ def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
     def work(server: ApiServer) -> None:
         with page_of(server, []) as page:
             page.goto(f"{SERVICE}/settings")
-            assert 7 == page.locator("form#settings :is(input, select):visible").count()
+            assert page.locator("form#settings :is(input, select):visible").count() == 7
             for path in ("settings", "endpoints/192.0.2.1"):
                 page.goto(f"{SERVICE}/{path}")
                 page.get_by_role("button", name="Save").last.click()
@@ -167,7 +168,7 @@ def test_drain_without_javascript(cluster: FakeCluster) -> None:
             page.get_by_text(f"{FAILED} drained.").wait_for()
 
     run_in_thread(cluster, work)
-    assert "CHG-78" == dict(cluster.state.services[WWW].overrides)[FAILED].reason
+    assert dict(cluster.state.services[WWW].overrides)[FAILED].reason == "CHG-78"
 
 
 def test_accessibility(cluster: FakeCluster) -> None:
@@ -181,9 +182,9 @@ def test_accessibility(cluster: FakeCluster) -> None:
                 SERVICE,
             ):
                 page.goto(path)
-                assert [] == page_defects(page), path
+                assert page_defects(page) == [], path
             page.get_by_role("button", name="Add endpoint").click()
-            assert [] == page_defects(page)
+            assert page_defects(page) == []
 
     run_in_thread(cluster, work)
 

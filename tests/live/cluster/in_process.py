@@ -96,8 +96,8 @@ class InProcessCluster:
         """Wait until all nodes have the same state; return it."""
         for node in self.nodes:
             assert isinstance(await node.cluster.read_index(DEADLINE_S), Committed)
-        await until(lambda: 1 == len({node.cluster.state.index for node in self.nodes}))
-        assert 1 == len({node.cluster.digest() for node in self.nodes})
+        await until(lambda: len({node.cluster.state.index for node in self.nodes}) == 1)
+        assert len({node.cluster.digest() for node in self.nodes}) == 1
         return self.nodes[0].cluster.state
 
 

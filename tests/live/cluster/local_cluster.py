@@ -108,7 +108,7 @@ class LocalCluster:
         """Stop a node with its UDP workers, which would outlive a killed one."""
         process = self._processes.pop(name)
         process.terminate()
-        assert 0 == process.wait(60)
+        assert process.wait(60) == 0
 
     def exit_code(self, name: str) -> int:
         return self._processes.pop(name).wait(60)
@@ -156,7 +156,7 @@ class LocalCluster:
             return (
                 parts == {name: row["member_role"] for name, row in rows.items()}
                 and all(row["state"] == "ready" for row in rows.values())
-                and 1 == len({row["state_digest"] for row in rows.values()})
+                and len({row["state_digest"] for row in rows.values()}) == 1
             )
 
         wait_until(is_so, f"{parts} as {by} sees it", every_s=0.1)

@@ -112,8 +112,8 @@ def test_certificate_is_issued_despite_a_killed_leader(tmp_path: Path) -> None:
                 "LEGO_CA_CERTIFICATES": str(tmp_path / "cert.pem"),
             }
             done = subprocess.run(words, env=environ, check=False, capture_output=True, text=True, timeout=150)
-        assert 0 == done.returncode, done.stderr[-3000:]
-        assert (0, {200}) == (proxy.leader, set(proxy.statuses))
+        assert done.returncode == 0, done.stderr[-3000:]
+        assert (proxy.leader, set(proxy.statuses)) == (0, {200})
         assert sorted(proxy.presented) == sorted(proxy.cleaned)
         assert (tmp_path / "lego" / "certificates" / "example.org.crt").exists()
         alive = [number for number in nodes.numbers if number != leader]

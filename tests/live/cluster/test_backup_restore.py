@@ -70,13 +70,13 @@ def _backup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, No
     old = Node(folder, "dev", ["dev", "--with-demo", "--api-port", str(api), "--dns-port", str(dns)], api, dns)
     try:
         old.wait_ready()
-        assert 0 == qdns(old, "zone", "create", "old.test", "--ns", "ns1.old.test").returncode
+        assert qdns(old, "zone", "create", "old.test", "--ns", "ns1.old.test").returncode == 0
         for (name, type_), text in RECORDS.items():
             done = qdns(old, "record", "set", name, type_, text)
-            assert 0 == done.returncode, done.stderr
+            assert done.returncode == 0, done.stderr
         path = folder / "dev.qdns"
         done = qdns(old, "backup", "create", str(path))
-        assert 0 == done.returncode, done.stderr
+        assert done.returncode == 0, done.stderr
         yield path, old
     finally:
         old.stop()
@@ -130,15 +130,16 @@ def test_restore_into_a_single_node(backup: tuple[Path, Node], tmp_path: Path) -
         (after,) = ask("127.0.0.1", node.dns, "old.test", "SOA") or ()
         assert int(before.split()[2]) + 65_536 <= int(after.split()[2])
         same = qdns(node, "backup", "diff", str(path))
-        assert (0, True) == (same.returncode, "no difference" in same.stdout), same.stdout + same.stderr
+        assert same.returncode == 0, same.stdout + same.stderr
+        assert "no difference" in same.stdout, same.stdout + same.stderr
 
-        assert 0 == qdns(node, "record", "set", "later.old.test", "A", "192.0.2.9").returncode
+        assert qdns(node, "record", "set", "later.old.test", "A", "192.0.2.9").returncode == 0
         other = qdns(node, "backup", "diff", str(path))
-        assert 12 == other.returncode
+        assert other.returncode == 12
         assert "- later.old.test. A  " in other.stdout
-        assert 0 == node.stop()
+        assert node.stop() == 0
         again = new.start("ns1", "restore", str(path))
-        assert 3 == again.wait()
+        assert again.wait() == 3
         assert "a backup can only be restored into an empty cluster" in again.log()
         again = new.start("ns1")
         again.wait_ready()
@@ -218,7 +219,8 @@ def test_restore_continues_after_the_leader_fails(tmp_path: Path) -> None:
         left = [new.nodes[name] for name in new.names if name != died]
         assert not any("restore.finished" in node.log() for node in left)
         refused = new.start(died)
-        assert (3, True) == (refused.wait(), "run `qdns restore FILE` again" in refused.log())
+        assert refused.wait() == 3
+        assert "run `qdns restore FILE` again" in refused.log()
         again = new.start(died, "restore", str(path))
         for node in (*left, again):
             wait_until(lambda n=node: "restore.finished" in n.log(), f"it is restored\n{node.log()}", 120)
@@ -240,18 +242,18 @@ def test_restore_into_a_seeded_cluster_is_refused(backup: tuple[Path, Node], tmp
         done = qdns(
             new.nodes["ns1"], "node", "bootstrap", "-c", str(tmp_path / "ns1.toml"), "--node", "ns1", "--yes"
         )
-        assert 0 == done.returncode, done.stderr
+        assert done.returncode == 0, done.stderr
         for name in ("ns1", "ns2"):
             new.nodes[name].wait_ready()
         wait_until(lambda: ask("127.0.0.1", new.nodes["ns1"].dns, "seed.test", "SOA"), "the seed is there")
         late = new.start("ns3", "restore", str(path))
-        assert 3 == late.wait()
+        assert late.wait() == 3
         assert "the cluster has already been seeded" in late.log()
         new.start("ns3").wait_ready()
         new.stop()
         for name in new.names:
             done = qdns(late, "node", "set-aside", "-c", str(tmp_path / f"{name}.toml"), "--node", name)
-            assert 0 == done.returncode, done.stderr
+            assert done.returncode == 0, done.stderr
         earlier = len(late.log())
         first = new.start("ns3", "restore", str(path))
         wait_until(lambda: "restore.waiting" in first.log()[earlier:], "it waits for the others")
@@ -271,7 +273,7 @@ def test_node_starts_without_an_interrupted_restore(backup: tuple[Path, Node], t
         node = new.start("ns1", "restore", str(path))
         wait_until(lambda: "restore.waiting" in node.log(), "it waits for the other node")
         node.stop()
-        assert 3 == new.start("ns1").wait()
+        assert new.start("ns1").wait() == 3
         mark = tmp_path / "data/ns1/restoring"
         assert f"delete the file {mark}" in node.log()
         mark.unlink()
@@ -291,7 +293,8 @@ def test_old_version_restores_its_backup_after_a_finished_upgrade(tmp_path: Path
 
     def run(*words: str, code: Path = ROOT, exit_code: int = 0) -> str:
         done = qdns(node, *words, code=code)
-        assert (exit_code, False) == (done.returncode, "Traceback" in done.stderr), done.stdout + done.stderr
+        assert done.returncode == exit_code, done.stdout + done.stderr
+        assert "Traceback" not in done.stderr, done.stdout + done.stderr
         return done.stdout + done.stderr
 
     try:
@@ -309,7 +312,7 @@ def test_old_version_restores_its_backup_after_a_finished_upgrade(tmp_path: Path
         )
         run("record", "set", "after.seed.test", "A", "192.0.2.2")
         node.stop()
-        assert 3 == cluster.start("ns1").wait()
+        assert cluster.start("ns1").wait() == 3
 
         run("node", "set-aside", *config)
         node = cluster.start("ns1", "restore", before)
@@ -339,7 +342,7 @@ def test_invalid_backup_is_refused_before_the_start(backup: tuple[Path, Node], t
         (["restore", str(tmp_path / "nothing")], "no such file"),
     ):
         node = new.start("ns1", *options)
-        assert 3 == node.wait()
+        assert node.wait() == 3
         assert expected in node.log()
         assert "Traceback" not in node.log()
     assert not (tmp_path / "data").exists()

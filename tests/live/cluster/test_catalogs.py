@@ -92,7 +92,7 @@ def test_secondaries_follow_the_catalog(nodes: Nodes) -> None:
         f"catalog set {CATALOG} --group example.*=own "
         + " ".join(f"--secondary {each}" for each in ADDRESSES.values()),
     )
-    assert ["REFUSED"] * 2 == [rcode(name) for name in (CATALOG, f"version.{CATALOG}")]
+    assert [rcode(name) for name in (CATALOG, f"version.{CATALOG}")] == ["REFUSED"] * 2
     servers = [CatalogSecondary(nodes, *each) for each in ADDRESSES.items()]
     following = servers if nsd_has_catalogs() else servers[:-1]
     with running(servers):
@@ -106,7 +106,7 @@ def test_secondaries_follow_the_catalog(nodes: Nodes) -> None:
         wait_for_zone(nodes, following, "shop.example")
         servers[0].stop()
         rows = json.loads(qdns(nodes, "zone secondaries -o json", code=10))
-        assert ["unreachable", "current", "current", "current"] == [row["state"] for row in rows]
+        assert [row["state"] for row in rows] == ["unreachable", "current", "current", "current"]
 
 
 def records_at(address: str, zone: str) -> set[str]:
@@ -117,7 +117,7 @@ def records_at(address: str, zone: str) -> set[str]:
 def update(primary: Daemon, name: str, *record: str) -> None:
     change = dns.update.UpdateMessage(primary.zone, keyring=KEY)
     change.replace(name, 60, *record)
-    assert dns.rcode.NOERROR == dns.query.tcp(change, primary.address, 10).rcode()
+    assert dns.query.tcp(change, primary.address, 10).rcode() == dns.rcode.NOERROR
 
 
 def wait_for_copy(nodes: Nodes, primary: Daemon) -> None:
@@ -168,14 +168,14 @@ log:
         for address in ("192.0.2.1", "192.0.2.2"):
             update(knot, "www", "A", address)
             wait_for_copy(nodes, knot)
-        assert 2 == len(re.findall(r"IXFR, outgoing.*started", knot.log()))
+        assert len(re.findall(r"IXFR, outgoing.*started", knot.log())) == 2
         denial = dns.query.udp(
             dns.message.make_query("no.example.net", "A", want_dnssec=True), Lab.address(1), 10
         )
-        assert {"SOA", "NSEC", "RRSIG"} == {each.rdtype.name for each in denial.authority}
+        assert {each.rdtype.name for each in denial.authority} == {"SOA", "NSEC", "RRSIG"}
         assert "member.test" in run_example(nodes, "Catalogs of other servers")
         wait_until(lambda: serial_at(Lab.address(1), "member.test") == 7, "the member is served")
-        assert "REFUSED" == rcode("catalog.example")
+        assert rcode("catalog.example") == "REFUSED"
         assert "promoted" in run_example(nodes, "Migration")
         assert "Loaded" in run_example(nodes, "Migration", 1)
 
@@ -217,7 +217,7 @@ def test_timers_of_a_zone_from_bind_over_tls_survive_the_leader(nodes: Nodes) ->
     with running([named]):
         wait_until(lambda: serial_at(PRIMARY, "short.test"), "BIND answers")
         qdns(nodes, f"{follow} wrong.example.org", code=10)
-        assert "SERVFAIL" == rcode("short.test", leader)
+        assert rcode("short.test", leader) == "SERVFAIL"
         assert "1202 RRsets" in qdns(nodes, f"{follow} ns.example.org")
         nodes.signal(leader, signal.SIGTERM)
         nodes.wait_ended(leader)

@@ -169,7 +169,7 @@ def test_renew_and_revoke_while_the_cluster_runs(cluster: TlsCluster) -> None:
     )
     cluster.write("ns1", "b.example.org", "192.0.2.2")
     wait_until(lambda: cluster.answers("ns2", "b.example.org") == ["192.0.2.2"], "the others go on")
-    assert [] == cluster.answers("ns3", "b.example.org")
+    assert cluster.answers("ns3", "b.example.org") == []
 
     cluster.qdns("cert", "renew", "ns3")
     wait_until(lambda: cluster.is_healthy(*NAMES), "ns3 is back")
@@ -193,7 +193,7 @@ def test_node_of_another_ca_is_refused(cluster: TlsCluster, tmp_path: Path) -> N
     assert reason in shown
     cluster.write("ns2", "a.example.org", "192.0.2.1")
     wait_until(lambda: cluster.answers("ns1", "a.example.org") == ["192.0.2.1"], "the cluster goes on")
-    assert [] == cluster.answers("ns3", "a.example.org")
+    assert cluster.answers("ns3", "a.example.org") == []
 
 
 def test_node_with_a_wrong_certificate_does_not_start(cluster: TlsCluster) -> None:
@@ -201,6 +201,6 @@ def test_node_with_a_wrong_certificate_does_not_start(cluster: TlsCluster) -> No
     (cluster.folder / "tls/ns1.pem").write_bytes(pair.certificate)
     (cluster.folder / "tls/ns1.key").write_bytes(pair.key)
     cluster.start("ns1")
-    assert 3 == cluster.exit_code("ns1")
+    assert cluster.exit_code("ns1") == 3
     assert "was not issued by the CA" in cluster.log("ns1")
     assert "Traceback" not in cluster.log("ns1")

@@ -60,7 +60,7 @@ class Cloud:
         lines = [f"record set ns1.shop.com {record}" for record in records]
         for line in (f"init --name ns1 {options}", "zone create shop.com", *lines):
             done = self.qdns(line)
-            assert 0 == done.returncode, done.stderr
+            assert done.returncode == 0, done.stderr
 
     def answers(self, address: str) -> bool:
         for transport in ("+notcp", "+tcp"):
@@ -80,16 +80,17 @@ class Cloud:
         wait_until(lambda: "checked" not in self.delegation()["detail"], "the zone is checked", 60)
         results = json.loads(self.qdns("doctor --json").stdout)
         warnings = [row["text"] for row in results if row["verdict"] in ("warning", "critical")]
-        assert [] == [text for text in warnings if "only one name server" not in text]
-        assert "lame" != self.delegation()["state"]
+        assert [text for text in warnings if "only one name server" not in text] == []
+        assert self.delegation()["state"] != "lame"
         status = self.qdns("status")
-        assert 0 == status.returncode, status.stdout
+        assert status.returncode == 0, status.stdout
 
     def expect_refusal(self, address: str) -> None:
-        wait_until(lambda: "lame" == self.delegation()["state"], "the zone is lame", 60)
+        wait_until(lambda: self.delegation()["state"] == "lame", "the zone is lame", 60)
         for command in ("status", "doctor"):
             done = self.qdns(command)
-            assert (10, True) == (done.returncode, f"refuses queries at {address}" in done.stdout), done.stdout
+            assert done.returncode == 10, done.stdout
+            assert f"refuses queries at {address}" in done.stdout, done.stdout
 
 
 @pytest.fixture(name="cloud")

@@ -55,16 +55,18 @@ def test_node_that_skips_an_entry_repairs_itself(cluster: LocalCluster) -> None:
         log = cluster.folder / f"{name}.log"
         wait_until(lambda log=log: "state.diverged" in log.read_text(), f"{name} logs it", PATIENCE_S)  # type: ignore[misc]
     wait_until(lambda: "differs from that of the majority" in readiness(cluster, "ns3").text, "not ready")
-    assert 503 == readiness(cluster, "ns3").status_code
+    assert readiness(cluster, "ns3").status_code == 503
     for name in NAMES:
         wait_until(
             lambda name=name: {"state_diverged", "entry_skipped"} <= problem_codes(cluster, name),  # type: ignore[misc]
             f"{name} reports it",
             PATIENCE_S,
         )
-    assert (True, False) == (has_answer(cluster, "ns3", "ns1"), has_answer(cluster, "ns3", "poison"))
+    assert has_answer(cluster, "ns3", "ns1") is True
+    assert has_answer(cluster, "ns3", "poison") is False
     consistent_read = requests.get(f"{cluster.url('ns3')}/v1/zones?consistency=leader", timeout=10)
-    assert (503, True) == (consistent_read.status_code, "differs" in consistent_read.text)
+    assert consistent_read.status_code == 503
+    assert "differs" in consistent_read.text
 
     hold.unlink()
     wait_until(lambda: has_answer(cluster, "ns3", "poison"), "ns3 has the record", PATIENCE_S)
@@ -75,4 +77,4 @@ def test_node_that_skips_an_entry_repairs_itself(cluster: LocalCluster) -> None:
     cluster.terminate("ns3")
     start_with_bug(cluster, "ns3")  # it would skip the entry again, if its snapshot did not include it
     cluster.wait_for("ns3", ns1="voter", ns2="voter", ns3="voter")
-    assert 1 == (cluster.folder / "ns3.log").read_text().count("entry.failed")
+    assert (cluster.folder / "ns3.log").read_text().count("entry.failed") == 1

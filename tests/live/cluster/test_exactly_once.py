@@ -119,7 +119,7 @@ async def repeat_during(act: Callable[[], Awaitable[None]]) -> AsyncIterator[lis
 def check_applied_once(before: State, after: State) -> None:
     """The serial rose once per write, and the values are in order."""
     zone = after.zones[ZONE]
-    assert WRITERS * WRITES_EACH == zone.serial - before.zones[ZONE].serial
+    assert zone.serial - before.zones[ZONE].serial == WRITERS * WRITES_EACH
     for writer in range(WRITERS):
         owner = from_text(f"w{writer}", ZONE)
         written = [each for delta in zone.history for each in delta.added if each.name == owner]

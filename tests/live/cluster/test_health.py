@@ -53,7 +53,7 @@ def only_expected_answers(cluster: HealthCluster, **allowed: list[set[str]]) -> 
         cluster.wait_healthy()
     for fqdn, answers in seen.items():
         wrong = [sorted(each) for each in answers if set(each) not in may[fqdn]]
-        assert [] == wrong, f"{fqdn} was answered so meanwhile"
+        assert wrong == [], f"{fqdn} was answered so meanwhile"
     assert set(PORTS) == set(seen)
 
 
@@ -68,8 +68,8 @@ def test_refused_connection_and_http_error(cluster: HealthCluster) -> None:
         failing.mode = "error"
         refused.stop()
         cluster.wait_answers({THREE, FOUR})
-        assert {"connection refused"} == evidence(cluster, WWW, ONE)
-        assert {"HTTP 500"} == evidence(cluster, WWW, TWO)
+        assert evidence(cluster, WWW, ONE) == {"connection refused"}
+        assert evidence(cluster, WWW, TWO) == {"HTTP 500"}
         refused.start()
         failing.mode = "good"
 
@@ -81,8 +81,8 @@ def test_timeouts(cluster: HealthCluster) -> None:
             cluster.lab.silence(number, THREE)
         dripping.mode = "slow"
         cluster.wait_answers({ONE, TWO})
-        assert {"no connection within 900 ms"} == evidence(cluster, WWW, THREE)
-        assert {"no complete answer within 900 ms"} == evidence(cluster, WWW, FOUR)
+        assert evidence(cluster, WWW, THREE) == {"no connection within 900 ms"}
+        assert evidence(cluster, WWW, FOUR) == {"no complete answer within 900 ms"}
         for number in cluster.nodes.numbers:
             cluster.lab.unsilence(number, THREE)
         dripping.mode = "good"
@@ -96,7 +96,7 @@ def test_wrong_certificate(cluster: HealthCluster) -> None:
     ):
         impostor.tls = cluster.certificate("other.example.org")
         cluster.wait_answers({cluster.endpoint(SECURE, 1).address}, fqdn=SECURE)
-        assert {f"certificate is not for {SECURE}"} == evidence(cluster, SECURE, impostor.address)
+        assert evidence(cluster, SECURE, impostor.address) == {f"certificate is not for {SECURE}"}
         impostor.tls = right
 
 
@@ -113,9 +113,9 @@ def test_one_down_vote_is_not_enough(cluster: HealthCluster) -> None:
         cluster.lab.unsilence(2, THREE)
     (down, up) = verdicts(cluster, before, THREE)
     assert down["text"].startswith("up -> down (2 of 3 nodes: no connection")
-    assert "down -> up" == up["text"].partition(" (")[0]
+    assert up["text"].partition(" (")[0] == "down -> up"
     votes = [each for each in cluster.events(1, before, "vote.cast") if each["index"] <= down["index"]]
-    assert {"ns1", "ns2"} == {each["data"]["node"] for each in votes if each["data"]["vote"] == "down"}
+    assert {each["data"]["node"] for each in votes if each["data"]["vote"] == "down"} == {"ns1", "ns2"}
     why = same_response(cluster, f"/v1/events/{down['index']}")
     assert b"verdict.changed" in why
     assert b"no connection within 900 ms" in why
@@ -137,8 +137,8 @@ def test_isolated_node_does_not_vote(cluster: HealthCluster) -> None:
         assert "probes_isolated" in codes
         for address in everywhere:
             cluster.lab.unsilence(alone, address)
-    assert [] == cluster.events(alone, before, "verdict.changed")
-    assert [name] == [each["data"]["node"] for each in cluster.events(alone, before, "node.votes_cleared")]
+    assert cluster.events(alone, before, "verdict.changed") == []
+    assert [each["data"]["node"] for each in cluster.events(alone, before, "node.votes_cleared")] == [name]
 
 
 def test_alternating_endpoint_stays_up(cluster: HealthCluster) -> None:
@@ -151,7 +151,7 @@ def test_alternating_endpoint_stays_up(cluster: HealthCluster) -> None:
             lambda: len(flapping.asked) == 3 and min(flapping.asked.values()) >= 8, "all probe it", PATIENCE_S
         )
         flapping.mode = "good"
-    assert [] == cluster.events(1, before, "vote.cast,verdict.changed")
+    assert cluster.events(1, before, "vote.cast,verdict.changed") == []
 
 
 def test_fail_open(cluster: HealthCluster) -> None:
@@ -175,10 +175,10 @@ def test_fail_open(cluster: HealthCluster) -> None:
             each.start()
     events = [(each["kind"], each["subject"]) for each in cluster.events(1, before, "service.*")]
     for fqdn in (WWW, DARK):
-        assert 1 == events.count(("service.down", f"{fqdn}."))
-        assert 1 == events.count(("service.up", f"{fqdn}."))
-    assert 1 == events.count(("service.fail_open_started", f"{WWW}."))
-    assert 1 == events.count(("service.fail_open_ended", f"{WWW}."))
+        assert events.count(("service.down", f"{fqdn}.")) == 1
+        assert events.count(("service.up", f"{fqdn}.")) == 1
+    assert events.count(("service.fail_open_started", f"{WWW}.")) == 1
+    assert events.count(("service.fail_open_ended", f"{WWW}.")) == 1
     assert ("service.fail_open_started", f"{DARK}.") not in events
 
 
@@ -197,7 +197,7 @@ def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
         nodes.start(leader)
         nodes.wait_ready(leader)
     found = [verdicts(cluster, before, FOUR, asked) for asked in nodes.numbers]
-    assert ["down", "up"] == [each["data"]["after"] for each in found[0]]
+    assert [each["data"]["after"] for each in found[0]] == ["down", "up"]
     assert found[0] == found[1] == found[2]
 
 
@@ -224,9 +224,9 @@ def test_partitioned_node_votes_by_new_probes(cluster: HealthCluster) -> None:
         return {each["vote"] for each in said if each["node"] == f"ns{alone}"}
 
     wait_until(cast, "it votes again", PATIENCE_S)
-    assert {"up"} == cast()
+    assert cast() == {"up"}
     changes = [each["data"]["after"] for each in cluster.events(alone, before, "verdict.changed")]
-    assert ["down", "up"] == changes
+    assert changes == ["down", "up"]
 
 
 def test_event_follower_survives_restarts(cluster: HealthCluster) -> None:
@@ -251,8 +251,8 @@ def test_event_follower_survives_restarts(cluster: HealthCluster) -> None:
         last = expected[-1]
         wait_until(lambda: shown() and shown()[-1] == last, "the follower has shown the last one", PATIENCE_S)
     seen = [place for place in shown() if place[0] > before]
-    assert expected == seen
-    assert 4 <= len(seen)
+    assert seen == expected
+    assert len(seen) >= 4
 
 
 def verdicts(cluster: HealthCluster, after: int, address: str, asked: int = 1) -> list[dict[str, Any]]:

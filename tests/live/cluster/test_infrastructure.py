@@ -78,6 +78,6 @@ def test_external_dns_webhook(nodes: Nodes) -> None:
     one, other = nodes.followers()[:2]
     rrset = {"dnsName": "k8s.example.org", "recordType": "A", "recordTTL": 60, "targets": ["192.0.2.7"]}
     adjusted = nodes.api("POST", one, "/external-dns/adjustendpoints", json=[rrset]).json()
-    assert 204 == nodes.api("POST", one, "/external-dns/records", json={"create": adjusted}).status_code
+    assert nodes.api("POST", one, "/external-dns/records", json={"create": adjusted}).status_code == 204
     expect(nodes, "k8s.example.org", "192.0.2.7")
     assert rrset in nodes.api("GET", other, "/external-dns/records").json()

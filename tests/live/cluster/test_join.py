@@ -55,7 +55,8 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     joins = [machines.spawn(2, f"{second} --name ns2"), machines.spawn(3, f"{third} --name ns3")]
     for process in joins:
         output, _ = process.communicate(timeout=240)
-        assert (0, True) == (process.returncode, "has joined the cluster prod as a voter" in output), output
+        assert process.returncode == 0, output
+        assert "has joined the cluster prod as a voter" in output, output
     wait_until(lambda: machines.status(1)["health"] == "healthy", "healthy with three nodes", every_s=0.5)
     machines.run(2, "qdns zone create example.com --sign --wait all")
     for number in (1, 3):  # this is the cluster of the tutorial
@@ -67,7 +68,7 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
 
     assert "--url does not apply" in machines.run(2, "qdns node replace ns1 --url https://192.0.2.1:7380", 2)
     assert "ns1 is still running" in machines.run(4, replace("ns1"), 7)
-    assert [] == machines.files(4)
+    assert machines.files(4) == []
 
     # The advice for a damaged journal works on the first node, whose configuration lists no other.
     machines.stop(1)
@@ -83,9 +84,10 @@ def test_machines_join_and_one_is_replaced(machines: Machines) -> None:
     # The new machine has got the key of the CA, so it can admit another one.
     machines.run(2, "qdns tsig create dhcp --grant **.example.org")
     assert "as a replica" in machines.run(5, f"{machines.join_command(4, '--replica')} --name edge")
-    assert ("ca.key" in machines.files(4), "ca.key" in machines.files(5)) == (True, False)
+    assert "ca.key" in machines.files(4)
+    assert "ca.key" not in machines.files(5)
     wait_until(lambda: machines.status(2)["health"] == "healthy", "healthy with the new machines", every_s=0.5)
-    assert {"ns1": "voter", "ns2": "voter", "ns3": "voter", "edge": "replica"} == roles(machines.status(3))
+    assert roles(machines.status(3)) == {"ns1": "voter", "ns2": "voter", "ns3": "voter", "edge": "replica"}
     machines.run(4, "qdns record set a.example.org A 192.0.2.1 --wait all")
     with machines.lab.entered():
         assert [{"192.0.2.1"}] * 4 == [ask(Lab.address(number), 53, "a.example.org") for number in (2, 3, 4, 5)]
@@ -157,7 +159,7 @@ def test_machines_are_used_again_after_a_mishap(machines: Machines) -> None:
     machines.config(1).write_text(toml_document(config | {"nodes": config["nodes"][:1]}))
     restore_and_start(machines, 1, backup)
     join_again(2, through=1)
-    assert 2 == len(list(machines.folder.glob("2.old/data/ns2/set-aside/*/journal")))
+    assert len(list(machines.folder.glob("2.old/data/ns2/set-aside/*/journal"))) == 2
 
 
 def test_replica_has_changes_that_no_voter_has(machines: Machines) -> None:
@@ -211,7 +213,7 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
         (f"{command} --name ns1", 7, "already has a node named ns1"),
     ):
         assert message in machines.run(2, wrong, code)
-        assert [] == machines.files(2)
+        assert machines.files(2) == []
     assert "unused" in machines.run(1, "qdns node join-token --list")
 
     # The node cannot start, because a file is in the place of its data directory.
@@ -219,8 +221,9 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
     obstacle.parent.mkdir()
     obstacle.touch()
     output = machines.run(2, f"{command} --name ns2", 4)
-    assert ("The join was undone" in output, str(obstacle) in output) == (True, True), output
-    assert {"ns1": "voter"} == roles(machines.status(1))
+    assert "The join was undone" in output, output
+    assert str(obstacle) in output, output
+    assert roles(machines.status(1)) == {"ns1": "voter"}
     assert not {"cluster.toml", "ca.key", "encryption"} & set(machines.files(2))
 
     # The machine dies after the cluster has added it. It has no vote yet, so the first node goes on alone.
@@ -228,7 +231,7 @@ def test_failed_joins_change_nothing_and_can_be_repeated(machines: Machines) -> 
     machines.spawn(2, f"{command} --name ns2", program=("-c", DIES_BEFORE_START)).communicate(timeout=240)
     assert machines.config(2).exists()
     machines.run(1, "qdns zone create example.org")
-    assert {"ns1": "voter", "ns2": "learner"} == roles(machines.status(1))
+    assert roles(machines.status(1)) == {"ns1": "voter", "ns2": "learner"}
     assert "already used by ns2" in machines.run(3, f"{command} --name ns2", 5)
     assert "ns2 has joined the cluster prod as a voter" in machines.run(2, f"{command} --name ns2")
     assert "join-attempt" not in machines.files(2)

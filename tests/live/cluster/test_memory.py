@@ -101,7 +101,7 @@ def fill(nodes: Nodes) -> None:
         assert "not enough memory" in response.text
     while (response := put_address(nodes, f"name{next(numbers)}")).ok:
         pass
-    assert 409 == response.status_code
+    assert response.status_code == 409
     assert "the limit of ns3 is 260.0 MB" in response.json()["detail"]
 
 

@@ -226,7 +226,7 @@ def test_printed_steps_move_a_node(machines: Machines, ca: str, role: str) -> No
 
     first_output = machines.shell(f"qdns node move ns3 {NEW}", code=12)
     assert f"allow TCP ports 7300, 7380 in both directions between {NEW} and the other nodes" in first_output
-    assert f"{OLD}:7300" == machines.get(1, "/v1/nodes/ns3")["raft"]
+    assert machines.get(1, "/v1/nodes/ns3")["raft"] == f"{OLD}:7300"
     assert (ca == "offline") == ("tls/api/ns3.pem" in first_output) == ("systemctl restart" in first_output)
     last_output = follow_steps(machines, first_output)
 
@@ -237,5 +237,5 @@ def test_printed_steps_move_a_node(machines: Machines, ca: str, role: str) -> No
     assert OLD not in json.dumps(machines.last_status)
     with machines.lab.entered():
         wait_until(lambda: ask(NEW, 53, "ns3.example.org") == {NEW}, "the new address is in the zone")
-        assert {OLD} == ask(NEW, 53, "shop.example.org")
+        assert ask(NEW, 53, "shop.example.org") == {OLD}
     assert "already has the address" in machines.shell(f"qdns node move ns3 {NEW}")

@@ -73,7 +73,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
         every_s=0.5,
     )
     cluster.wait_for_api("ns3")
-    assert dns.rcode.SERVFAIL == cluster.ask("ns3", "w0.example.org").rcode()
+    assert cluster.ask("ns3", "w0.example.org").rcode() == dns.rcode.SERVFAIL
     assert "Node ns3 replaced" in cluster.qdns("node", "replace", "ns3", by="ns2")
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns3="voter")
     wait_for_answer(cluster, "ns3", "w0.example.org")
@@ -97,7 +97,7 @@ def test_add_replace_and_remove_nodes(cluster: LocalCluster) -> None:
     assert "replica, which is read-only" in refused
 
     cluster.qdns("node", "delete", "ns3", "--yes", by="ns1")
-    assert 3 == cluster.exit_code("ns3")
+    assert cluster.exit_code("ns3") == 3
     assert "was removed from the cluster" in (cluster.folder / "ns3.log").read_text()
     cluster.wait_for("ns2", ns1="voter", ns2="voter", ns4="replica")
     join_again(cluster, "ns3", by="ns2")

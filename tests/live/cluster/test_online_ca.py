@@ -70,7 +70,7 @@ def _is_renewed(machines: Machines, name: str) -> bool:
 
 def _check_public_certificate(machines: Machines) -> None:
     own = machines.certificates("ns1")[1]
-    assert ("*.example.net",) == hosts_in(machines.served("ns1", "DNS.example.net"))
+    assert hosts_in(machines.served("ns1", "DNS.example.net")) == ("*.example.net",)
     for server_name in (None, "ns1.example.net", "a.b.example.net"):
         assert own == machines.served("ns1", server_name)
     machines.write_public_certificate("ns1", "ns1.example.net")
@@ -110,7 +110,7 @@ def test_new_ca_after_a_stolen_voter(machines: Machines) -> None:
         wait_until(lambda name=name: is_issued_by(machines.served(name), ca), f"{name} uses the new CA")
     machines.qdns("ns1", drop_old_ca)
     _copy(machines, "ca.pem", "ns3", "r1")
-    assert [ca] == read_certificates(machines.tls("r1") / "ca.pem")
+    assert read_certificates(machines.tls("r1") / "ca.pem") == [ca]
 
     # The stolen machine trusts the new CA, and has the old one's key. The others refuse it.
     with (machines.tls("ns2") / "ca.pem").open("ab") as file:

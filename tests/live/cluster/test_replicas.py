@@ -110,7 +110,8 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
         wait_until(partial(reports_only_the_halt, by), f"{by} says why, and has a quorum", PATIENCE_S, 0.1)
     wait_until(lambda: reason in (cluster.folder / f"{REPLICA}.log").read_text(), "the reason is logged")
     readiness = get(cluster, REPLICA, "/readyz")
-    assert (503, True) == (readiness.status_code, reason in readiness.text)
+    assert readiness.status_code == 503
+    assert reason in readiness.text
 
     def has_stopped() -> bool:
         return (
@@ -122,7 +123,7 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
     wait_metric(cluster, REPLICA, "qdns_raft_halted 1")
     wait_metric(cluster, VOTER, f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1')
     assert reason in put(cluster, "after", "?wait=all").json()["unconfirmed"][REPLICA]
-    assert dns.rcode.SERVFAIL == cluster.ask(REPLICA, "before.example.org").rcode()
+    assert cluster.ask(REPLICA, "before.example.org").rcode() == dns.rcode.SERVFAIL
 
 
 def restart(cluster: LocalCluster, name: str, *patches: str) -> None:
@@ -167,7 +168,7 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     assert f"before they return: {REPLICA}" in finish_upgrade(cluster)
     cluster.start(REPLICA)
     assert_halted(cluster, "upgrade this node")
-    assert {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []} == cluster.status(VOTER)["format"]
+    assert cluster.status(VOTER)["format"] == {"present": FORMAT + 1, "newest": FORMAT + 1, "blocked_by": []}
     assert f"{REPLICA} has halted at log index" in cluster.qdns("status", by=VOTER, code=ANY_HEALTH)
     assert "has halted and " in cluster.qdns("status", by=REPLICA, code=ANY_HEALTH)
     restart(cluster, REPLICA)
@@ -223,7 +224,7 @@ def test_replica_without_secret(cluster: LocalCluster) -> None:
 
 def is_healthy(cluster: LocalCluster, by: str) -> bool:
     status = cluster.status(by)
-    return ("healthy", []) == (status["health"], status["problems"])
+    return (status["health"], status["problems"]) == ("healthy", [])
 
 
 def test_status_of_replicas(cluster: LocalCluster) -> None:
@@ -238,7 +239,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
     for by in (VOTER, REPLICA):
         assert "● ready" in cluster.qdns("node", "show", OTHER_REPLICA, by=by)
         assert "192.0.2.1" in cluster.qdns("query", "before.example.org", f"@{OTHER_REPLICA}", by=by)
-    assert 3 == cluster.qdns("query", "before.example.org", "--all", by=VOTER).count("192.0.2.1")
+    assert cluster.qdns("query", "before.example.org", "--all", by=VOTER).count("192.0.2.1") == 3
     cluster.terminate(VOTER)
     wait_state(cluster, REPLICA, VOTER, "unreachable")
     problems = wait_state(cluster, REPLICA, OTHER_REPLICA, "unknown")["problems"]
@@ -293,7 +294,7 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     cluster.start(REPLICA)
     wait_answer(cluster, REPLICA, "before")
     assert "already a node" in cluster.qdns(*add, by=VOTER, code=7)
-    assert 200 == put(cluster, "after", "?wait=all").status_code
+    assert put(cluster, "after", "?wait=all").status_code == 200
 
     def is_shown_as_ready() -> bool:
         row = get(cluster, VOTER, f"/v1/nodes/{REPLICA}").json()
@@ -311,7 +312,7 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     cluster.terminate(REPLICA)
     status = wait_state(cluster, VOTER, REPLICA, "unreachable")
     assert cluster.url(REPLICA) == status["nodes"][-1]["api"]
-    assert 200 == put(cluster, "away", "?wait=all").status_code
+    assert put(cluster, "away", "?wait=all").status_code == 200
     assert f"next: start {REPLICA}" in cluster.qdns("node", "show", REPLICA, by=VOTER)
 
 

@@ -100,7 +100,7 @@ def damage_journal(cluster: LocalCluster, name: str) -> str:
     journal[replay(data, bytes(journal), begin, header.salt).offsets[-1] + 20] ^= 0xFF  # in the last entry
     (data / "journal").write_bytes(journal)
     cluster.start(name)
-    assert EXIT_DISK_FAULT == cluster.exit_code(name)
+    assert cluster.exit_code(name) == EXIT_DISK_FAULT
     return (cluster.folder / f"{name}.log").read_text()
 
 
@@ -115,7 +115,7 @@ def test_nodes_without_a_leader_answer_with_their_last_write(cluster: LocalClust
         cluster.wait_for_api(name)  # DNS starts before the API
         wait_until(lambda n=name: get(cluster, n, "/readyz?noleader").ok, "it is ready for queries")
         assert "[!]data may be outdated: no contact" in get(cluster, name, "/readyz?noleader").text
-        assert 503 == get(cluster, name, "/readyz").status_code
+        assert get(cluster, name, "/readyz").status_code == 503
         wait_until(lambda n=name: {"no_quorum", "node_outdated"} <= problems(cluster, n), "the status says why")
     assert "DNS queries are still answered" in cluster.qdns("status", by="ns1", code=11)
     cluster.qdns("record", "set", "www.example.org", "A", "192.0.2.8", by="ns1", code=8)
@@ -136,16 +136,17 @@ def test_serve_stale_for_counts_across_restarts(cluster: LocalCluster) -> None:
     cluster.start("ns1")
 
     def has_expired() -> bool:
-        assert ADDRESS != answer(cluster, "ns1")
+        assert answer(cluster, "ns1") != ADDRESS
         with contextlib.suppress(requests.ConnectionError):
             return "data_expired" in problems(cluster, "ns1")
         return False
 
     wait_until(has_expired, "the status says why")
     readiness = get(cluster, "ns1", "/readyz?noleader")
-    assert (503, True) == (readiness.status_code, "serve_stale_for" in readiness.text)
-    assert "SERVFAIL" == first_answer(cluster, "ns1")
-    assert "SERVFAIL" == first_answer(cluster, "ns1", tcp=True)
+    assert readiness.status_code == 503
+    assert "serve_stale_for" in readiness.text
+    assert first_answer(cluster, "ns1") == "SERVFAIL"
+    assert first_answer(cluster, "ns1", tcp=True) == "SERVFAIL"
     cluster.start("ns2")
     wait_for_answer(cluster, "ns1", ADDRESS)
 
@@ -168,7 +169,7 @@ def test_stopped_worker_is_reported_and_replaced(cluster: LocalCluster, module: 
     wait_for_answer(cluster, "ns1", ADDRESS, tcp=True)
     with stopped(worker_pid(cluster.pid("ns1"), module)):
         wait_until(lambda: "worker_failed" in problems(cluster, "ns1"), "the status names the worker")
-        assert 503 == get(cluster, "ns1", "/healthz").status_code
+        assert get(cluster, "ns1", "/healthz").status_code == 503
         wait_for_answer(cluster, "ns1", ADDRESS, tcp=module == "tcp_worker")
     wait_until(lambda: get(cluster, "ns1", "/healthz").ok, "the node is healthy again")
     assert f"{module}.hung" in (cluster.folder / "ns1.log").read_text()
@@ -180,7 +181,7 @@ def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:
     (cluster.folder / "earlier.qdns").write_bytes(b"a good backup")
     assert "qdns restore FILE" in damage_journal(cluster, "ns1")
     cluster.qdns("backup", "create", "earlier.qdns", "-c", "ns1.toml", "--data", "data/ns1", code=7)
-    assert b"a good backup" == (cluster.folder / "earlier.qdns").read_bytes()
+    assert (cluster.folder / "earlier.qdns").read_bytes() == b"a good backup"
     cluster.qdns("backup", "create", "today.qdns", "-c", "ns1.toml", "--data", "data/ns1", code=10)
     cluster.qdns("node", "set-aside", "-c", "ns1.toml", "--node", "ns1")
     cluster.start("ns1", command=("restore", "today.qdns"))
@@ -193,10 +194,10 @@ def test_workers_of_a_failed_restart_answer_only_without_a_majority(cluster: Loc
     cluster.kill("ns3")
     cluster.configure("ns3", *NAMES, dns="udp_wrokers = 3")
     cluster.start("ns3")
-    assert EXIT_WRONG_SETUP == cluster.exit_code("ns3")
+    assert cluster.exit_code("ns3") == EXIT_WRONG_SETUP
     wait_for_answer(cluster, "ns3", "SERVFAIL")
-    assert {"SERVFAIL"} == {answer(cluster, "ns3") for _ in range(30)}  # each worker gets some
+    assert {answer(cluster, "ns3") for _ in range(30)} == {"SERVFAIL"}  # each worker gets some
     assert "answers_outdated" not in problems(cluster, "ns1")
     cluster.terminate("ns2")
     wait_until(lambda: answer(cluster, "ns3") == ADDRESS, "ns3 answers again", 60)
-    assert ADDRESS == answer(cluster, "ns1")
+    assert answer(cluster, "ns1") == ADDRESS

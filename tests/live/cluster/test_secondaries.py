@@ -107,11 +107,11 @@ def test_secondaries_have_the_same_zone_after_a_leader_failure(cluster: ClusterW
     nodes.wait_ready(killed)
     wait_until(lambda: is_in_sync(cluster), "one serial everywhere", 60, every_s=0.2)
     expected = transfer(Lab.address(1), DNS_PORT)
-    assert 55 + 3 <= len(expected.nodes)
+    assert len(expected.nodes) >= 55 + 3
     for each in cluster.secondaries:
-        assert expected == transfer(each.address, each.port), each.program
+        assert transfer(each.address, each.port) == expected, each.program
     for each in nodes.numbers:
-        assert expected == transfer(Lab.address(each), DNS_PORT)
+        assert transfer(Lab.address(each), DNS_PORT) == expected
     assert all("IXFR" in each.log() for each in cluster.secondaries if each.program == "knotd")
 
 
@@ -140,8 +140,8 @@ def test_wait_for_all_servers(cluster: ClusterWithSecondaries) -> None:
         lambda: write("192.0.2.1").keys() & {"confirmed", "unconfirmed"} == {"confirmed"}, "all confirm", 60
     )
     for secondary in cluster.secondaries:
-        assert {"192.0.2.1"} == ask(secondary.address, secondary.port, "waited.example.org"), secondary.program
-    assert 3 == len(write("192.0.2.1")["confirmed"]["secondaries"])
+        assert ask(secondary.address, secondary.port, "waited.example.org") == {"192.0.2.1"}, secondary.program
+    assert len(write("192.0.2.1")["confirmed"]["secondaries"]) == 3
     nodes.kill(follower)  # its UDP workers go on, after ten seconds with SERVFAIL
     first_answer = nodes.answer_or_error(follower, "waited.example.org")
     assert first_answer == {"192.0.2.1"} or (first_answer == {"SERVFAIL"} and nodes.may_be_behind(follower))

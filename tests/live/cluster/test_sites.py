@@ -24,7 +24,7 @@ def test_distance_and_lost_packets_change_neither_leader_nor_votes(tmp_path: Pat
         start, terms = _events(nodes)[-1]["index"], _terms(nodes)
         for number in nodes.numbers:
             _write(nodes, number, WRITES)
-        assert {"zone.changed"} == {each["kind"] for each in _events(nodes, f"after={start}")}
+        assert {each["kind"] for each in _events(nodes, f"after={start}")} == {"zone.changed"}
         assert terms == _terms(nodes)
         leader = nodes.leader()
         nodes.kill(leader)

@@ -44,7 +44,7 @@ def _write(nodes: Nodes, number: int, word: str) -> None:
     body = {"nameservers": ["ns1.example.com"]}
     operations = [{"method": "PUT", "path": f"/v1/zones/{zone}", "body": body} for zone in zones]
     done = nodes.api("POST", number, "/v1/batch", json={"operations": operations})
-    assert 200 == done.status_code, done.text
+    assert done.status_code == 200, done.text
 
 
 def _read(nodes: Nodes, number: int, last: str, subject: str) -> list[dict[str, Any]]:
@@ -66,7 +66,7 @@ def _stream(nodes: Nodes, number: int, last: str) -> Iterator[dict[str, Any]]:
         if line:
             block[key] = value
             continue
-        assert "reset" != block.get("event"), "events are missing"
+        assert block.get("event") != "reset", "events are missing"
         if "data" in block:
             yield json.loads(block["data"]) | {"id": block["id"]}
         block = {}

@@ -134,7 +134,8 @@ class Cluster:
             done = self.run(code, *words, number=number)
             if done.returncode == EXIT_UNCONFIRMED and "has left no result" in done.stderr:
                 return False
-            assert (0, True) == (done.returncode, "it agrees with version" in done.stdout), done.stderr
+            assert done.returncode == 0, done.stderr
+            assert "it agrees with version" in done.stdout, done.stderr
             return True
 
         wait_until(has_passed, f"ns{number} passes the check", PATIENCE_S)
@@ -162,7 +163,7 @@ class Cluster:
     def _stop_for_restart(self, number: int) -> None:
         self.stopped_at_s[number] = time.monotonic()
         self.nodes.signal(number, signal.SIGUSR1)  # as "systemctl restart" does
-        assert 0 == self.nodes.wait_ended(number)
+        assert self.nodes.wait_ended(number) == 0
 
     def _wait_for_answers(self, number: int) -> None:
         wait_until(partial(self.nodes.answer, number, ZONE, "SOA"), f"ns{number} answers")
@@ -242,7 +243,7 @@ class Cluster:
             assert self.writes.acknowledged <= {str(name) for name in zone.nodes}
             file = self.nodes.folder / f"ns{number}.zone"
             validators.write_zone(file, zone)
-            assert [] == validators.zone_problems(file, ZONE)
+            assert validators.zone_problems(file, ZONE) == []
 
 
 @contextlib.contextmanager
@@ -261,7 +262,7 @@ def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
             cluster.writes.wait_acknowledged(1, *nodes.numbers)
             yield cluster
         print(f"{queries.answered.total()} queries answered, {cluster.writes}")
-        assert [] == queries.failures
+        assert queries.failures == []
         assert set(nodes.numbers) == set(queries.answered)
         check(nodes, cluster.writes)
         cluster.check_zones()
@@ -307,7 +308,7 @@ def test_new_command_and_rule_wait_for_the_end_of_the_upgrade(tmp_path: Path) ->
         cluster.write_short_ttl(1, "before")
         first = cluster.next_node("none")
         cluster.replace(first, new)
-        assert NEXT_VERSION == nodes.api("GET", first, "/v1/status?scope=local").json()["version"]
+        assert nodes.api("GET", first, "/v1/status?scope=local").json()["version"] == NEXT_VERSION
         check_old_rules(first, "mixed")
         assert "cannot be finished" in cluster.qdns(new, "upgrade", "finish", "--yes", exit_code=7)
         cluster.replace(cluster.next_node("upgrade"), new)
@@ -357,7 +358,7 @@ def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
         api = f"http://{nodes.lab.address(number)}:{API_PORT}"
         section = section.replace(f"https://ns{number}.example.net:7380", api)
     *backups, repair, diff_old, diff_new = map(shlex.split, re.findall(r"^ +qdns (.*)", section, re.MULTILINE))
-    assert ["node", "repair"] == repair[:2]
+    assert repair[:2] == ["node", "repair"]
     config = ("-c", str(nodes.folder / "cluster.toml"))
     incident = Incident(LoadedCluster(nodes, SmallDisks([], 0), None), read_failures()[VERSIONS_DISAGREE])
 
@@ -390,7 +391,7 @@ def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
     for words in backups:
         cluster.qdns(ROOT, *words)
     incident.confirm("ns1", by=1)
-    assert [] == incident.unconfirmed
+    assert incident.unconfirmed == []
     for number in (2, 3):
         cluster.qdns(careless, *repair, *config, number=number)
         cluster.qdns(ROOT, "upgrade", "check", *config, number=number)

@@ -47,4 +47,4 @@ def check_demo(qdns: list[str], folder: Path) -> None:
                 exit_code = node.wait(60)
     finally:
         lab.stop()
-    assert 0 == exit_code, log.read_text()
+    assert exit_code == 0, log.read_text()

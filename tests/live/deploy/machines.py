@@ -40,7 +40,7 @@ def boot_without_systemd(lab: Lab, number: int, root: Path) -> Iterator[list[str
     unshare = ["unshare", "--mount", "--uts", "--pid", "--kill-child", "sh", "-ec", script, "-", str(root)]
     with subprocess.Popen(lab.command(number, *unshare), stdout=subprocess.PIPE, text=True) as parent:
         try:
-            assert "started\n" == parent.stdout.readline()
+            assert parent.stdout.readline() == "started\n"
             yield ["nsenter", "--all", "--target", run("pgrep", "-P", parent.pid).strip(), *_SHELL]
         finally:
             parent.kill()

@@ -112,7 +112,7 @@ def write_launcher(root: Path, page_bytes: int, folder: Path) -> Path:
     python.write_text(LAUNCHER.format(root=root, page_bytes=page_bytes, folder=folder))
     python.chmod(0o755)
     description = run(python, "-c", "import mmap, os; print(os.uname().machine, mmap.PAGESIZE)")
-    assert f"aarch64 {page_bytes}\n" == description
+    assert description == f"aarch64 {page_bytes}\n"
     return python
 
 

@@ -48,7 +48,7 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
         assert each in paths
     assert any(path.endswith("/site-packages/dns/zone.py") for path in paths)
     outside = [path for path in paths if not path.startswith("./usr/")]
-    assert ["./"] == outside
+    assert outside == ["./"]
     assert all("root/root" in line for line in listed.splitlines())
     stage = tmp_path / "stage"
     subprocess.run(["dpkg-deb", "-R", str(package), str(stage)], check=True)
@@ -62,16 +62,16 @@ def test_package_contents(package: Path, tmp_path: Path) -> None:
     traces = subprocess.run(
         ["grep", "-rlF", str(ROOT), str(stage)], check=False, capture_output=True, text=True
     ).stdout.splitlines()
-    assert [] == traces
+    assert traces == []
 
 
 @needs("aarch64-linux-gnu-gcc")
 def test_package_for_arm_has_only_code_for_arm(dist: Path, tmp_path: Path) -> None:
     (package,) = dist.glob("*_arm64.deb")
-    assert "arm64\n" == run("dpkg-deb", "--field", package, "Architecture")
+    assert run("dpkg-deb", "--field", package, "Architecture") == "arm64\n"
     run("dpkg-deb", "--extract", package, tmp_path)
     machines = {file.read_bytes()[18] for file in (tmp_path / LIBRARIES).rglob("*.so")}
-    assert {183} == machines  # e_machine of elf(5)
+    assert machines == {183}  # e_machine of elf(5)
 
 
 def list_bytecode_tags(root: Path) -> list[str]:
@@ -98,8 +98,8 @@ def test_install_and_remove(
     assert "Next: qdns init" in inside(root, "dpkg", "-i", "/quorumdns.deb")
     assert "quorumdns" in inside(root, "getent", "passwd", "quorumdns")
     assert "quorumdns" in inside(root, "qdns", "version")
-    assert "700 quorumdns" == inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip()
-    assert [tag] == list_bytecode_tags(root)
+    assert inside(root, "stat", "-c", "%a %U", "/var/lib/quorumdns").strip() == "700 quorumdns"
+    assert list_bytecode_tags(root) == [tag]
     inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", CHECK_READER)
     inside(root, "/usr/lib/quorumdns/bin/python3", "-I", "-c", "import immutables._map")
     mounts = f"mount -t proc proc {root}/proc && mount -t tmpfs tmpfs {root}/dev/shm"
@@ -110,14 +110,14 @@ def test_install_and_remove(
     assert not (root / "usr/bin/qdns").is_symlink()
     inside(root, "dpkg", "--purge", "quorumdns")
     assert (root / "var/lib/quorumdns/journal").exists()
-    assert "/var/lib/quorumdns\n" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
+    assert inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*") == "/var/lib/quorumdns\n"
 
     inside(root, "dpkg", "-i", "/quorumdns.deb")
     for script in blocks(ROOT / "docs/guides/uninstall.md", "sh"):
         inside(root, "env", "HOME=/root", "sh", "-ec", script.replace("apt ", "apt --yes "))
-    assert "" == inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*")
+    assert inside(root, "find", "/etc", "/usr", "/var", "-name", "*quorumdns*") == ""
     inside(root, "getent", "passwd", "quorumdns", code=2)
-    assert "data" == (root / "root/quorumdns-old/data/journal").read_text()
+    assert (root / "root/quorumdns-old/data/journal").read_text() == "data"
 
 
 @pytest.mark.skipif(not PYTHON_3_14.exists(), reason="needs the Python 3.14 that .ci/run installs")
@@ -164,9 +164,9 @@ def test_node_survives_an_upgrade_of_the_distribution(package: Path, debian: Pat
         run(*ssh, f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}")
         run(*ssh, "qdns zone create before.test --ns ns.example.net")
         run(*ssh, upgrade)
-        assert ["cpython-313"] == list_bytecode_tags(root)
+        assert list_bytecode_tags(root) == ["cpython-313"]
         program = run(*ssh, "readlink /proc/$(systemctl show --property=MainPID --value quorumdns)/exe")
-        assert "/usr/bin/python3.13\n" == program
+        assert program == "/usr/bin/python3.13\n"
         wait_until(lambda: " is healthy" in run(*ssh, "qdns status || true"), "the node is healthy", 60)
         run(*ssh, "qdns zone create after.test --ns ns.example.net")
         with lab.entered():
@@ -204,5 +204,5 @@ def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> N
             run(*machines[1], f"qdns zone create {zone} --ns ns.example.net")
             wait_until(lambda zone=zone: ask(Lab.address(1), 53, zone, "NS"), f"answers after {event}")
         assert ".qdns" in run(*ssh, "systemctl start quorumdns-backup; ls /var/backups/quorumdns")
-        assert "Result=success\n" == run(*ssh, "systemctl stop quorumdns; systemctl show -p Result quorumdns")
+        assert run(*ssh, "systemctl stop quorumdns; systemctl show -p Result quorumdns") == "Result=success\n"
         assert ask(Lab.address(1), 53, "zone0.test", "NS") is None

@@ -23,8 +23,8 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(1800), pytest.mark.xdist_gro
 def test_checksums_cover_all_files(dist: Path) -> None:
     checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=dist, text=True)
     names = re.findall(r"^(.+): OK$", checked, re.MULTILINE)
-    assert {".gz", ".whl", ".deb"} == {Path(name).suffix for name in names}
-    assert {*names, "SHA256SUMS"} == {file.name for file in dist.iterdir()}
+    assert {Path(name).suffix for name in names} == {".gz", ".whl", ".deb"}
+    assert {file.name for file in dist.iterdir()} == {*names, "SHA256SUMS"}
 
 
 def test_archive_has_all_files_of_the_repository(dist: Path) -> None:

@@ -380,9 +380,9 @@ def test_containers_guide(podman: list[str], storage: Path, tmp_path: Path) -> N
         assert requests.get(f"{url}/v1/zones", headers={"Authorization": f"Bearer {token}"}, timeout=30).ok
     wait_until(lambda: succeeds(*podman, "healthcheck", "run", "quorumdns-ns2"), "the health check passes")
     run(*podman, "stop", "quorumdns-ns1")
-    assert "0\n" == run(*podman, "wait", "quorumdns-ns1")
+    assert run(*podman, "wait", "quorumdns-ns1") == "0\n"
     follow("down")
-    assert "" == run(*podman, "ps", "--all", "--quiet")
+    assert run(*podman, "ps", "--all", "--quiet") == ""
     start()
     wait_until(lambda: ask("127.0.0.1", 9001, "shop.demo.test") == {"192.0.2.7"}, "the record is still there")
 

@@ -127,7 +127,7 @@ def no_lost_query(lab: Lab, *numbers: int) -> Iterator[Restarts]:
         for number, at_s, answer in failed
         if answer is None or not is_behind(number, at_s)
     ]
-    assert [] == lost, f"None is a timeout, and the restarts were {restarts}"
+    assert lost == [], f"None is a timeout, and the restarts were {restarts}"
 
 
 def verified_addresses(number: int, printed_ds: str) -> set[str]:

@@ -26,7 +26,7 @@ def build_wheel(source: Path, folder: Path) -> Path:
     done = subprocess.run([*words, str(source)], check=False, capture_output=True, text=True, env=environ)
     if "hatchling" in done.stderr:
         pytest.skip("hatchling is missing: pip would fetch it")
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
     (wheel,) = folder.glob("*.whl")
     return wheel
 

@@ -138,7 +138,7 @@ class World:
         update.delete(label)
         for address in addresses:
             update.add(label, 1, "AAAA" if ":" in address else "A", address)
-        assert dns.rcode.NOERROR == dns.query.tcp(update, self.knot.address, TIMEOUT_S, PORT).rcode()
+        assert dns.query.tcp(update, self.knot.address, TIMEOUT_S, PORT).rcode() == dns.rcode.NOERROR
 
     def resolve(self, name: str, type_: str) -> set[str]:
         """Return the records that Unbound has validated; fail on any other response."""
@@ -253,7 +253,7 @@ def fail_and_vanish(world: World) -> None:
     world.wait_for_problem("host_unresolved", ZONE)
     world.wait_for(ZONE, "A", "192.0.2.3")
     events = world.get("events?kind=endpoint.unresolved")["items"]
-    assert [f"{ZONE} {LB}"] == [event["subject"].replace(". ", " ") for event in events]
+    assert [event["subject"].replace(". ", " ") for event in events] == [f"{ZONE} {LB}"]
     world.wait_for(f"geo.{ZONE}", "A", "198.51.100.1")
     world.wait_for_problem("resolver_disagrees", "ns1", is_present=False)
     world.point("lb", "192.0.2.4")

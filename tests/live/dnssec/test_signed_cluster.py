@@ -151,7 +151,7 @@ def change_while_resolving(world: World, numbers: random.Random) -> None:
     with ThreadPoolExecutor(1) as pool:
         results = pool.submit(resolve, numbers.sample(NEVER_DELEGATED, 5))
         assert any(change(world, numbers) for _ in range(100))
-        assert {"secure"} == set(results.result()), world.unbound.log()[-2000:]
+        assert set(results.result()) == {"secure"}, world.unbound.log()[-2000:]
 
 
 def wait_for_one_serial(world: World) -> list[tuple[str, int]]:
@@ -184,14 +184,14 @@ def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None
         assert all(each == found[0] for each in found)
         file = tmp_path / "zone"
         write_zone(file, found[0])
-        assert [] == zone_problems(file, ZONE)
+        assert zone_problems(file, ZONE) == []
         for label in (*LABELS, *DENIED):
             name = f"{label}.{ZONE}"
             types = ("DS",) if is_delegated(found[0], label) else ("A", "TXT", "DS")
             if label.count(".") and is_delegated(found[0], label):
                 continue  # the child zone does not exist
             for type_ in types:
-                assert (name, type_, "secure") == (name, type_, world.unbound.ask(name, type_)), (
+                assert (name, type_, world.unbound.ask(name, type_)) == (name, type_, "secure"), (
                     file.read_text()
                 )
         name = f"{numbers.choice(DENIED)}.{ZONE}"
@@ -203,7 +203,7 @@ def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None
             servers = {
                 f"ns{number}.{ZONE}": f"{Lab.address(number)}:{DNS_PORT}" for number in world.nodes.numbers
             }
-            assert [] == dnsviz(servers, ZONE, (f"{label}.{ZONE}" for label in ("no", "www", "k.a", "y.x.a")))
+            assert dnsviz(servers, ZONE, (f"{label}.{ZONE}" for label in ("no", "www", "k.a", "y.x.a"))) == []
         if done >= CHANGES:
             break
         for number in range(done + 1, done + BATCH + 1):
@@ -244,17 +244,17 @@ def test_a_deleted_zone_comes_back_from_a_backup(world: World, tmp_path: Path) -
                 response = dns.query.tcp(query, Lab.address(1), 30, DNS_PORT)
                 if response.rcode() != dns.rcode.REFUSED:
                     addresses, _signatures = response.answer
-                    assert [living] == [str(address) for address in addresses]
+                    assert [str(address) for address in addresses] == [living]
                     assert "fully validated" in delv(Lab.address(1), DNS_PORT, world.anchor, ZONE, shop, "A")
                 return has_ended
 
             wait_until(is_restored, "the command ends", 120)
-        assert 0 == restore.returncode
+        assert restore.returncode == 0
         copies = zones(world)
         assert all("shop" in copy for copy in copies)
         write_zone(tmp_path / "zone", copies[-1])
-        assert [] == zone_problems(tmp_path / "zone", ZONE)
-        assert {"secure"} == {world.unbound.ask(name, "A") for name in (shop, f"no.{ZONE}")}
+        assert zone_problems(tmp_path / "zone", ZONE) == []
+        assert {world.unbound.ask(name, "A") for name in (shop, f"no.{ZONE}")} == {"secure"}
         nodes.api("DELETE", 1, f"/v1/services/{shop}").raise_for_status()
 
 
@@ -301,7 +301,7 @@ def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
             f"report: {each.name}": archive.extractfile(each).read() for each in archive if each.isfile()
         }
     assert any(secret in private.encode() for secret in secrets)
-    assert [] == [name for name, content in contents.items() if any(secret in content for secret in secrets)]
+    assert [name for name, content in contents.items() if any(secret in content for secret in secrets)] == []
 
 
 def test_zonemaster_accepts_the_zone(world: World, tmp_path: Path) -> None:
@@ -317,7 +317,7 @@ def test_zonemaster_accepts_the_zone(world: World, tmp_path: Path) -> None:
     root = Root(tmp_path, Lab.extra(9), ZONE, ds, servers)
     root.start()
     try:
-        assert [] == [line for line in root.zonemaster() if "ADDRESS0" not in line]
+        assert [line for line in root.zonemaster() if "ADDRESS0" not in line] == []
     finally:
         root.stop()
 
@@ -343,7 +343,7 @@ def test_a_new_secret_comes_node_by_node(world: World, tmp_path: Path) -> None:
             # A node is ready once it has a leader. It may learn the secrets of the other follower later.
             wait_until(lambda n=number: roll(n) == 200, "the key rollover starts", every_s=0.2)
         else:
-            assert 409 == roll(number)
+            assert roll(number) == 409
         assert world.unbound.ask(f"ns1.{ZONE}", "A") == "secure"
     found = zones(world)
     assert all(each == found[0] for each in found)

@@ -64,7 +64,8 @@ def test_unbound_validates_each_variant(tmp_path: Path, udp_workers: int) -> Non
         assert f"{HEAVY}: 75.0% (weight 3)" in qdns("explain www.example.org")
         transfer = dns.query.xfr("127.0.0.1", "example.org", port=node.port, timeout=TIMEOUT_S)
         transferred = "".join(map(str, transfer))
-        assert (True, False) == (LIGHT in transferred, SPARE in transferred)
+        assert LIGHT in transferred
+        assert SPARE not in transferred
         ds = qdns("dnssec ds example.org").partition(" IN DS ")[2].splitlines()[0]
         resolver = Unbound(
             tmp_path / "unbound", "127.0.0.1", free_port(), "example.org", ds, [f"127.0.0.1@{node.port}"]
@@ -73,8 +74,8 @@ def test_unbound_validates_each_variant(tmp_path: Path, udp_workers: int) -> Non
             resolver.start()
             for label in ("www", "alias", "a.b.app"):
                 # Without the light endpoint in 150 responses, a correct server fails once in 10 ** 18 runs.
-                assert {HEAVY, LIGHT} == resolve(resolver.port, label, 150)
-            assert 1 == len(resolve(resolver.port, "shop", 30))
+                assert resolve(resolver.port, label, 150) == {HEAVY, LIGHT}
+            assert len(resolve(resolver.port, "shop", 30)) == 1
             for address in (HEAVY, LIGHT):
                 qdns(f"endpoint drain www.example.org/{address} --reason test")
             wait_until(lambda: {SPARE} == resolve(resolver.port, "alias", 10), "the spare is answered")

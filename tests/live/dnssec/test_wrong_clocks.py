@@ -108,7 +108,7 @@ def test_one_wrong_clock_does_no_harm(cluster: SignedCluster) -> None:
     cluster.write(leader, "ns1")
     assert cluster.validates(leader)
     rolled = nodes.api("POST", leader, f"/v1/zones/{ZONE}/dnssec/roll", json={})
-    assert 409 == rolled.status_code
+    assert rolled.status_code == 409
     assert "no majority of the voters agrees on the time" in rolled.text
 
     cluster.clocks.move(leader, 0)

@@ -154,7 +154,7 @@ def dnsviz(servers: Mapping[str, str], zone: str, names: Iterable[str]) -> list[
         output = subprocess.run(
             ["dnsviz", *words], input=output, check=True, capture_output=True, text=True, timeout=60
         ).stdout
-    assert {"VALID"} == set(re.findall(r'"status": *"(\w+)"', output)) - {"NOERROR", "NXDOMAIN"}
+    assert set(re.findall(r'"status": *"(\w+)"', output)) - {"NOERROR", "NXDOMAIN"} == {"VALID"}
     found: list[str] = []
 
     def collect(item: dict[str, Any]) -> dict[str, Any]:

@@ -16,4 +16,4 @@ def test_the_examples(shell: Shell) -> None:
     assert "token is required" in shell("qdns token list 2>&1 || test $? = 5")
     (batch,) = blocks(PAGE, "sh", heading="Writes")
     assert '"changed":true' in shell(batch)
-    assert "192.0.2.7\n" == shell("dig +short www.shop.test @127.0.0.1 -p 9000")
+    assert shell("dig +short www.shop.test @127.0.0.1 -p 9000") == "192.0.2.7\n"

@@ -53,7 +53,7 @@ def test_unbound_validates_and_caches_by_scope(tmp_path: Path, udp_workers: int)
         qdns("record set ns1.example.org A 10.0.0.5 --class office")
         assert "scope /16" in qdns("query ns1.example.org --from 127.1.2.3")
         for tcp in (False, True):
-            assert CLIENTS == {each: ask(node.port, each, tcp=tcp)[0] for each in CLIENTS}
+            assert {each: ask(node.port, each, tcp=tcp)[0] for each in CLIENTS} == CLIENTS
         ds = qdns("dnssec ds example.org").partition(" IN DS ")[2].splitlines()[0]
         resolver = SubnetResolver(
             tmp_path / "unbound", "127.0.0.1", free_port(), "example.org", ds, [f"127.0.0.1@{node.port}"]
@@ -62,9 +62,10 @@ def test_unbound_validates_and_caches_by_scope(tmp_path: Path, udp_workers: int)
             resolver.start()
             assert [(each, True) for each in CLIENTS.values()] == [ask(resolver.port, each) for each in CLIENTS]
             qdns("class set office 127.2.0.0/16")
-            assert ["192.0.2.53", "10.0.0.5"] == [
-                ask(node.port, each)[0] for each in ("127.1.0.1", "127.2.0.1")
+            assert [ask(node.port, each)[0] for each in ("127.1.0.1", "127.2.0.1")] == [
+                "192.0.2.53",
+                "10.0.0.5",
             ]
-            assert ("10.0.0.5", True) == ask(resolver.port, "127.1.200.1"), "the whole scope is cached"
+            assert ask(resolver.port, "127.1.200.1") == ("10.0.0.5", True), "the whole scope is cached"
         finally:
             resolver.stop()

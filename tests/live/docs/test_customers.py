@@ -106,7 +106,7 @@ def test_alias_reveals_no_internal_name(hosting: Hosting) -> None:
         response = hosting.write(f"{name}.shop.example", "ALIAS", f"{name}.corp.test.")
         warnings.add(response.headers["Qdns-Warning"].replace(name, ""))
         assert not hosting.addresses(f"{name}.shop.example")
-    assert 1 == len(warnings), "an internal name looks like one that does not exist"
+    assert len(warnings) == 1, "an internal name looks like one that does not exist"
     for path in (
         "zones/shop.example/rrsets",
         "events",
@@ -121,10 +121,10 @@ def test_checks_reach_only_public_addresses(hosting: Hosting) -> None:
         body = {"healthcheck": "tcp://{}:5432", "endpoints": [endpoint]}
         return hosting.call(token, "PUT", "services/scan.shop.example?dry_run=true", body).status_code
 
-    assert (403, 200) == (create(hosting.token, PUBLIC), create(hosting.checks_token, PUBLIC))
+    assert (create(hosting.token, PUBLIC), create(hosting.checks_token, PUBLIC)) == (403, 200)
     for address in (*INTERNAL.values(), "fd00::5", "64:ff9b::10.0.0.5", "169.254.169.254"):
-        assert 403 == create(hosting.checks_token, address), address
-        assert 403 == create(hosting.checks_token, {"address": PUBLIC, "probe_address": address}), address
+        assert create(hosting.checks_token, address) == 403, address
+        assert create(hosting.checks_token, {"address": PUBLIC, "probe_address": address}) == 403, address
 
 
 def test_records_do_not_steer_the_checks_of_the_operator(hosting: Hosting) -> None:
@@ -155,11 +155,11 @@ def test_key_changes_only_its_zone_and_reveals_no_internal_name(hosting: Hosting
         message.add(name, 60, type_, rdata)
         return dns.rcode.to_text(dns.query.tcp(message, "127.0.0.1", 60, hosting.node.port).rcode())
 
-    assert "REFUSED" == update("corp.test", "www", "A", "203.0.113.6")
-    assert "NOERROR" == update("shop.example", "outward", "CNAME", "www.corp.test.")
+    assert update("corp.test", "www", "A", "203.0.113.6") == "REFUSED"
+    assert update("shop.example", "outward", "CNAME", "www.corp.test.") == "NOERROR"
     hosting.write("open.shop.example", "ALIAS", "outward.shop.example.")
     wait_until(lambda: hosting.addresses("open.shop.example") == {PUBLIC}, "a public target works")
-    assert "NOERROR" == update("shop.example", "inward", "CNAME", "db.corp.test.")
+    assert update("shop.example", "inward", "CNAME", "db.corp.test.") == "NOERROR"
     assert "Qdns-Warning" in hosting.write("leak.shop.example", "ALIAS", "inward.shop.example.").headers
     assert not hosting.addresses("leak.shop.example")
 
@@ -174,5 +174,5 @@ def test_streams_leave_places_for_others(hosting: Hosting) -> None:
                 requests.get(url, headers=headers, stream=True, timeout=60)
             ).status_code
 
-        assert [200] * 50 + [429] == [open_stream(hosting.token) for _ in range(51)]
+        assert [open_stream(hosting.token) for _ in range(51)] == [200] * 50 + [429]
         assert 200 == open_stream(ADMIN) == open_stream(hosting.checks_token)

@@ -24,4 +24,4 @@ def test_commands(shell: Shell) -> None:
     for example, expected in zip(examples, EXPECTED, strict=True):
         script = example.replace("192.0.2.30", "127.0.0.12").replace("192.0.2.31", "127.0.0.13")
         output = shell(script.replace("{}:443", "{}:8778"))
-        assert [] == [text for text in expected if text not in output], output
+        assert [text for text in expected if text not in output] == [], output

@@ -112,9 +112,9 @@ def test_helixdns(shell: Shell) -> None:
     output = shell(load)
     assert "/helix/net/example/bad/A" in output
     assert "leased  foo.example.net. A for 300 seconds" in output
-    assert "192.0.2.1\n" == shell("dig +short foo.example.net @127.0.0.1")
+    assert shell("dig +short foo.example.net @127.0.0.1") == "192.0.2.1\n"
     assert '"ttl":30' in shell(write)
-    assert "192.0.2.8\n" == shell("dig +short foo.example.com @127.0.0.1")
+    assert shell("dig +short foo.example.com @127.0.0.1") == "192.0.2.8\n"
 
 
 @needs("octodns-sync")
@@ -130,8 +130,8 @@ def test_octodns(folder: Path, shell: Shell) -> None:
     shell(ADMIN + 'qdns token create octodns --scope "records:write zone=example.com" > octodns-token')
     sync = "QDNS_TOKEN=$(cat octodns-token) octodns-sync --config-file octodns.yaml --doit"
     shell(sync)
-    assert "192.0.2.1\n" == shell("dig +short www.example.com @127.0.0.1")
-    assert "192.0.2.1\n" == shell("dig +short example.com @127.0.0.1")
+    assert shell("dig +short www.example.com @127.0.0.1") == "192.0.2.1\n"
+    assert shell("dig +short example.com @127.0.0.1") == "192.0.2.1\n"
     assert "No changes were planned" in shell(f"({sync}) 2>&1")
     # The next test reads the zone by transfer, and would try to delete the addresses of the ALIAS.
     shell(ADMIN + "qdns record remove example.com ALIAS www.example.com.")
@@ -147,7 +147,7 @@ def test_octodns_with_updates(folder: Path, shell: Shell) -> None:
     (folder / "zones" / "example.com.yaml").write_text("www: {ttl: 60, type: A, values: [192.0.2.2]}\n")
     sync = "SECRET=$(cat tsig) octodns-sync --config-file bind.yaml --doit 2>&1"
     shell(sync)
-    assert "192.0.2.2\n" == shell("dig +short www.example.com @127.0.0.1")
+    assert shell("dig +short www.example.com @127.0.0.1") == "192.0.2.2\n"
     assert "No changes were planned" in shell(sync)
 
 
@@ -191,7 +191,7 @@ def expect_wildcard_certificate(folder: Path, script: str, port: int) -> None:
 
 @needs("lego", "pebble")
 def test_lego(lego_certificate: Path) -> None:
-    assert WILDCARD == names_of(lego_certificate.read_text())
+    assert names_of(lego_certificate.read_text()) == WILDCARD
 
 
 @needs("lego", "pebble")
@@ -259,5 +259,5 @@ def test_updates_of_cert_manager(shell: Shell) -> None:
     adding.add("_acme-challenge.k8s", 60, "TXT", "proof")
     removing.delete("_acme-challenge.k8s", "TXT", "proof")
     for update, answer in ((adding, '"proof"\n'), (removing, "")):
-        assert 0 == dns.query.udp(update, "127.0.0.1", timeout=30).rcode()
+        assert dns.query.udp(update, "127.0.0.1", timeout=30).rcode() == 0
         assert answer == shell("dig +short _acme-challenge.k8s.example.com TXT @127.0.0.1")

@@ -39,7 +39,7 @@ def expect_push(shell: Shell, bind: Named, name: str, addresses: set[str]) -> No
 
 def test_readme(shell: Shell) -> None:
     shell(titled(README, "accept updates"))
-    assert {"192.0.2.7"} == ask("127.0.0.1", 9000, "pc.lan.demo.test")
+    assert ask("127.0.0.1", 9000, "pc.lan.demo.test") == {"192.0.2.7"}
     shell("qdns tsig delete dhcp --yes")
 
 

@@ -76,7 +76,7 @@ def test_voters_get_and_renew_certificates(machines: Machines, tmp_path: Path) -
         wait_for_new(first)
     for name in VOTERS:
         renewed = machines.served(name, f"{name}.{SHARED}")
-        assert {SHARED, f"{name}.{SHARED}"} == set(hosts_in(renewed))
+        assert set(hosts_in(renewed)) == {SHARED, f"{name}.{SHARED}"}
         assert (renewed.not_valid_before_utc - first[name].not_valid_before_utc).total_seconds() >= 23
         assert machines.certificates(name)[1] == machines.served(name)
     assert machines.certificates("r1")[1] == machines.served("r1", SHARED)
@@ -86,7 +86,7 @@ def test_voters_get_and_renew_certificates(machines: Machines, tmp_path: Path) -
     machines.stop()
     data_dir = tmp_path / "ns1/data/ns1"
     for file in ("acme-certificate.pem", "acme-account.key"):
-        assert 0o600 == stat.S_IMODE((data_dir / file).stat().st_mode)
+        assert stat.S_IMODE((data_dir / file).stat().st_mode) == 0o600
     stored = read_certificates(data_dir / "acme-certificate.pem")[0]
     machines.start("ns1")
     wait_until(lambda: machines.status() and stored == machines.served("ns1", SHARED), "ns1 shows it again")

@@ -92,7 +92,7 @@ def test_name_servers(servers: dict[str, NameServer], tmp_path: Path) -> None:
         shell = user_shell(tmp_path)
         for name, server in servers.items():
             wait_until(
-                lambda server=server: ADDRESSES == server.ask("www.example.org"), f"{name} has the records"
+                lambda server=server: server.ask("www.example.org") == ADDRESSES, f"{name} has the records"
             )
             assert server.ask("_quorumdns.example.org", "TXT")
         (tmp_path / "push.key").write_text(block("named").splitlines()[0])
@@ -105,11 +105,11 @@ def test_name_servers(servers: dict[str, NameServer], tmp_path: Path) -> None:
         commands = blocks(PAGE, "sh", heading="Commands")[0].splitlines()
         resume = next(number for number, line in enumerate(commands) if "resume" in line)
         shell("\n".join(commands[:resume]))
-        assert "paused" == json.loads(shell("qdns push show knot-eu --json"))["state"]
+        assert json.loads(shell("qdns push show knot-eu --json"))["state"] == "paused"
         shell("qdns endpoint force www.example.org/192.0.2.2 down --reason test")
-        assert ["192.0.2.1"] == json.loads(shell("qdns push diff knot-eu --json || test $? = 12"))[0]["after"][
-            "records"
+        assert json.loads(shell("qdns push diff knot-eu --json || test $? = 12"))[0]["after"]["records"] == [
+            "192.0.2.1"
         ]
-        assert ADDRESSES == servers["knot-eu"].ask("www.example.org")
+        assert servers["knot-eu"].ask("www.example.org") == ADDRESSES
         shell("\n".join(commands[resume:]))
-        wait_until(lambda: ["192.0.2.1"] == servers["knot-eu"].ask("www.example.org"), "it got the change")
+        wait_until(lambda: servers["knot-eu"].ask("www.example.org") == ["192.0.2.1"], "it got the change")

@@ -45,7 +45,7 @@ def test_three_nodes_on_one_machine(trial: Shell, tmp_path: Path) -> None:
         else:
             output = trial(command.text.partition("&& sleep")[0])
             assert shows_output(command.shown_lines or [], output), output
-    wait_until(lambda: ADDRESSES == sorted(trial(DIG).split()), "the web server is back")
+    wait_until(lambda: sorted(trial(DIG).split()) == ADDRESSES, "the web server is back")
 
     status = trial("qdns cluster status || echo exit $?")
     assert re.search(r"degraded.*ns3 .* unreachable.*exit 10", status, re.DOTALL), status
@@ -54,7 +54,7 @@ def test_three_nodes_on_one_machine(trial: Shell, tmp_path: Path) -> None:
     workers = read_state(tmp_path / ".dev-cluster/ns3/udp_workers")
     trial("qdns cluster down")
     wait_until(lambda: not still_running(workers), "the UDP workers of the killed node have ended")
-    assert "exit 7\n" == trial("curl -s http://127.0.0.11:8778/ || echo exit $?")
+    assert trial("curl -s http://127.0.0.11:8778/ || echo exit $?") == "exit 7\n"
     assert re.search(r"stopped .*ns1\.log.*exit 4", trial("qdns cluster status || echo exit $?"), re.DOTALL)
 
 
@@ -67,7 +67,7 @@ def test_three_nodes_have_a_secret_and_add_the_demo_to_existing_data(trial: Shel
 
     assert "▲ up" in trial("qdns cluster up --with-demo --detach")
     trial("qdns cluster kill ns1; qdns cluster restart ns1")
-    assert ADDRESSES == sorted(trial(DIG).split())
+    assert sorted(trial(DIG).split()) == ADDRESSES
     assert "RRSIG" in trial("dig +dnssec example.com SOA @127.0.0.1 -p 9000")
     assert (ROOT / "cluster.toml").read_text() == (tmp_path / "cluster.toml").read_text()
 
@@ -88,7 +88,7 @@ def test_one_node_adds_the_demo_to_existing_data_and_prints_only_failovers(
             yield
         finally:
             process.send_signal(signal.SIGINT)
-            assert 0 == process.wait(30)
+            assert process.wait(30) == 0
 
     with running():
         trial("qdns zone create example.com")
@@ -106,5 +106,5 @@ def test_quick_start(shell: Shell) -> None:
     *create, query_apex = own.splitlines()
     shell("\n".join(create))
     assert ADDRESSES[1:] == sorted(shell(query_apex).split())
-    assert "192.0.2.7\n" == shell("dig +short mail.example.com @127.0.0.1 -p 9000")
+    assert shell("dig +short mail.example.com @127.0.0.1 -p 9000") == "192.0.2.7\n"
     assert ADDRESSES[1:] == sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split())

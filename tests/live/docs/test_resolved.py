@@ -72,7 +72,7 @@ def resolved(machine: Path) -> Iterator[None]:
 
 def test_own_address_beside_resolved(tmp_path: Path, machine: Path) -> None:
     with resolved(machine), Process(tmp_path, f'[dns]\nlisten = ["{UPSTREAM}:53"]\nudp_workers = 1\n'):
-        assert ANSWER == ask(UPSTREAM, 53, "ns1.example.org")
+        assert ask(UPSTREAM, 53, "ns1.example.org") == ANSWER
         wait_until(lambda: {"127.0.0.1"} == ask(STUB, 53, "localhost"), "systemd-resolved answers")
 
 
@@ -82,12 +82,12 @@ def test_all_addresses_need_the_recipe(tmp_path: Path, machine: Path) -> None:
         wait_until(lambda: ask(STUB, 53, "localhost"), "systemd-resolved answers")
         command = [QDNS, "run", "-c", "cluster.toml"]
         refused = subprocess.run(command, cwd=tmp_path, check=False, capture_output=True, text=True, timeout=60)
-    assert 75 == refused.returncode
+    assert refused.returncode == 75
     assert "systemd-resolved listens on 127.0.0.53:53" in refused.stderr
     assert "DNSStubListener=no" in refused.stderr
 
     *changes, restart = titled(PAGE, "free port 53").splitlines()
-    assert "systemctl restart systemd-resolved" == restart
+    assert restart == "systemctl restart systemd-resolved"
     user_shell(tmp_path)("\n".join(changes).replace(" /", f" {machine}/"))
     with resolved(machine), node:
         # dnspython refuses a response from another address than the one that it asked.

@@ -118,7 +118,7 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
 
     cached_until_s = guide.cached_until_s("example.com")
     guide.run(drain)
-    assert {8} == guide.hosts("example.com")
+    assert guide.hosts("example.com") == {8}
     guide.run("qdns endpoint drain '*/192.0.2.8' && exit 1; test $? = 7")
 
     # This ssh runs its command here, with a folder in place of /run, and counts its calls.
@@ -137,17 +137,17 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
         script = pool.submit(guide.run, f"{ssh}{guide.block('back')}\n{undrain}")
         try:
             wait_until(lambda: len(calls.read_text()) >= 3, "the script waits while the server has yet to stop")
-            assert {8} == guide.hosts("example.com")
+            assert guide.hosts("example.com") == {8}
             guide.servers[7].stop()
             marker.unlink()
             wait_until(is_waiting_for_probes, "the script waits while the web server has yet to start")
-            assert {8} == guide.hosts("example.com")
+            assert guide.hosts("example.com") == {8}
         finally:
             marker.unlink(missing_ok=True)
             guide.servers[7].stop()
             guide.servers[7].start()
         script.result()
-    assert {7, 8} == guide.hosts("example.com")
+    assert guide.hosts("example.com") == {7, 8}
 
 
 @pytest.mark.parametrize("guide", [("patch-server", 4)], indirect=True)
@@ -192,8 +192,9 @@ def test_rolling_deploy_of_a_broken_release_stops_at_the_first_server(guide: Gui
             (tmp_path / "web1.broken").touch()
             (tmp_path / "web2.broken").touch()
     assert "exit code 13" in script.result()
-    assert (True, False) == ((tmp_path / "web1").exists(), (tmp_path / "web2").exists())
-    assert ({7, 8}, [], {8}) == (visited, failures, guide.hosts("www.example.com"))
+    assert (tmp_path / "web1").exists()
+    assert not (tmp_path / "web2").exists()
+    assert (visited, failures, guide.hosts("www.example.com")) == ({7, 8}, [], {8})
 
 
 @pytest.mark.parametrize("guide", [("move-server", 2)], indirect=True)
@@ -206,10 +207,10 @@ def test_move_a_server(guide: Guide) -> None:
     guide.run(convert)
     assert guide.cached_until_s("shop.example.com") <= time.monotonic() + 5
     guide.run(add)
-    assert {7, 8} == guide.hosts("shop.example.com")
+    assert guide.hosts("shop.example.com") == {7, 8}
     guide.run(drain)
     assert cached_until_s <= time.monotonic()
-    assert {8} == guide.hosts("shop.example.com")
+    assert guide.hosts("shop.example.com") == {8}
     guide.run(remove)
     assert "safe to switch off" in guide.run(wait)
 
@@ -245,7 +246,7 @@ class ExternalDns:
             if desired["targets"] == present[self.name]["targets"]:
                 return False
             changes = {"updateOld": [present[self.name], owner], "updateNew": [desired, owner]}
-        assert 204 == self.call("POST", "/records", changes).status_code
+        assert self.call("POST", "/records", changes).status_code == 204
         return True
 
 
@@ -253,16 +254,18 @@ class ExternalDns:
 def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
     guide.run("\n".join(re.findall(r"qdns token create .*", guide.page.read_text())))
     fra, nyc = ExternalDns(guide, "fra"), ExternalDns(guide, "nyc")
-    assert (True, True, False) == (fra.synchronize(7), nyc.synchronize(8), fra.synchronize(7))
+    assert fra.synchronize(7) is True
+    assert nyc.synchronize(8) is True
+    assert fra.synchronize(7) is False
     foreign = {"dnsName": nyc.name, "recordType": "A", "targets": ["127.0.0.1"]}
-    assert 403 == fra.call("POST", "/records", {"create": [foreign]}).status_code
+    assert fra.call("POST", "/records", {"create": [foreign]}).status_code == 403
     guide.run("qdns service create www.example.com in.fra.example.com in.nyc.example.com --check 'https://{}/'")
     guide.wait_until_up("www.example.com")
-    assert {7, 8} == guide.hosts("www.example.com")
+    assert guide.hosts("www.example.com") == {7, 8}
 
     guide.servers[9].stop()
     fra.synchronize(7, 9)
-    assert {7, 8} == guide.hosts("www.example.com")
+    assert guide.hosts("www.example.com") == {7, 8}
     guide.servers[9].start()
     guide.expect("www.example.com", 7, 8, 9)
     guide.servers[7].stop()

@@ -142,7 +142,7 @@ class Incident:
     def expect_refused_write(self, node: int) -> None:
         """Check that a node takes no change."""
         response = self.nodes.api("PUT", node, _rrset_path("refused"), json={"rdatas": [ADDRESS]}, timeout_s=60)
-        assert 503 == response.status_code, response.text
+        assert response.status_code == 503, response.text
 
     def qdns(self, *words: str, by: int | None = None) -> None:
         """Run a command that must succeed; without ``by``, it asks no node."""
@@ -157,12 +157,12 @@ class Incident:
             env=environ | {"PYTHONPATH": str(ROOT), "QDNS_TOKEN": API_TOKEN},
             timeout=PATIENCE_S,
         )
-        assert 0 == done.returncode, done.stdout + done.stderr
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def terminate(self, node: int) -> None:
         """Stop a node with its workers."""
         self.nodes.signal(node, signal.SIGTERM)
-        assert 0 == self.nodes.wait_ended(node)
+        assert self.nodes.wait_ended(node) == 0
 
 
 def _rrset_path(label: str) -> str:

@@ -38,7 +38,7 @@ def run_scenario(cluster: LoadedCluster, scenario: Scenario) -> None:
     except Exception as error:
         error.add_note(incident.describe_nodes())
         raise
-    assert [] == incident.unconfirmed
+    assert incident.unconfirmed == []
 
 
 def start_cluster(folder: Path, module: ModuleType) -> AbstractContextManager[LoadedCluster]:

@@ -77,11 +77,11 @@ def test_named_conf(node: Process, tmp_path: Path) -> None:
     )
     with running("named -g -n 1 -c named.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "named.conf")
-        assert (3, public, private) == (done.code, done.zones, done.losses.keys())
+        assert (done.code, done.zones, done.losses.keys()) == (3, public, private)
         assert in_zone("bind", "secondary policy") == done.skipped
         assert done.losses["hidden.bind"].startswith(f"{tmp_path}/zones/private.conf, line 1: allow-query")
         wait_for_refusal(old, private)
-        assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
+        assert find_differences(old, node, questions_for(public, LABELS, TYPES)) == []
 
 
 VIEWS = """
@@ -113,9 +113,9 @@ def test_views(node: Process, tmp_path: Path) -> None:
             assert (3, set()) == (done.code, done.zones)
             assert "both.view" in done.losses
         done = run_import(node, tmp_path / "named.conf", "--view", "world")
-        assert (public, {"private.view"}) == (done.zones, done.losses.keys())
+        assert (done.zones, done.losses.keys()) == (public, {"private.view"})
         wait_for_refusal(old, ["private.view"])
-        assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
+        assert find_differences(old, node, questions_for(public, LABELS, TYPES)) == []
 
 
 @needs("named")
@@ -129,12 +129,12 @@ def test_journal(node: Process, tmp_path: Path) -> None:
     with running("named -g -n 1 -c named.conf", tmp_path, old, ["journal.bind"]):
         update = dns.update.UpdateMessage("journal.bind")
         update.add("f", 60, "A", "192.0.2.6")
-        assert 0 == dns.query.tcp(update, old[0], 30, old[1]).rcode()
+        assert dns.query.tcp(update, old[0], 30, old[1]).rcode() == 0
         assert "db.jnl" in run_import(node, tmp_path / "named.conf").losses["journal.bind"]
         expected = ask(old, ("f.journal.bind", "A"))
     assert (tmp_path / "zones/db.jnl").exists()
-    assert 0 == run_import(node, tmp_path / "named.conf").code
-    assert expected == ask(("127.0.0.1", node.port), ("f.journal.bind", "A"))
+    assert run_import(node, tmp_path / "named.conf").code == 0
+    assert ask(("127.0.0.1", node.port), ("f.journal.bind", "A")) == expected
 
 
 KNOT = """\
@@ -209,10 +209,10 @@ def test_knot_conf(node: Process, tmp_path: Path) -> None:
     with running("knotd -c knot.conf", tmp_path, old, [*public, "ttls.knot"]):
         done = run_import(node, tmp_path / "knot.conf")
         assert (public, in_zone("knot", "private synthetic ttls")) == (done.zones, done.losses.keys()), done
-        assert {"secondary.knot"} == done.skipped
+        assert done.skipped == {"secondary.knot"}
         wait_for_refusal(old, ["private.knot"], "NOTAUTH")
         assert "www.ttls.knot. 9 A 192.0.2.1" in ask(old, ("www.ttls.knot", "A")).records
-        assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
+        assert find_differences(old, node, questions_for(public, LABELS, TYPES)) == []
 
 
 NSD = """\
@@ -271,6 +271,6 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
     public, private = in_zone("nsd", "plain sorted open including more added"), in_zone("nsd", "private staff")
     with running("nsd -d -c nsd.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "nsd.conf")
-        assert (public, private, {"secondary.nsd"}) == (done.zones, done.losses.keys(), done.skipped), done
+        assert (done.zones, done.losses.keys(), done.skipped) == (public, private, {"secondary.nsd"}), done
         wait_for_refusal(old, private)
-        assert [] == find_differences(old, node, questions_for(public, LABELS, TYPES))
+        assert find_differences(old, node, questions_for(public, LABELS, TYPES)) == []

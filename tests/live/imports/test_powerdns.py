@@ -149,7 +149,7 @@ def test_all_kinds_of_rows(node: Process, tmp_path: Path, way: str) -> None:
         assert (0, zones.keys()) == (done.code, done.zones), done
         questions = questions_for([f"{way}.test"], f"{LABELS} unrectified.w", TYPES)
         questions = [question for question in questions if not question[0].startswith("stale.")]
-        assert [] == find_differences(old.address, node, questions + questions_for(zones, "@", "SOA"))
+        assert find_differences(old.address, node, questions + questions_for(zones, "@", "SOA")) == []
 
 
 @pytest.mark.parametrize("way", ["database", "api"])
@@ -164,7 +164,7 @@ def test_generated_zones(node: Process, tmp_path: Path, way: str) -> None:
     with powerdns(tmp_path, zones, list(zones)[:: 1 if way == "api" else 4]) as old:
         done = run_import(node, *old.sources[way])
         assert (0, zones.keys()) == (done.code, done.zones), done
-        assert [] == find_differences(old.address, node, questions_for(zones, TREE_NAMES, "A TXT"))
+        assert find_differences(old.address, node, questions_for(zones, TREE_NAMES, "A TXT")) == []
 
 
 def test_losses_refuse_their_zones(node: Process, tmp_path: Path) -> None:
@@ -174,4 +174,4 @@ def test_losses_refuse_their_zones(node: Process, tmp_path: Path) -> None:
         assert (3, {"fine.test"}, zones.keys()) == (done.code, done.zones, done.losses.keys())
         assert done.losses["alias.test"].startswith(f"{tmp_path}/db, table records, id 5: ")
         done = run_import(node, *old.sources["api"])
-        assert (3, {"fine.test", "serial.test", "auth.test", "stale.test"}) == (done.code, done.zones), done
+        assert (done.code, done.zones) == (3, {"fine.test", "serial.test", "auth.test", "stale.test"}), done

@@ -113,7 +113,7 @@ def test_alias_to_another_zone_ends_the_response_as_in_bind_and_knot(
     ports, ours, _ = world
     query = Query(f"{label}.example.test.", "A")
     responses = [send_query(query, port) for port in (ours, ports["named"], ports["knotd"])]
-    assert 1 == len({(response.rcode, response.answer) for response in responses})
+    assert len({(response.rcode, response.answer) for response in responses}) == 1
 
 
 def record(owner: bytes, type_: int, rdata: bytes) -> bytes:
@@ -136,7 +136,7 @@ def test_broken_record_is_formerr(world: tuple[Ports, int, list[Query]]) -> None
     for (fault, broken), counts in product(BROKEN_RECORDS.items(), ((1, 0, 0), (0, 1, 0), (0, 0, 1))):
         packet = query[:6] + struct.pack("!3H", *counts) + query[12:] + broken
         rcodes = [send_packet(packet, port, tcp=False)[3] & 15 for port in (*ports.values(), ours)]
-        assert [1, 1, 1, 1] == rcodes, (fault, counts)
+        assert rcodes == [1, 1, 1, 1], (fault, counts)
 
 
 def test_unknown_opcode_has_the_flags_of_bind(world: tuple[Ports, int, list[Query]]) -> None:

@@ -248,4 +248,4 @@ def test_verdicts(name: str, verdicts: dict[str, tuple[Verdict, ...]]) -> None:
 
 def test_evidence_of_a_common_name(verdicts: dict[str, tuple[Verdict, ...]]) -> None:
     ours, *_ = verdicts["certificate with only a common name"]
-    assert "certificate has no subjectAltName; clients ignore its common name" == ours.evidence
+    assert ours.evidence == "certificate has no subjectAltName; clients ignore its common name"

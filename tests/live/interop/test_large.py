@@ -69,9 +69,9 @@ def transfer(records: int) -> tuple[list[float], int]:
             while client.poll() is None and time.monotonic() - started < GIVEN_UP_S:
                 waits.append(ask(ours.port))
             client.kill()
-        assert 0 == client.returncode
+        assert client.returncode == 0
         assert ours.server is not None
-        assert 1 == ours.server.counters.queries["tcp", "AXFR"]
+        assert ours.server.counters.queries["tcp", "AXFR"] == 1
     return waits, (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) * 1024
 
 

@@ -49,6 +49,6 @@ def test_half_open_connections_do_not_block_other_clients() -> None:
         asyncio.run(crowd(ours.port))
         assert ours.server is not None
         counters = ours.server.counters
-        assert CLIENTS <= counters.connections_opened
+        assert counters.connections_opened >= CLIENTS
         assert counters.connections_opened - counters.connections_closed <= OPEN_MAX
-        assert 0 == counters.failures
+        assert counters.failures == 0

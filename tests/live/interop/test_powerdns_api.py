@@ -388,7 +388,7 @@ def _ours(tmp_path: Path) -> Iterator[Server]:
         Process(tmp_path, NODE_CONFIG, {"encryption": "ab" * 32}) as node,
         connect(node.api, node.port) as server,
     ):
-        assert 204 == server.client.delete("/zones/example.org.").status_code
+        assert server.client.delete("/zones/example.org.").status_code == 204
         yield server
 
 
@@ -415,5 +415,5 @@ def test_generated_requests(theirs: Server, ours: Server) -> None:
         if status < 300:
             answers += compare_answers(theirs, ours, call)
     print(f"statuses {dict(statuses)}, {answers} answers with records")
-    assert {200, 201, 204, 404, 409, 422} == set(statuses)
+    assert set(statuses) == {200, 201, 204, 404, 409, 422}
     assert answers > REQUESTS // 4

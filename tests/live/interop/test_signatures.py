@@ -38,7 +38,8 @@ def test_missing_rrset_is_an_error_if_bind_says_so(options: tuple[str, ...], tmp
         pytest.skip(f"not installed: {', '.join(missing)}")
     file = signed(UNSIGNED, "signed.test", tmp_path, *options)
     rrsets = list(parse(file.read_text(), ORIGIN, 300).rrsets)
-    assert (True, []) == (is_valid_for_bind(rrsets, file), errors(rrsets))
+    assert is_valid_for_bind(rrsets, file) is True
+    assert errors(rrsets) == []
     needed: set[tuple[Name, int]] = {(ORIGIN, SOA), (ORIGIN, NS)}
     for each in rrsets[::5]:
         if (each.name, each.type) not in needed:  # others are no zone

@@ -46,7 +46,7 @@ def run(*words: str, stdin: str = "") -> tuple[int, str]:
 def test_query(tool: str, how: tuple[str, ...], world: tuple[Log, ServerThread]) -> None:
     _, ours = world
     code, text = run(tool, "@127.0.0.1", "-p", str(ours.port), "+norec", "www.example.", "A", *how)
-    assert 0 == code, text
+    assert code == 0, text
     assert re.search(r"status: NOERROR", text), text
     assert re.search(r"www\.example\.\s+60\s+IN\s+A\s+192\.0\.2\.1", text), text
     assert "WARNING" not in text
@@ -69,8 +69,8 @@ def test_two_queries_over_one_tls_connection(world: tuple[Log, ServerThread]) ->
         "www.example.",
         "AAAA",
     )
-    assert (0, 2) == (code, len(re.findall(r"status: NOERROR", text))), text
-    assert 2 == sum(ours.server.counters.queries[("tls", type_)] for type_ in ("A", "AAAA"))
+    assert (code, len(re.findall(r"status: NOERROR", text))) == (0, 2), text
+    assert sum(ours.server.counters.queries[("tls", type_)] for type_ in ("A", "AAAA")) == 2
 
 
 def script(tool: str, port: int, *commands: str) -> str:
@@ -92,13 +92,13 @@ def test_update(tool: str, transport: tuple[str, ...], world: tuple[Log, ServerT
         "update add www.example. 60 A 192.0.2.8",
     )
     code, text = run(tool, "-y", key, *transport, stdin=script(tool, ours.port, *commands))
-    assert 0 == code, text
+    assert code == 0, text
     zone = log.state.zones[ZONE]
     names = [zone.nodes[from_text(name)].rrsets for name in ("new.example", "www.example")]
-    assert [
+    assert [lines(rrsets) for rrsets in names] == [
         ["new.example. A 192.0.2.7", 'new.example. TXT "one" "two"'],
         ["www.example. A 192.0.2.8"],
-    ] == [lines(rrsets) for rrsets in names]
+    ]
 
 
 @pytest.mark.parametrize("tool", ["nsupdate", "knsupdate"])

@@ -147,7 +147,8 @@ def test_queries_updates_and_transfers_through_dnsdist(node: Node, tmp_path: Pat
             for request in (update, query):
                 request.use_tsig(KEY)
                 response = send(request, HOST, 30, port)
-                assert (dns.rcode.NOERROR, True) == (response.rcode(), response.had_tsig)
+                assert response.rcode() == dns.rcode.NOERROR
+                assert response.had_tsig is True
         serial = response.answer[0][0].serial
         for type_ in ("AXFR", "IXFR"):
             messages = list(
@@ -157,4 +158,4 @@ def test_queries_updates_and_transfers_through_dnsdist(node: Node, tmp_path: Pat
             )
             assert len(messages) > 1
             assert all(message.had_tsig for message in messages)
-            assert 300 == sum(message.to_text().count("192.0.2.8") for message in messages)
+            assert sum(message.to_text().count("192.0.2.8") for message in messages) == 300

@@ -46,7 +46,7 @@ def compile_zone(folder: Path, zone: str, *options: str) -> str:
     """Return the zone file that BIND writes for ``zone``."""
     command = ["named-compilezone", "-i", "none", "-k", "ignore", "-o", "compile_zone", *options, zone, "zone"]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-    assert 0 == done.returncode, done.stdout
+    assert done.returncode == 0, done.stdout
     return (folder / "compile_zone").read_text()
 
 
@@ -62,7 +62,7 @@ def test_same_records_as_bind(title: str, tmp_path: Path) -> None:
     (tmp_path / "zone").write_bytes(data)
     (tmp_path / "more").write_text("x 7 A 192.0.2.7\n$ORIGIN deep\ny A 192.0.2.8\n")
     expected = records(compile_zone(tmp_path, "example.com"), ORIGIN, tmp_path)
-    assert expected == records(open_text(data).read(), ORIGIN, tmp_path)
+    assert records(open_text(data).read(), ORIGIN, tmp_path) == expected
 
 
 @pytest.mark.skipif(bool(missing_programs("named-compilezone")), reason="named-compilezone is not installed")

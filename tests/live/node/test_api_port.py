@@ -57,8 +57,8 @@ def client_of(process: Process, *urls: str, token: str | None = None) -> Client:
 def test_tls(node: tuple[Process, trustme.CA]) -> None:
     process, _ = node
     url = f"https://127.0.0.1:{process.api}"
-    assert [url] == [row["api"] for row in process.events("node.started")]
-    assert "ns1" == client_of(process, url, token=SECRET).get("/v1/status")["node"]
+    assert [row["api"] for row in process.events("node.started")] == [url]
+    assert client_of(process, url, token=SECRET).get("/v1/status")["node"] == "ns1"
     with pytest.raises(Failure, match="token is required"):
         client_of(process, url).get("/v1/status")
     with pytest.raises(requests.ConnectionError):
@@ -107,14 +107,14 @@ def test_unix_socket_needs_no_token(node: tuple[Process, trustme.CA]) -> None:
     wait_until(lambda: client.find("/v1/zones/example.org") is not None, "the cluster is seeded")
     client.write("PUT", "/v1/zones/example.org/rrsets/www.example.org/A", {"rdatas": ["192.0.2.1"]})
     assert f"local:{getpass.getuser()}" == client.get("/v1/events")["items"][-1]["actor"]
-    assert 0o660 == socket.stat().st_mode & 0o777
+    assert socket.stat().st_mode & 0o777 == 0o660
 
 
 def test_missing_unix_socket(node: tuple[Process, trustme.CA], tmp_path: Path) -> None:
     process, _ = node
     gone = f"http+unix://{str(tmp_path / 'gone.sock').replace('/', '%2F')}"
     url = f"https://127.0.0.1:{process.api}"
-    assert "ns1" == client_of(process, gone, url, token=SECRET).get("/v1/status")["node"]
+    assert client_of(process, gone, url, token=SECRET).get("/v1/status")["node"] == "ns1"
     with pytest.raises(Failure) as failed:
         client_of(process, gone).get("/v1/status")
     assert f"unix:{tmp_path}/gone.sock  no such file or directory" in failed.value.render()
@@ -130,11 +130,11 @@ def test_reload_of_tokens_and_certificate(node: tuple[Process, trustme.CA]) -> N
     (process.folder / "token2").chmod(0o600)
     process.reload((API + TOKEN).replace("cert.pem", "cert2.pem").replace("key.pem", "key2.pem") + "tokn = 1\n")
     assert "tokn" in process.events("config.invalid")[-1]["detail"]
-    assert "ns1" == client_of(process, url, token=SECRET).get("/v1/status")["node"]
+    assert client_of(process, url, token=SECRET).get("/v1/status")["node"] == "ns1"
     fresh = (API + TOKEN).replace("cert.pem", "cert2.pem").replace("key.pem", "key2.pem")
     process.reload(fresh.replace("file:token", "file:token2"))
-    assert ["api.tls.cert", "api.tls.key", "api.tokens"] == process.events("config.reloaded")[-1]["keys"]
-    assert "ns1" == client_of(process, url, token="qdns_second_0123456789abcdef").get("/v1/status")["node"]
+    assert process.events("config.reloaded")[-1]["keys"] == ["api.tls.cert", "api.tls.key", "api.tokens"]
+    assert client_of(process, url, token="qdns_second_0123456789abcdef").get("/v1/status")["node"] == "ns1"
     with pytest.raises(Failure, match="expired token"):
         client_of(process, url, token=SECRET).get("/v1/status")
     wait_until(

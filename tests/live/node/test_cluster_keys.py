@@ -48,12 +48,12 @@ def test_only_the_present_key_is_accepted(tmp_path: Path) -> None:
     with node:
         for secret in (FIRST, SECOND):
             requests.put(url, json={"secret": secret, "transfer": True}, timeout=30).raise_for_status()
-            assert {secret} == accepted_secrets(node)
+            assert accepted_secrets(node) == {secret}
         node.reload(CONFIG + KEY_IN_FILE)
-        assert {OF_FILE} == accepted_secrets(node)
+        assert accepted_secrets(node) == {OF_FILE}
         node.reload(CONFIG)
-        assert {SECOND} == accepted_secrets(node)
+        assert accepted_secrets(node) == {SECOND}
     with node:
-        assert {SECOND} == accepted_secrets(node)
+        assert accepted_secrets(node) == {SECOND}
         requests.delete(url, timeout=30).raise_for_status()
         assert set() == accepted_secrets(node)

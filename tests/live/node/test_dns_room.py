@@ -91,7 +91,7 @@ def update(node: Process, name: str, key: str = "certbot", value: str = "x") -> 
 
 def test_update_outside_the_grant_is_refused(node: tuple[Process, trustme.CA]) -> None:
     process, _ = node
-    assert dns.rcode.NOERROR == update(process, "_acme-challenge", value="token").rcode()
+    assert update(process, "_acme-challenge", value="token").rcode() == dns.rcode.NOERROR
     assert "token" in str(ask(process, "_acme-challenge.example.org.", "TXT").answer[0])
     refused = update(process, "www")
     sentence = "no grant of the key certbot covers www.example.org. TXT"
@@ -109,7 +109,7 @@ def test_zone_transfer_needs_the_listed_key(node: tuple[Process, trustme.CA]) ->
     plain = dns.query.tcp(
         dns.message.make_query("example.org.", "AXFR"), "127.0.0.1", port=process.port, timeout=5
     )
-    assert dns.rcode.REFUSED == plain.rcode()
+    assert plain.rcode() == dns.rcode.REFUSED
     process.wait_for("request.refused")
 
 
@@ -118,10 +118,10 @@ def test_nsid_cookie_and_version(node: tuple[Process, trustme.CA]) -> None:
     options = [dns.edns.GenericOption(3, b""), dns.edns.CookieOption(b"8octets!", b"")]
     answer = ask(process, "example.org.", "SOA", use_edns=0, options=options)
     found = {int(option.otype): option.to_wire() for option in answer.options}
-    assert b"ns1.test" == found[3]
-    assert 24 == len(found[10])
-    assert 'id.server. 0 CH TXT "ns1.test"' == str(ask(process, "id.server.", "TXT", rdclass="CH").answer[0])
-    assert dns.rcode.REFUSED == ask(process, "version.bind.", "TXT", rdclass="CH").rcode()
+    assert found[3] == b"ns1.test"
+    assert len(found[10]) == 24
+    assert str(ask(process, "id.server.", "TXT", rdclass="CH").answer[0]) == 'id.server. 0 CH TXT "ns1.test"'
+    assert ask(process, "version.bind.", "TXT", rdclass="CH").rcode() == dns.rcode.REFUSED
     assert not answer.flags & dns.flags.RA
 
 
@@ -151,16 +151,16 @@ def test_reload(node: tuple[Process, trustme.CA]) -> None:
     (process.folder / "key.pem").chmod(0o600)
     process.reload(DNS + KEYS.replace("TXT", "TXTT"))
     assert "TXTT" in process.events("config.invalid")[-1]["detail"]
-    assert dns.rcode.NOERROR == update(process, "_acme-challenge").rcode()
+    assert update(process, "_acme-challenge").rcode() == dns.rcode.NOERROR
     wider = KEYS.replace("_acme-challenge.example.org TXT", "**.example.org TXT")
     receiver = '[[notify]]\nname = "ops"\ntype = "webhook"\nurl = "http://127.0.0.1:1/"\n'
     process.reload(DNS.replace("{tls_port}", "1") + 'version = "ours"\n' + wider + receiver)
-    assert ["dns.version", "tsig", "notify"] == process.events("config.reloaded")[-1]["keys"]
+    assert process.events("config.reloaded")[-1]["keys"] == ["dns.version", "tsig", "notify"]
     with urlopen(f"http://127.0.0.1:{process.api}/v1/notify", timeout=10) as reply:
-        assert ["ops"] == [each["name"] for each in json.load(reply)["items"]]
-    assert ["nodes", "dns.tls_listen"] == process.events("config.restart_needed")[-1]["keys"]
-    assert dns.rcode.NOERROR == update(process, "www").rcode()
-    assert 'version.bind. 0 CH TXT "ours"' == str(ask(process, "version.bind.", "TXT", rdclass="CH").answer[0])
+        assert [each["name"] for each in json.load(reply)["items"]] == ["ops"]
+    assert process.events("config.restart_needed")[-1]["keys"] == ["nodes", "dns.tls_listen"]
+    assert update(process, "www").rcode() == dns.rcode.NOERROR
+    assert str(ask(process, "version.bind.", "TXT", rdclass="CH").answer[0]) == 'version.bind. 0 CH TXT "ours"'
 
 
 def test_missing_certificate_is_an_error_at_start(tmp_path: Path) -> None:
@@ -168,7 +168,7 @@ def test_missing_certificate_is_an_error_at_start(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match=r"cert\.pem"), process:
         pass
     assert process.process is not None
-    assert 3 == process.process.returncode
+    assert process.process.returncode == 3
 
 
 def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:

@@ -74,7 +74,7 @@ def read_lines(output: Path, *options: str) -> list[str]:
 def ask(node: Process, label: str, *, over_tcp: bool = False, type_: str = "A") -> None:
     send = dns.query.tcp if over_tcp else dns.query.udp
     query = dns.message.make_query(f"{label}.w.example.net.", type_)
-    assert 0 == send(query, "127.0.0.1", port=node.port, timeout=30).rcode()
+    assert send(query, "127.0.0.1", port=node.port, timeout=30).rcode() == 0
 
 
 def status(node: Process) -> dict[str, Any]:
@@ -134,10 +134,10 @@ def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
             os.kill(stalled, signal.SIGSTOP)
             ask(node, "while-stalled")
             wait_until(lambda: len(node.events("collector.replaced")) == 2, "the collector is replaced")
-            assert "it hung" == node.events("collector.replaced")[1]["detail"]
+            assert node.events("collector.replaced")[1]["detail"] == "it hung"
             wait_for_response(capture, output, "while-stalled")
-        assert 4 <= len(read_lines(output))
-        assert 0 == status(node)["answers"]["dnstap_dropped"]
+        assert len(read_lines(output)) >= 4
+        assert status(node)["answers"]["dnstap_dropped"] == 0
 
         # Without a receiver the ring fills, and each query is still answered.
         long_query = packet(from_text(("x" * 60 + ".") * 3 + "w.example.net."), 1)
@@ -179,4 +179,4 @@ def test_idle_node_has_only_its_udp_worker(tmp_path: Path) -> None:
             return any((tmp_path / "data/stats").glob("*")) and len(child_pids(node.process.pid)) == 1
 
         wait_until(has_one_child, "the collector has paused", every_s=0.1)
-        assert [] == node.events("collector.replaced")
+        assert node.events("collector.replaced") == []

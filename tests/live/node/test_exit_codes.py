@@ -76,7 +76,7 @@ def workers(node: Process) -> dict[int, str]:
 def expect_answer(node: Process) -> None:
     """Only a query without any response is repeated: the machine may be slow."""
     responses = (ask("127.0.0.1", node.port, "ns1.example.org") for _ in range(10))
-    assert {"192.0.2.53"} == next(rdatas for rdatas in responses if rdatas is not None)
+    assert next(rdatas for rdatas in responses if rdatas is not None) == {"192.0.2.53"}
 
 
 def wait_for_exit(node: Process) -> int:
@@ -92,7 +92,7 @@ def test_workers_answer_after_a_lack_of_memory(tmp_path: Path, where: str) -> No
         (tmp_path / where).touch()
         with contextlib.suppress(requests.RequestException):
             requests.put(url, json={"rdatas": ["192.0.2.2"]}, timeout=60)
-        assert EXIT_TRY_AGAIN == wait_for_exit(node)
+        assert wait_for_exit(node) == EXIT_TRY_AGAIN
         assert node.events("table.failed" if where == "table" else "raft.stopped")
         expect_answer(node)
 
@@ -114,12 +114,12 @@ def test_permanent_errors_end_a_node_for_good(tmp_path: Path) -> None:
         before = workers(node)
         assert before
         (tmp_path / "log-broken").touch()
-        assert EXIT_DISK_FAULT == wait_for_exit(node)
+        assert wait_for_exit(node) == EXIT_DISK_FAULT
         wait_until(lambda: not still_running(before), "the workers end")
     lock = tmp_path / "data/journal.lock"
     lock.unlink()
     lock.mkdir()
-    assert EXIT_TRY_AGAIN == start()
+    assert start() == EXIT_TRY_AGAIN
     lock.rmdir()
     (tmp_path / "data/journal").write_bytes(b"damaged" * 100)
-    assert EXIT_DISK_FAULT == start()
+    assert start() == EXIT_DISK_FAULT

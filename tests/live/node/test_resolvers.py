@@ -25,6 +25,6 @@ def test_reload_changes_the_resolvers(tmp_path: Path) -> None:
     with Process(tmp_path, config(first)) as node:
         assert f"127.0.0.1:{first}" in warning_for("a")
         node.reload(config(second))
-        assert ["checks.resolvers"] == node.wait_for("config.reloaded")["keys"]
+        assert node.wait_for("config.reloaded")["keys"] == ["checks.resolvers"]
         assert not node.events("config.restart_needed")
         assert f"127.0.0.1:{second}" in warning_for("b")

@@ -142,7 +142,7 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
 
     assert node.process is not None
     node.process.terminate()
-    assert 0 == node.process.wait(20)
+    assert node.process.wait(20) == 0
     try:
         run_cluster_command("up", "--detach")
         wait_until(lambda: is_answered(node), "the table is shown", timeout_s=30)
@@ -157,7 +157,7 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
             wait_until(lambda: stream.asked > asked + 10_000, "asking the new process", timeout_s=120)
         finally:
             stream.end()
-        assert [] == stream.wrong
+        assert stream.wrong == []
         assert before == worker_pids(node)
         assert old_pid != (node.folder / "ns1.pid").read_text()
     finally:
@@ -183,11 +183,12 @@ def test_version_with_another_rule_leaves_the_node_running(node: Process) -> Non
     wait_until(lambda: list(node.folder.rglob("checkpoint")), "a checkpoint", timeout_s=30)
     assert "it agrees with version" in run_next_version("upgrade", "check").stdout
     refused = run_next_version("upgrade", "check", rule=REFUSE_SEED)
-    assert (3, True) == (refused.returncode, "differently" in refused.stderr), refused.stderr
+    assert refused.returncode == 3, refused.stderr
+    assert "differently" in refused.stderr, refused.stderr
     assert node.process is not None
     assert node.process.poll() is None
     node.process.terminate()
-    assert 0 == node.process.wait(20)
+    assert node.process.wait(20) == 0
     assert "differently" in run_next_version("run", rule=REFUSE_SEED).stderr
     node.process = start_successor(node)
 
@@ -214,7 +215,7 @@ def test_successor_of_a_killed_node_adopts_the_udp_workers(node: Process) -> Non
         wait_until(is_new, "the change shows", timeout_s=30)
     finally:
         stream.end()
-    assert [] == stream.wrong
+    assert stream.wrong == []
     assert before == worker_pids(node)
 
 
@@ -231,7 +232,7 @@ def test_udp_workers_answer_while_the_main_process_is_stopped(node: Process) -> 
     finally:
         os.kill(node.process.pid, signal.SIGCONT)
         stream.end()
-    assert [] == stream.wrong
+    assert stream.wrong == []
     wait_until(lambda: response_counters(node)["udp_workers"] == 2, "the node goes on", timeout_s=30)
     assert before == worker_pids(node)
 
@@ -246,7 +247,7 @@ def test_killed_udp_worker_is_replaced(node: Process) -> None:
         wait_until(lambda: stream.asked > at + 2_000, "asking on", timeout_s=60)
     finally:
         stream.end()
-    assert [] == stream.wrong
+    assert stream.wrong == []
     assert response_counters(node)["rcodes"]["NXDOMAIN"] > 0
 
 
@@ -256,14 +257,14 @@ def test_sigusr1_keeps_the_udp_workers_running(node: Process) -> None:
     try:
         assert node.process is not None
         node.process.send_signal(signal.SIGUSR1)
-        assert 0 == node.process.wait(20)
+        assert node.process.wait(20) == 0
         at = stream.asked
         wait_until(lambda: stream.asked > at + 1_000, "asking without the node", timeout_s=60)
         node.process = start_successor(node)
         assert before == worker_pids(node)
     finally:
         stream.end()
-    assert [] == stream.wrong
+    assert stream.wrong == []
     node.process.terminate()
-    assert 0 == node.process.wait(20)
+    assert node.process.wait(20) == 0
     wait_until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in before), "all have ended")

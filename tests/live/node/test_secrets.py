@@ -149,7 +149,7 @@ def test_secrets_are_not_disclosed(tmp_path: Path, monkeypatch: pytest.MonkeyPat
             for name, text in (("log", log), ("API", responses), ("data", stored), ("argv", arguments))
             if part in text
         ]
-        assert [] == found, part
+        assert found == [], part
 
 
 def test_error_about_a_secret_does_not_contain_it(tmp_path: Path) -> None:

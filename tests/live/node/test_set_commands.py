@@ -13,12 +13,10 @@ def test_tsig_key(shell: Shell) -> None:
     shell("qdns tsig create xfr --transfer --algorithm hmac-sha512")
     shell("qdns tsig set xfr --no-transfer --grant 'a.example.com TXT'")
     key = json.loads(shell("qdns tsig show xfr --json"))
-    assert ("hmac-sha512", False, 1, "") == (
-        key["algorithm"],
-        key["transfer"],
-        len(key["grant"]),
-        key["problem"],
-    )
+    assert key["algorithm"] == "hmac-sha512"
+    assert key["transfer"] is False
+    assert len(key["grant"]) == 1
+    assert key["problem"] == ""
     assert "unchanged" in shell("qdns tsig set xfr --no-transfer")
 
 
@@ -35,11 +33,11 @@ def test_push_target_keeps_its_token(shell: Shell) -> None:
     shell("echo t | qdns push create dns desec --url http://127.0.0.1:1 --zone example.com --secret-file -")
     shell("qdns push set dns --min-interval 9s")
     target = json.loads(shell("qdns push show dns --json"))
-    assert ("9s", ["example.com"]) == (target["min_interval"], target["zones"])
+    assert (target["min_interval"], target["zones"]) == ("9s", ["example.com"])
     assert "token is required" in shell("! qdns push set dns --url http://127.0.0.1:2 2>&1")
 
 
 def test_node(shell: Shell) -> None:
     name = shell("qdns node list -o name").strip()
     shell(f"qdns node set {name} --site ams")
-    assert "ams" == json.loads(shell(f"qdns node show {name} --json"))["site"]
+    assert json.loads(shell(f"qdns node show {name} --json"))["site"] == "ams"

@@ -59,6 +59,6 @@ def test_top_names_are_right_and_survive_a_restart(tmp_path: Path) -> None:
         wait_until(lambda: count_nxdomain() >= 4_500, "all queries are counted")
         assert set(FREQUENT) == {row["key"] for row in read()["items"]}
     with node:
-        assert 4_500 == count_nxdomain()
+        assert count_nxdomain() == 4_500
         assert set(FREQUENT) == set(qdns("stats --by name --since 7d --limit 10 -o name").stdout.split())
         assert re.search(r"127\.0\.0\.0/24 +[\d,]+ ", qdns("stats --by client").stdout)

@@ -38,6 +38,6 @@ def test_outdated_push_is_refused(server: NameServer, newer: str) -> None:
             output, _ = late.communicate(timeout=20)
         finally:
             late.kill()
-    assert "stale" == output.strip()
-    assert [newer] == server.ask("www.example.org")
-    assert ['"plan=8"'] == server.ask("_quorumdns.example.org", "TXT")
+    assert output.strip() == "stale"
+    assert server.ask("www.example.org") == [newer]
+    assert server.ask("_quorumdns.example.org", "TXT") == ['"plan=8"']

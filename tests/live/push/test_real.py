@@ -75,7 +75,7 @@ def test_change_reaches_the_server(server: NameServer) -> None:
 
     took = asyncio.run(main())
     print(f"from commit to visible: median {statistics.median(took) * 1000:.0f} ms")
-    assert 20 == len(took)
+    assert len(took) == 20
 
 
 def test_restarted_server_gets_missed_changes(server: NameServer) -> None:
@@ -150,7 +150,7 @@ def test_push_of_a_whole_zone(server: NameServer) -> None:
         await until(lambda: server.ask("text.example.org", "TXT") == ['"one"', '"two"'], "pushed", 30)
         log.do(ChangeZone(ZONE, (DeleteRRset(given.name, TXT),)))
         await until(lambda: server.ask("text.example.org", "TXT") == [], "deleted", 30)
-        assert ["ns.elsewhere.test."] == server.ask("example.org", "NS")
+        assert server.ask("example.org", "NS") == ["ns.elsewhere.test."]
         await pusher.stop()
 
     asyncio.run(main())

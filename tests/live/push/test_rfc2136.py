@@ -52,37 +52,37 @@ def put(server: NameServer, given: RRset, before: RRset | None = None) -> None:
 
 
 def test_repeated_push_sends_nothing(server: NameServer) -> None:
-    assert 1 == len(push(client(server), desired("192.0.2.1", "192.0.2.2")))
-    assert ["192.0.2.1", "192.0.2.2"] == server.ask("www.example.org")
-    assert 5 == server.ttl("www.example.org")
-    assert () == push(client(server), desired("192.0.2.1", "192.0.2.2"))
+    assert len(push(client(server), desired("192.0.2.1", "192.0.2.2"))) == 1
+    assert server.ask("www.example.org") == ["192.0.2.1", "192.0.2.2"]
+    assert server.ttl("www.example.org") == 5
+    assert push(client(server), desired("192.0.2.1", "192.0.2.2")) == ()
     push(client(server), desired("192.0.2.2", known=("192.0.2.1",), ttl=7))
-    assert ["192.0.2.2"] == server.ask("www.example.org")
-    assert 7 == server.ttl("www.example.org")
+    assert server.ask("www.example.org") == ["192.0.2.2"]
+    assert server.ttl("www.example.org") == 7
     push(client(server), desired(known=("192.0.2.1", "192.0.2.2")))
-    assert [] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == []
 
 
 def test_foreign_record_is_kept_unless_the_name_is_ours(server: NameServer) -> None:
     put(server, rrset("www", "A", "198.51.100.7"))
     push(client(server), desired("192.0.2.1"))
-    assert ["192.0.2.1", "198.51.100.7"] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["192.0.2.1", "198.51.100.7"]
     push(client(server), desired(known=("192.0.2.1",)))
-    assert ["198.51.100.7"] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["198.51.100.7"]
     push(client(server), desired("192.0.2.1"), own="name")
-    assert ["192.0.2.1"] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["192.0.2.1"]
 
 
 def test_many_changes_are_sent_in_several_messages(server: NameServer) -> None:
     rrsets = [desired(f"192.0.2.{number}", name=f"host{number}") for number in range(120)]
-    assert 120 == len(push(client(server), *rrsets))
-    assert ["192.0.2.119"] == server.ask("host119.example.org")
+    assert len(push(client(server), *rrsets)) == 120
+    assert server.ask("host119.example.org") == ["192.0.2.119"]
 
 
 def test_large_update_is_sent_by_tcp(server: NameServer) -> None:
     texts = [f"192.0.2.{number}" for number in range(95)]
     push(client(server), desired(*texts))
-    assert () == push(client(server), desired(*texts))
+    assert push(client(server), desired(*texts)) == ()
 
 
 def test_concurrent_change_is_read_again(server: NameServer) -> None:
@@ -92,7 +92,7 @@ def test_concurrent_change_is_read_again(server: NameServer) -> None:
     stale = PushReplacement(WWW, A, rrset("www", "A", "198.51.100.9"), rrset("www", "A", "192.0.2.1"))
     with pytest.raises(PushError) as caught:
         asyncio.run(native.replace(ZONE, [stale]))
-    assert "conflict" == caught.value.kind
+    assert caught.value.kind == "conflict"
     intruders = iter(["198.51.100.8"])
 
     class Interrupted(Rfc2136):
@@ -104,40 +104,40 @@ def test_concurrent_change_is_read_again(server: NameServer) -> None:
             await super().replace(zone, replacements)
 
     push(Interrupted(server.address, KEY_NAME, TsigSecret("hmac-sha256", SECRET)), desired("192.0.2.1"))
-    assert ["192.0.2.1", "198.51.100.7", "198.51.100.8"] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["192.0.2.1", "198.51.100.7", "198.51.100.8"]
 
 
 def test_wildcard_answer_is_not_taken_for_a_record(server: NameServer) -> None:
     """RFC 4592"""
     push(client(server), desired("192.0.2.1", name="a.wild"))
-    assert ["192.0.2.1"] == server.ask("a.wild.example.org")
+    assert server.ask("a.wild.example.org") == ["192.0.2.1"]
     push(client(server), desired(name="a.wild", known=("192.0.2.1", "192.0.2.200")))
-    assert ["192.0.2.200"] == server.ask("a.wild.example.org")
+    assert server.ask("a.wild.example.org") == ["192.0.2.200"]
     push(client(server), desired(name="b.wild", known=("192.0.2.200",)))
     push(client(server), desired("192.0.2.1", name="c.alias"))
-    assert ["192.0.2.1"] == server.ask("c.alias.example.org")
+    assert server.ask("c.alias.example.org") == ["192.0.2.1"]
     # The same address and TTL as the wildcard's must still become a record of its own.
     same = desired("192.0.2.200", name="d.e.wild", ttl=server.ttl("d.e.wild.example.org"))
-    assert 1 == len(push(client(server), same))
-    assert () == push(client(server), same)
+    assert len(push(client(server), same)) == 1
+    assert push(client(server), same) == ()
     # The CNAME that we once had at a name is gone, although a wildcard shows another one.
     former = rrset("d.alias", "CNAME", "former.test.")
     removed = DesiredRRset(former.name, CNAME, 0, (), former.rdatas)
-    assert 1 == len(push(client(server), desired("192.0.2.1", name="d.alias"), removed))
+    assert len(push(client(server), desired("192.0.2.1", name="d.alias"), removed)) == 1
 
 
 def test_name_returns_below_a_wildcard_that_points_at_it(server: NameServer) -> None:
     """While www is empty, a query for it meets a CNAME loop."""
     push(client(server), desired("192.0.2.1"))
     put(server, rrset("*", "CNAME", "www.example.org."))
-    assert 1 == len(push(client(server), desired(known=("192.0.2.1",))))
-    assert () == push(client(server), desired(known=("192.0.2.1",)))
-    assert 1 == len(push(client(server), desired("192.0.2.2")))
-    assert ["192.0.2.2"] == server.ask("www.example.org")
+    assert len(push(client(server), desired(known=("192.0.2.1",)))) == 1
+    assert push(client(server), desired(known=("192.0.2.1",))) == ()
+    assert len(push(client(server), desired("192.0.2.2"))) == 1
+    assert server.ask("www.example.org") == ["192.0.2.2"]
     # The loop may also be one of real records.
     put(server, rrset("loop", "CNAME", "loop.example.org."))
     push(client(server), desired("192.0.2.3", name="loop"), own="name")
-    assert ["192.0.2.3"] == server.ask("loop.example.org")
+    assert server.ask("loop.example.org") == ["192.0.2.3"]
 
 
 @pytest.mark.parametrize("transfers", [True, False])
@@ -150,7 +150,7 @@ def test_name_below_a_dname(kind: type[NameServer], transfers: bool, tmp_path: P
         delivered = asyncio.run(deliver(client(server), ZonePlan(ZONE, rrsets), DeliveryOptions(1), no_guard))
         assert {(rrsets[1].name, A): "dname"} == {key: error.code for key, error in delivered.failed.items()}
         removed = DesiredRRset(dname.name, dname.type, 0, (), dname.rdatas)
-        assert 2 == len(push(client(server), removed, *rrsets))
+        assert len(push(client(server), removed, *rrsets)) == 2
         assert ["192.0.2.1"] == server.ask("a.example.org") == server.ask("www.old.example.org")
 
 
@@ -159,7 +159,7 @@ def test_wildcard_answers_are_detected_in_one_message(
 ) -> None:
     monkeypatch.setattr(delivery, "REFUSED_MAX", 2)
     rrsets = [desired("192.0.2.1", name=f"{number}.wild") for number in range(9)]
-    assert 9 == len(push(client(server), *rrsets))
+    assert len(push(client(server), *rrsets)) == 9
 
 
 def test_contended_name_does_not_block_others() -> None:
@@ -175,7 +175,7 @@ def test_contended_name_does_not_block_others() -> None:
     delivered = asyncio.run(
         deliver(Contended(server, "ns1"), ZonePlan(ZONE, rrsets), DeliveryOptions(1), no_guard)
     )
-    assert {(busy, A): "contended"} == {key: error.code for key, error in delivered.failed.items()}
+    assert {key: error.code for key, error in delivered.failed.items()} == {(busy, A): "contended"}
     assert {from_text("a", ZONE), from_text("c", ZONE)} == {name for name, _ in server.rrsets}
 
 
@@ -183,9 +183,9 @@ def test_foreign_cname_is_kept_unless_the_name_is_ours(server: NameServer) -> No
     put(server, rrset("www", "CNAME", "elsewhere.test."))
     with pytest.raises(PushError, match="CNAME") as caught:
         push(client(server), desired("192.0.2.1"))
-    assert "permanent" == caught.value.kind
+    assert caught.value.kind == "permanent"
     push(client(server), desired("192.0.2.1"), own="name")
-    assert ["192.0.2.1"] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["192.0.2.1"]
 
 
 def test_foreign_cname_does_not_block_other_names(server: NameServer) -> None:
@@ -195,18 +195,18 @@ def test_foreign_cname_does_not_block_other_names(server: NameServer) -> None:
     delivered = asyncio.run(
         deliver(client(server), ZonePlan(ZONE, tuple(rrsets)), DeliveryOptions(1), no_guard)
     )
-    assert [(WWW, A)] == list(delivered.failed)
+    assert list(delivered.failed) == [(WWW, A)]
     assert ["192.0.2.1"] == server.ask("a.example.org") == server.ask("z.example.org")
-    assert ["elsewhere.test."] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["elsewhere.test."]
 
 
 def test_own_cname_is_replaced_by_addresses_and_back(server: NameServer) -> None:
     alias = rrset("www", "CNAME", "elsewhere.test.")
     push(client(server), DesiredRRset(WWW, CNAME, 5, alias.rdatas, alias.rdatas))
     push(client(server), desired("192.0.2.1"), DesiredRRset(WWW, CNAME, 5, (), alias.rdatas))
-    assert ["192.0.2.1"] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["192.0.2.1"]
     push(client(server), desired(known=("192.0.2.1",)), DesiredRRset(WWW, CNAME, 5, alias.rdatas, alias.rdatas))
-    assert ["elsewhere.test."] == server.ask("www.example.org")
+    assert server.ask("www.example.org") == ["elsewhere.test."]
 
 
 @pytest.mark.parametrize("transfers", [True, False])
@@ -216,11 +216,11 @@ def test_glue_is_compared(kind: type[NameServer], transfers: bool, tmp_path: Pat
         sub = rrset("sub", "NS", "ns1.sub.example.org.", "ns2.sub.example.org.")
         delegation = DesiredRRset(sub.name, sub.type, 5, sub.rdatas, sub.rdatas)
         glue = [desired("192.0.2.1", name="ns1.sub"), desired("192.0.2.2", name="ns2.sub")]
-        assert 4 == len(push(client(server), delegation, *glue, desired("192.0.2.3")))
-        assert () == push(client(server), delegation, *glue, desired("192.0.2.3"))
+        assert len(push(client(server), delegation, *glue, desired("192.0.2.3"))) == 4
+        assert push(client(server), delegation, *glue, desired("192.0.2.3")) == ()
         changed = desired("192.0.2.9", name="ns1.sub", known=("192.0.2.1",))
-        assert 1 == len(push(client(server), delegation, changed))
-        assert () == push(client(server), delegation, changed)
+        assert len(push(client(server), delegation, changed)) == 1
+        assert push(client(server), delegation, changed) == ()
 
 
 @pytest.mark.parametrize("transfers", [True, False])
@@ -250,8 +250,8 @@ def test_child_zone_on_the_same_server(tmp_path: Path) -> None:
             DesiredRRset(sub.name, sub.type, 5, sub.rdatas, sub.rdatas),
             desired("192.0.2.1", name="ns1.sub"),
         )
-        assert 2 == len(push(client(server), *rrsets))
-        assert () == push(client(server), *rrsets)
+        assert len(push(client(server), *rrsets)) == 2
+        assert push(client(server), *rrsets) == ()
 
 
 @pytest.mark.parametrize("kind", [Named, Knot])
@@ -263,7 +263,7 @@ def test_refused_type_does_not_block_others(kind: type[NameServer], tmp_path: Pa
         plan = ZonePlan(ZONE, tuple(sorted(rrsets, key=lambda each: each.key)))
         delivered = asyncio.run(deliver(client(server), plan, DeliveryOptions(1), no_guard))
         assert {(each.name, TXT) for each in texts} == delivered.failed.keys()
-        assert 60 == len(delivered.replaced)
+        assert len(delivered.replaced) == 60
         assert all("is the key allowed to change" in str(error) for error in delivered.failed.values())
 
 
@@ -276,7 +276,7 @@ def test_too_large_rrset_does_not_block_others(knot: NameServer) -> None:
     rrsets = [DesiredRRset(each.name, each.type, 5, each.rdatas, each.rdatas) for each in (*large, huge)]
     delivered = asyncio.run(deliver(client(knot), ZonePlan(ZONE, tuple(rrsets)), DeliveryOptions(1), no_guard))
     assert [(huge.name, TXT)] == list(delivered.failed)
-    assert 4 == len(delivered.replaced)
+    assert len(delivered.replaced) == 4
 
 
 def test_rrset_is_never_empty_during_a_replacement(server: NameServer) -> None:
@@ -309,28 +309,30 @@ def test_wrong_tsig_key_is_a_permanent_error(server: NameServer, secret: str, na
     """RFC 8945 section 5.2"""
     with pytest.raises(PushError) as caught:
         push(client(server, secret, name), desired("192.0.2.1"))
-    assert ("permanent", True) == (caught.value.kind, caught.value.code in (code, "refused", "not-auth"))
+    assert caught.value.kind == "permanent"
+    assert caught.value.code in (code, "refused", "not-auth")
     assert secret not in str(caught.value)
 
 
 def test_missing_tsig_key(server: NameServer) -> None:
     with pytest.raises(PushError) as caught:
         push(Rfc2136(server.address), desired("192.0.2.1"))
-    assert ("permanent", True) == (caught.value.kind, caught.value.code in ("refused", "not-auth"))
+    assert caught.value.kind == "permanent"
+    assert caught.value.code in ("refused", "not-auth")
 
 
 def test_unknown_zone(server: NameServer) -> None:
     with pytest.raises(PushError) as caught:
         asyncio.run(client(server).serial(from_text("example.net")))
-    assert "permanent" == caught.value.kind
+    assert caught.value.kind == "permanent"
 
 
 def test_sentinel_stops_an_older_push(server: NameServer) -> None:
     push(client(server), desired("192.0.2.1"), plan=7, fence=True)
-    assert ['"plan=7"'] == server.ask("_quorumdns.example.org", "TXT")
+    assert server.ask("_quorumdns.example.org", "TXT") == ['"plan=7"']
     with pytest.raises(PushError) as caught:
         push(client(server), desired("192.0.2.9"), plan=6, fence=True)
-    assert "stale" == caught.value.kind
+    assert caught.value.kind == "stale"
     newer = client(server)
     overtaken = iter([8])
 
@@ -345,9 +347,9 @@ def test_sentinel_stops_an_older_push(server: NameServer) -> None:
     late = Paused(server.address, KEY_NAME, TsigSecret("hmac-sha256", SECRET))
     with pytest.raises(PushError) as caught:
         push(late, desired("192.0.2.9", known=("192.0.2.1",)), plan=7, fence=True)
-    assert "stale" == caught.value.kind
-    assert ["192.0.2.1"] == server.ask("www.example.org")
-    assert ['"plan=8"'] == server.ask("_quorumdns.example.org", "TXT")
+    assert caught.value.kind == "stale"
+    assert server.ask("www.example.org") == ["192.0.2.1"]
+    assert server.ask("_quorumdns.example.org", "TXT") == ['"plan=8"']
 
 
 def test_record_types_and_name_case(server: NameServer) -> None:
@@ -359,12 +361,12 @@ def test_record_types_and_name_case(server: NameServer) -> None:
         rrset("_s._tcp", "SRV", "1 2 3 Host.Elsewhere.Test."),
     ]
     rrsets = [DesiredRRset(each.name, each.type, each.ttl, each.rdatas, each.rdatas) for each in given]
-    assert 4 == len(push(client(server), *rrsets))
-    assert () == push(client(server), *rrsets)
+    assert len(push(client(server), *rrsets)) == 4
+    assert push(client(server), *rrsets) == ()
     assert {AAAA, TXT} <= {each.type for each in given}
 
 
 def test_closed_port_fails_at_once() -> None:
     with pytest.raises(PushError) as caught:
         push(Rfc2136(f"127.0.0.1:{free_port()}"), desired("192.0.2.1"))
-    assert ("retryable", "closed") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("retryable", "closed")

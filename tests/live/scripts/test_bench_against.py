@@ -20,10 +20,10 @@ def run_against(commit: str, folder: Path) -> "subprocess.CompletedProcess[str]"
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs a git clone")
 def test_rows_have_their_figures(tmp_path: Path) -> None:
     done = run_against("HEAD", tmp_path)
-    assert 0 == done.returncode, done.stderr[-3000:]
+    assert done.returncode == 0, done.stderr[-3000:]
     head, _, *rows = (line.strip("| ").split(" | ") for line in done.stdout.splitlines())
-    assert ["working tree", "HEAD", "ratio", "lowest", "highest"] == head
-    assert [6] * 10 == [len(row) for row in rows]
+    assert head == ["working tree", "HEAD", "ratio", "lowest", "highest"]
+    assert [len(row) for row in rows] == [6] * 10
     (memory,) = (row for row in rows if row[0] == "idle node, MB (PSS)")
     assert float(memory[1]) / float(memory[2]) == pytest.approx(float(memory[3]), abs=0.02)
     assert not list(tmp_path.iterdir())
@@ -31,5 +31,5 @@ def test_rows_have_their_figures(tmp_path: Path) -> None:
 
 def test_unknown_commit_is_refused(tmp_path: Path) -> None:
     done = run_against("no-such-commit", tmp_path)
-    assert (1, "") == (done.returncode, done.stdout)
+    assert (done.returncode, done.stdout) == (1, "")
     assert done.stderr.startswith("cannot read the commit no-such-commit: ")

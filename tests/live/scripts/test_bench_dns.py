@@ -26,7 +26,7 @@ def rows_of(*words: str) -> dict[str, list[str]]:
         timeout=150,
         check=False,
     )
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in done.stdout.splitlines()[2:]]
     return {first: rest for first, *rest in rows}
 
@@ -44,5 +44,5 @@ def test_every_load_is_measured() -> None:
         for kind in ("mixed", "spelled", "half", "flood", "with cookies")
         for what in ("answers/s", "processor us/answer")
     ]
-    assert [*kinds, "p50 us at 300/s", "p99 us at 300/s", "memory, MiB"] == list(rows)
+    assert list(rows) == [*kinds, "p50 us at 300/s", "p99 us at 300/s", "memory, MiB"]
     assert all(number(cell) > 0 for row in rows.values() for cell in row)

@@ -16,12 +16,12 @@ def test_every_installed_system_is_measured(how: list[str]) -> None:
 
     words = [sys.executable, "-m", "scripts.bench", "failover", "--rounds", "1", *how]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=280, check=False)
-    assert 0 == done.returncode, done.stderr[-3000:]
+    assert done.returncode == 0, done.stderr[-3000:]
     cells = [line.strip("| ").split(" | ") for line in done.stdout.splitlines() if line.startswith("| ")]
     rows = {row[0]: row[1:] for row in cells if len(row) == 7}
     assert len(systems.installed()) == len(rows)
     for title, (rounds, *times, ratio, spread) in rows.items():
-        assert ("1", 3) == (rounds, len(times))
+        assert (rounds, len(times)) == ("1", 3)
         assert all(float(each) > 0 for each in times)
         assert float(ratio) > 0
-        assert ("-" != spread) == (title == "ours")
+        assert (spread != "-") == (title == "ours")

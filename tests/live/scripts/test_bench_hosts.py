@@ -14,5 +14,5 @@ def test_changed_targets_reach_all_nodes() -> None:
     options = ["--names", "5", "--ttl", "1", "--seconds", "1", "--changes", "2"]
     words = [sys.executable, "-m", "scripts.bench", "hosts", *options]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=280, check=False)
-    assert 0 == done.returncode, done.stderr[-3000:]
+    assert done.returncode == 0, done.stderr[-3000:]
     assert "2 changed targets were answered by all nodes" in done.stdout

@@ -27,7 +27,7 @@ def test_rows_have_their_figures(tmp_path: Path) -> None:
     ]
     words += ["--rows", "updates", "writes", "names"]  # the others use the same parts
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
-    assert 0 == done.returncode, done.stderr[-3000:]
-    assert [2, 3] == [done.stdout.count(f"| {name}: ") for name in ("BIND", "etcd")]
-    assert (3, 3) == (done.stdout.count(" MB |"), done.stdout.count(" ms |\n"))
+    assert done.returncode == 0, done.stderr[-3000:]
+    assert [done.stdout.count(f"| {name}: ") for name in ("BIND", "etcd")] == [2, 3]
+    assert (done.stdout.count(" MB |"), done.stdout.count(" ms |\n")) == (3, 3)
     assert not list(tmp_path.iterdir())

@@ -23,12 +23,12 @@ OTHERS = ("kill -9 of the leader to the next write, s",)
 def test_every_row_has_both_measurements(tmp_path: Path) -> None:
     words = [sys.executable, "-m", "scripts.bench", "raft", "--quick", "--folder", str(tmp_path)]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
-    assert 0 == done.returncode, done.stderr[-3000:]
+    assert done.returncode == 0, done.stderr[-3000:]
     cells = [line.strip("| ").split(" | ") for line in done.stdout.splitlines() if line.startswith("| ")]
     rows = {row[0]: row[1:] for row in cells if len(row) == 4}
     for title, values in rows.items():
         assert all(float(value.split(" ")[0].replace(",", "")) > 0 for value in values), title
     assert set(OTHERS) <= set(rows)
     for load in LOADS:
-        assert 4 == sum(1 for title in rows if title.startswith(f"{load}, "))
+        assert sum(1 for title in rows if title.startswith(f"{load}, ")) == 4
     assert not list(tmp_path.iterdir())

@@ -14,8 +14,8 @@ from tests.support.repository import ROOT
 def test_all_figures_are_measured() -> None:
     words = [sys.executable, "-m", "scripts.bench", "replicas", "--replicas=2", "--seconds=1", "--rounds=1"]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=220, check=False)
-    assert 0 == done.returncode, done.stderr[-3000:]
+    assert done.returncode == 0, done.stderr[-3000:]
     rows = [line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:6]]
-    assert [3, 3, 3, 3] == [len(row) for row in rows]
+    assert [len(row) for row in rows] == [3, 3, 3, 3]
     for _, _, with_replicas in rows:
         assert float(re.findall(r"[\d.]+", with_replicas)[-1]) > 0

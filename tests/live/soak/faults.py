@@ -37,7 +37,7 @@ def kill_machine(cluster: LoadedCluster, node: int) -> None:
 
 def _terminate(cluster: LoadedCluster, node: int) -> None:
     cluster.nodes.signal(node, signal.SIGTERM)
-    assert 0 == cluster.nodes.wait_ended(node, PATIENCE_S)
+    assert cluster.nodes.wait_ended(node, PATIENCE_S) == 0
 
 
 def _ended(end: Callable[[LoadedCluster, int], None]) -> NodeFault:

@@ -38,7 +38,7 @@ async def run_lego(directory: Path, api: str, acme: int, resolver: str) -> None:
     done = await asyncio.to_thread(
         subprocess.run, command, env=environment, capture_output=True, text=True, timeout=80, check=False
     )
-    assert 0 == done.returncode, done.stderr[-3000:]
+    assert done.returncode == 0, done.stderr[-3000:]
 
 
 @pytest.mark.live
@@ -76,5 +76,5 @@ def test_wildcard_certificate(cluster: FakeCluster, tmp_path: Path) -> None:
             await dns.stop()
 
     serve(cluster, work, limit_s=90)
-    assert (2, 0) == (max(seen), seen[-1])
+    assert (max(seen), seen[-1]) == (2, 0)
     assert (tmp_path / "lego" / "certificates" / "example.org.crt").exists()

@@ -33,8 +33,8 @@ def _alias(cluster: FakeCluster) -> None:
 def test_conditions(api: Api) -> None:
     path, body = f"{RRSETS}/shop.example.org/ALIAS", {"rdatas": ["www.example.org"]}
     present = api.get(path)
-    assert ["198.51.100.1"] == present.json()["addresses"]
-    assert 404 == api.get(f"{RRSETS}/shop.example.org/A").status_code
+    assert present.json()["addresses"] == ["198.51.100.1"]
+    assert api.get(f"{RRSETS}/shop.example.org/A").status_code == 404
     for status in (200, 412):
         assert status == api.put(path, json=body, headers={"If-Match": present.headers["ETag"]}).status_code
 
@@ -46,7 +46,7 @@ def test_the_target_is_looked_up_before_the_commit(cluster: FakeCluster) -> None
     path = f"{RRSETS}/shop.example.org/ALIAS"
     assert "would be lost" in api.put(path, json={"rdatas": ["typo.example.net"]}).json()["detail"]
     api.put(path, json={"rdatas": ["cdn.example.net"]})
-    assert ["198.51.100.2"] == api.get(path).json()["addresses"]
+    assert api.get(path).json()["addresses"] == ["198.51.100.2"]
     for zone, others in (("small.example", 0), ("large.example", SINGLE_ENTRY_CHANGES_MAX)):
         lines = [
             "@ 60 NS ns.example.net.",
@@ -54,7 +54,7 @@ def test_the_target_is_looked_up_before_the_commit(cluster: FakeCluster) -> None
             *(f"h{number} 60 A 192.0.2.1" for number in range(others)),
         ]
         api.put(f"/v1/zones/{zone}/file", content="\n".join(lines))
-        assert ["198.51.100.2"] == api.get(f"/v1/zones/{zone}/rrsets/@/ALIAS").json()["addresses"]
+        assert api.get(f"/v1/zones/{zone}/rrsets/@/ALIAS").json()["addresses"] == ["198.51.100.2"]
 
 
 def test_a_token_for_one_name(cluster: FakeCluster) -> None:
@@ -65,7 +65,7 @@ def test_a_token_for_one_name(cluster: FakeCluster) -> None:
             f"{RRSETS}/{name}/ALIAS", json={"rdatas": ["www.example.org"]}, headers=bearer()
         ).status_code
 
-    assert (200, 403) == (put("app.example.org"), put("shop.example.org"))
+    assert (put("app.example.org"), put("shop.example.org")) == (200, 403)
     assert cluster.state.aliases[from_text("app.example.org")].host.is_limited
 
 
@@ -78,16 +78,17 @@ def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> 
         return api.put("/v1/zones/example.org/file", content="\n".join(lines), headers=bearer())
 
     assert "at most 400 ALIAS records" in put(1_200).json()["detail"]
-    assert {SHOP} == set(cluster.state.zones[ZONE].aliases)
+    assert set(cluster.state.zones[ZONE].aliases) == {SHOP}
     for count in (300, 600):  # those that the zone has do not count
-        assert (200, count) == (put(count).status_code, len(cluster.state.zones[ZONE].aliases))
+        assert (put(count).status_code, len(cluster.state.zones[ZONE].aliases)) == (200, count)
 
 
 def test_it_is_no_service(api: Api) -> None:
     assert "qdns_services 1" in api.get("/metrics").text.replace("quorumdns_", "qdns_")
     for path in ("/metrics", "/v1/services", "/v1/status", "/services"):
         text = api.get(path).text
-        assert ("www.example.org" in text, "shop.example.org" in text) == (True, False), path
+        assert "www.example.org" in text, path
+        assert "shop.example.org" not in text, path
 
 
 def test_dashboard(api: Api) -> None:
@@ -102,7 +103,8 @@ def test_the_dashboard_warns_of_a_target_without_addresses(api: Api) -> None:
     assert warning in api.get(location).text
     for forged in (location[:-2], f"{location}x"):
         page = api.get(forged)
-        assert (200, False) == (page.status_code, warning in page.text)
+        assert page.status_code == 200
+        assert warning not in page.text
 
 
 def test_powerdns(api: Api) -> None:
@@ -110,7 +112,7 @@ def test_powerdns(api: Api) -> None:
         own = [row for row in api.get(POWERDNS).json()["rrsets"] if row["name"] == "shop.example.org."]
         return [(row["type"], record["content"]) for row in own for record in row["records"]]
 
-    assert [("ALIAS", "lb.example.net.")] == rows()
+    assert rows() == [("ALIAS", "lb.example.net.")]
     changes = [
         {"name": "shop.example.org.", "type": "ALIAS", "changetype": "DELETE"},
         {
@@ -120,8 +122,8 @@ def test_powerdns(api: Api) -> None:
             "records": [{"content": "192.0.2.1"}],
         },
     ]
-    assert 204 == api.call("PATCH", POWERDNS, json={"rrsets": changes}).status_code
-    assert [("A", "192.0.2.1")] == rows()
+    assert api.call("PATCH", POWERDNS, json={"rrsets": changes}).status_code == 204
+    assert rows() == [("A", "192.0.2.1")]
 
 
 def test_external_dns(api: Api) -> None:
@@ -129,10 +131,10 @@ def test_external_dns(api: Api) -> None:
         return [row for row in api.get("/external-dns/records").json() if row["dnsName"] == "shop.example.org"]
 
     (alias,) = rows()
-    assert ("ALIAS", ["lb.example.net"]) == (alias["recordType"], alias["targets"])
+    assert (alias["recordType"], alias["targets"]) == ("ALIAS", ["lb.example.net"])
     address = alias | {"recordType": "A", "targets": ["192.0.2.1"]}
     api.call("POST", "/external-dns/records", json={"delete": [alias], "create": [address]})
-    assert [address] == rows()
+    assert rows() == [address]
 
 
 @pytest.mark.parametrize(
@@ -143,29 +145,30 @@ def test_external_dns_is_not_blocked_by_one_name(api: Api, name: str, type_: str
     wrong = {"dnsName": f"{name}.example.org", "recordType": type_, "targets": [target]}
     right = {"dnsName": "app.example.org", "recordType": "A", "targets": ["192.0.2.2"]}
     adjusted = api.call("POST", "/external-dns/adjustendpoints", json=[wrong, right]).json()
-    assert 204 == api.call("POST", "/external-dns/records", json={"create": adjusted}).status_code
-    assert ["192.0.2.2"] == api.get(f"{RRSETS}/app.example.org/A").json()["rdatas"]
-    assert {SHOP} == set(api.cluster.state.zones[ZONE].aliases)
+    assert api.call("POST", "/external-dns/records", json={"create": adjusted}).status_code == 204
+    assert api.get(f"{RRSETS}/app.example.org/A").json()["rdatas"] == ["192.0.2.2"]
+    assert set(api.cluster.state.zones[ZONE].aliases) == {SHOP}
 
 
 def test_external_dns_does_not_exit_for_a_target_without_addresses(api: Api) -> None:
     api.context.prober.lookups.resolver = StubResolver()
     alias = {"dnsName": "shop.example.org", "recordType": "ALIAS", "targets": ["typo.example.net"]}
     response = api.call("POST", "/external-dns/records", json={"updateNew": [alias]})
-    assert (503, True) == (response.status_code, "would be lost" in response.text)
+    assert response.status_code == 503
+    assert "would be lost" in response.text
 
 
 @pytest.mark.parametrize("key", ["?recursive=true", "/ALIAS", "/A"])
 def test_etcd_cannot_delete_it(api: Api, key: str) -> None:
     assert 400 <= api.call("DELETE", f"/v2/keys/helix/org/example/shop{key}").status_code < 500
     assert SHOP in api.cluster.state.aliases
-    assert ["198.51.100.1"] == api.get(f"{RRSETS}/shop.example.org/ALIAS").json()["addresses"]
+    assert api.get(f"{RRSETS}/shop.example.org/ALIAS").json()["addresses"] == ["198.51.100.1"]
 
 
 def test_its_addresses_do_not_count_as_rrsets(api: Api) -> None:
     count = len(api.get(RRSETS).json()["items"])
     assert count == api.get("/v1/zones/example.org").json()["rrsets"]
-    assert [count] == [zone["rrsets"] for zone in api.get("/v1/status").json()["zones"]]
+    assert [zone["rrsets"] for zone in api.get("/v1/status").json()["zones"]] == [count]
 
 
 def test_views_have_the_served_ttl_beside_the_stored_one(cluster: FakeCluster) -> None:
@@ -176,12 +179,12 @@ def test_views_have_the_served_ttl_beside_the_stored_one(cluster: FakeCluster) -
         path = f"{RRSETS}/shop.example.org/{type_}"
         api.put(path, json={"rdatas": [text], "ttl": 600})
         row = api.get(path).json()
-        assert (600, 10) == (row["ttl"], row["ttl_now"])
+        assert (row["ttl"], row["ttl_now"]) == (600, 10)
         assert f"600 IN {type_} " in api.get("/v1/zones/example.org/file").text
         (rrset_row,) = (row for row in api.get(POWERDNS).json()["rrsets"] if row["type"] == type_)
-        assert 600 == rrset_row["ttl"]
+        assert rrset_row["ttl"] == 600
         assert api.call("PATCH", POWERDNS, json={"rrsets": [rrset_row | {"changetype": "REPLACE"}]}).is_success
         row = api.get(path).json()
-        assert (600, 10) == (row["ttl"], row["ttl_now"])
+        assert (row["ttl"], row["ttl_now"]) == (600, 10)
     assert "up to 10 seconds: the TTL of cdn.example.net" in api.get("/v1/explain?name=shop.example.org").text
     assert "max. 10m" in api.get("/zones/example.org").text

@@ -165,14 +165,14 @@ def test_reads_match_openapi(full: Api, described: Description) -> None:
     paths = [path for path in described.gets() if path not in (*NO_JSON, *NEED_CA) and "dnssec" not in path]
     for path in paths:
         answer = full.get(filled(path))
-        assert 200 == answer.status_code, (path, answer.text)
-        assert [] == described.faults("get", path, answer.json()), path
+        assert answer.status_code == 200, (path, answer.text)
+        assert described.faults("get", path, answer.json()) == [], path
         items = answer.json().get("items", [1])
         assert items, f"{path} shows nothing"
     local = full.get("/v1/status?scope=local").json()
-    assert [] == described.faults("get", "/v1/nodes/{name}", local)
+    assert described.faults("get", "/v1/nodes/{name}", local) == []
     paged = full.get("/v1/events?after=0&limit=1").json()
-    assert [] == described.faults("get", "/v1/events", paged)
+    assert described.faults("get", "/v1/events", paged) == []
 
 
 ENDPOINT = "/v1/services/{fqdn}/endpoints/{address}"
@@ -302,9 +302,9 @@ def test_writes_match_openapi(full: Api, described: Description, monkeypatch: py
             full.call("DELETE", "/v1/services/steady.example.org")
             full.call("DELETE", "/v1/zones/example.org/rrsets/leased.example.org/A")
         answer = full.call(method, filled(path), **options)
-        assert 200 == answer.status_code, (method, path, answer.text)
+        assert answer.status_code == 200, (method, path, answer.text)
         pattern = path.partition("?")[0]
-        assert [] == described.faults(method.lower(), pattern, answer.json()), (method, path)
+        assert described.faults(method.lower(), pattern, answer.json()) == [], (method, path)
 
 
 MORE = """
@@ -370,16 +370,16 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
             where = where.replace("/audit/1", f"/audit/{written.json()['index']}")
             answer = session.get(where, timeout=10)
             if path == "/v1/push/{name}/diff":  # nothing listens there
-                assert (502, "unreachable") == (answer.status_code, answer.json()["code"])
+                assert (answer.status_code, answer.json()["code"]) == (502, "unreachable")
                 continue
             if path.startswith("/v1/zones/{zone}/dnssec"):  # a single node has no cluster secret to sign with
-                assert 404 == answer.status_code
+                assert answer.status_code == 404
                 continue
             if path in ("/v1/join", "/v1/join-tokens/{name}"):  # this node has no online CA, and so no tokens
                 assert (409 if path == "/v1/join" else 404) == answer.status_code
                 continue
-            assert 200 == answer.status_code, (path, answer.text[:500])
+            assert answer.status_code == 200, (path, answer.text[:500])
             if path not in NO_JSON:
-                assert [] == described.faults("get", path, answer.json()), path
+                assert described.faults("get", path, answer.json()) == [], path
         local = session.get(f"{url}/v1/status?scope=local", timeout=10).json()
-        assert [] == described.faults("get", "/v1/nodes/{name}", local)
+        assert described.faults("get", "/v1/nodes/{name}", local) == []

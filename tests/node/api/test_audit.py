@@ -37,10 +37,13 @@ def test_list_has_differences(api: Api) -> None:
     index = put(api, RECORD, "CHG-7", rdatas=["192.0.2.2"], ttl=60)
     entry = audited(api)[0]
     (change,) = entry["changes"]
-    assert (index, "local", "CHG-7", True) == tuple(
-        entry[key] for key in ("index", "actor", "reason", "can_undo")
+    assert tuple(entry[key] for key in ("index", "actor", "reason", "can_undo")) == (
+        index,
+        "local",
+        "CHG-7",
+        True,
     )
-    assert ("a.example.org A", "60 192.0.2.1 -> 60 192.0.2.2") == (change["name"], change["text"])
+    assert (change["name"], change["text"]) == ("a.example.org A", "60 192.0.2.1 -> 60 192.0.2.2")
 
 
 def test_filters_and_pages(api: Api) -> None:
@@ -58,11 +61,11 @@ def test_filters_and_pages(api: Api) -> None:
         f"?until={middle}&name=a.example.org": [first],
         "?actor=bob": [],
     }.items():
-        assert expected == [each["index"] for each in audited(api, query) if each["index"] >= first], query
+        assert [each["index"] for each in audited(api, query) if each["index"] >= first] == expected, query
     page = api.get("/v1/audit?limit=2").json()
-    assert [first] == [each["index"] for each in audited(api, f"?limit=1&after={page['next']}")]
-    assert {"index": third} == audited(api, "?fields=index")[0]
-    assert 400 == api.get("/v1/audit?since=yesterday").status_code
+    assert [each["index"] for each in audited(api, f"?limit=1&after={page['next']}")] == [first]
+    assert audited(api, "?fields=index")[0] == {"index": third}
+    assert api.get("/v1/audit?since=yesterday").status_code == 400
 
 
 def test_secrets_stay_hidden(api: Api) -> None:
@@ -72,7 +75,8 @@ def test_secrets_stay_hidden(api: Api) -> None:
         check = {"url": "http://{}:80", "headers": {"Authorization": password}}
         index = put(api, "/v1/services/secret.example.org", healthcheck=check, **service)
     shown = api.get("/v1/audit").text + api.get(f"/v1/audit/{index}/undo").text + api.get("/audit").text
-    assert (True, False) == ("secret.example.org" in shown, "hunter" in shown)
+    assert "secret.example.org" in shown
+    assert "hunter" not in shown
 
 
 def test_undo_reports_later_changes(api: Api) -> None:
@@ -87,12 +91,13 @@ def test_undo_reports_later_changes(api: Api) -> None:
     put(api, path, **definition, ttl=5)
     index = put(api, path, **definition, ttl=9)
     put(api, path, **definition | {"interval": "3s"}, ttl=9)
-    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+    assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 200
     row = api.get(path).json()
-    assert (5, "3s") == (row["ttl"], row["definition"]["interval"])
+    assert (row["ttl"], row["definition"]["interval"]) == (5, "3s")
     put(api, path, **definition, ttl=7)
     refused = api.call("POST", f"/v1/audit/{index}/undo", json={})
-    assert (409, True) == (refused.status_code, "new.example.org: its ttl has changed since" in refused.text)
+    assert refused.status_code == 409
+    assert "new.example.org: its ttl has changed since" in refused.text
 
 
 def test_preview_of_an_impossible_undo(api: Api) -> None:
@@ -100,7 +105,8 @@ def test_preview_of_an_impossible_undo(api: Api) -> None:
     index = api.call("DELETE", WWW).json()["index"]
     put(api, "/v1/zones/-/rrsets/www.example.org/A", rdatas=["192.0.2.7"])
     refused = api.get(f"/v1/audit/{index}/undo")
-    assert (409, True) == (refused.status_code, "already has a record of type A" in refused.text)
+    assert refused.status_code == 409
+    assert "already has a record of type A" in refused.text
 
 
 def test_undo_needs_the_scopes_of_its_changes(api: Api) -> None:
@@ -108,8 +114,8 @@ def test_undo_needs_the_scopes_of_its_changes(api: Api) -> None:
     api.put("/v1/tokens/ci", json=body("read", "records:write zone=other.test"), headers=bearer(ADMIN))
     index = api.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(ADMIN)).json()["index"]
     path = f"/v1/audit/{index}/undo"
-    assert 200 == api.get(path, headers=bearer(SECRET)).status_code
-    assert 403 == api.call("POST", path, json={}, headers=bearer(SECRET)).status_code
+    assert api.get(path, headers=bearer(SECRET)).status_code == 200
+    assert api.call("POST", path, json={}, headers=bearer(SECRET)).status_code == 403
 
 
 def test_revoked_tokens_stay_revoked(api: Api) -> None:
@@ -117,7 +123,8 @@ def test_revoked_tokens_stay_revoked(api: Api) -> None:
     api.put("/v1/tokens/ci", json=body("read"), headers=bearer(ADMIN))
     index = api.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).json()["index"]
     refused = api.get(f"/v1/audit/{index}/undo", headers=bearer(ADMIN))
-    assert (409, True) == (refused.status_code, "token.revoked cannot be undone" in refused.text)
+    assert refused.status_code == 409
+    assert "token.revoked cannot be undone" in refused.text
     assert {Put, Delete} <= {type(entry.command) for entry in api.cluster.entries}
 
 
@@ -125,7 +132,7 @@ def test_a_page_of_the_api_ends_after_many_changes(api: Api, monkeypatch: pytest
     monkeypatch.setattr(audit, "PAGE_CHANGES_MAX", 0)
     put(api, RECORD, rdatas=["192.0.2.1"])
     put(api, RECORD, rdatas=["192.0.2.2"])
-    assert 1 == len(api.get("/v1/audit").json()["items"])
+    assert len(api.get("/v1/audit").json()["items"]) == 1
 
 
 def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,5 +146,5 @@ def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "added: service www.example.org" in text(preview.text)
     assert "Undo this change Cancel" in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))
-    assert 200 == api.get(WWW).status_code
+    assert api.get(WWW).status_code == 200
     assert f'action="/undo/{api.cluster.state.index}"' in api.get(done.headers["location"]).text

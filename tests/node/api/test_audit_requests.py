@@ -20,19 +20,19 @@ def test_import_and_undo(api: Api) -> None:
     rows = "\n".join(json.dumps({"zone": zone, "file": TEXT}) for zone in ("a.test", "b.test", "c.test"))
     reply = api.put("/v1/zone-files", content=rows.encode(), headers={"Content-Type": "application/jsonl"})
     index = reply.json()["index"]
-    assert "local imported 3 zones" == newest(api)["request"]["text"]
+    assert newest(api)["request"]["text"] == "local imported 3 zones"
     assert "local imported 3 zones" in api.get("/activity").text
     api.call("POST", f"/v1/audit/{index}/undo", json={})
     request = newest(api)["request"]
     assert ("change.undone", {"undone": str(index)}) == (request["kind"], request["data"])
-    assert 1 == len(api.get("/v1/audit?kind=change.undone").json()["items"])
+    assert len(api.get("/v1/audit?kind=change.undone").json()["items"]) == 1
 
 
 def test_conversion_to_a_service(api: Api) -> None:
     api.put("/v1/zones/-/rrsets/shop.example.org/A", json={"rdatas": ["192.0.2.1"]})
     api.put("/v1/services/shop.example.org?replace_records=true", json={"healthcheck": "tcp://{}:80"})
     sentence = "local turned the records of shop.example.org into a service"
-    assert ("zone.changed", sentence) == (newest(api)["events"][0]["kind"], newest(api)["request"]["text"])
+    assert (newest(api)["events"][0]["kind"], newest(api)["request"]["text"]) == ("zone.changed", sentence)
     for path in ("/activity", "/audit", "/services/shop.example.org/history"):
         assert sentence in api.get(path).text
 
@@ -41,11 +41,11 @@ def test_request_is_not_the_first_event(api: Api) -> None:
     """The signed parent zone gets and loses a delegation first."""
     child = from_text("child", ZONE)
     api.cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), NOW_MS // 1000), "alice")
-    assert "alice signed the zone example.org" == newest(api)["request"]["text"]
+    assert newest(api)["request"]["text"] == "alice signed the zone example.org"
     for command, verb in ((PutZone(child, SETTINGS), "created"), (DeleteZone(child), "deleted")):
         api.cluster.do(command, "alice")
-        assert "example.org." == newest(api)["events"][0]["subject"]
-        assert f"alice {verb} the zone child.example.org" == newest(api)["request"]["text"]
+        assert newest(api)["events"][0]["subject"] == "example.org."
+        assert newest(api)["request"]["text"] == f"alice {verb} the zone child.example.org"
 
 
 def test_further_objects_are_counted(api: Api) -> None:
@@ -53,8 +53,8 @@ def test_further_objects_are_counted(api: Api) -> None:
         SetOverrides((EndpointKey(WWW, "192.0.2.10"), EndpointKey(WWW, "2001:db8::12")), "up"), "alice"
     )
     assert (
-        "alice forced 192.0.2.10 of www.example.org up, and made 1 more change"
-        == newest(api)["request"]["text"]
+        newest(api)["request"]["text"]
+        == "alice forced 192.0.2.10 of www.example.org up, and made 1 more change"
     )
 
 
@@ -66,5 +66,5 @@ def test_step_without_effect_is_not_named(cluster: FakeCluster) -> None:
     api.put("/v1/tokens/ci", json=body("read zone=example.org"), headers=bearer(ADMIN))
     cluster.do(BatchCommand((secret_zone, ChangeZone(ZONE, (PutRRset(rrset("a", "TXT", "x")),)))), "alice")
     entry = newest(api, **bearer(SECRET))
-    assert "alice added a TXT record at a.example.org" == entry["request"]["text"]
+    assert entry["request"]["text"] == "alice added a TXT record at a.example.org"
     assert "secret" not in str(entry)

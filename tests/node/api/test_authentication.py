@@ -25,21 +25,21 @@ def test_only_loopback_without_tokens(api: Api) -> None:
     """Without configured tokens a client from elsewhere is refused with a sentence."""
     api.client_address = "192.0.2.7"
     refused = api.get("/v1/status")
-    assert (403, "forbidden") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (403, "forbidden")
     assert "only clients on this machine are served, not 192.0.2.7" in refused.json()["detail"]
-    assert 200 == api.get("/healthz").status_code
+    assert api.get("/healthz").status_code == 200
 
 
 def test_token(cluster: FakeCluster) -> None:
     """A known token is let in and named in the log; none and a wrong one are told how to come in."""
     api = with_token(cluster, "admin")
     refused = api.get("/v1/status")
-    assert (401, 'Bearer realm="quorumdns"') == (refused.status_code, refused.headers["www-authenticate"])
-    assert 401 == api.get("/v1/status", headers=bearer("wrong")).status_code
-    assert 401 == api.get("/v1/status", headers={"Authorization": "Basic YTpi"}).status_code
-    assert 200 == api.put(PATH, json=BODY, headers=bearer()).status_code
-    assert "ci" == cluster.entries[-1].actor
-    assert 200 == api.get("/v1/status", headers={"X-API-Key": SECRET}).status_code
+    assert (refused.status_code, refused.headers["www-authenticate"]) == (401, 'Bearer realm="quorumdns"')
+    assert api.get("/v1/status", headers=bearer("wrong")).status_code == 401
+    assert api.get("/v1/status", headers={"Authorization": "Basic YTpi"}).status_code == 401
+    assert api.put(PATH, json=BODY, headers=bearer()).status_code == 200
+    assert cluster.entries[-1].actor == "ci"
+    assert api.get("/v1/status", headers={"X-API-Key": SECRET}).status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -78,16 +78,16 @@ def test_token_of_a_node_ends_with_its_key(cluster: FakeCluster) -> None:
         return api.get("/v1/status?scope=local", headers=bearer(token)).status_code
 
     old = tokens.issue("ns2", "old")
-    assert (200, 403) == (status_with(old), api.get("/v1/audit", headers=bearer(old)).status_code)
+    assert (status_with(old), api.get("/v1/audit", headers=bearer(old)).status_code) == (200, 403)
     cluster.replica = replace(cluster.replica, committed=Membership("c", (), removed_keys=(("ns2", "old"),)))
-    assert 200 == status_with(tokens.issue("ns2", "new"))
+    assert status_with(tokens.issue("ns2", "new")) == 200
     for token in (
         old,
         old.replace("old", "new"),
         tokens.issue("gone", "new"),
         PeerTokens().issue("ns2", "new"),
     ):
-        assert 401 == status_with(token)
+        assert status_with(token) == 401
 
 
 def test_node_token_reads_only_what_nodes_ask(cluster: FakeCluster) -> None:
@@ -99,38 +99,38 @@ def test_node_token_reads_only_what_nodes_ask(cluster: FakeCluster) -> None:
         "stats/node?question=%7B%22now_s%22:1%7D",
         "probe-history?service=www.example.org",
     ):
-        assert 200 == api.get(f"/v1/{path}", headers=bearer("between-nodes")).status_code
+        assert api.get(f"/v1/{path}", headers=bearer("between-nodes")).status_code == 200
     for path in ("/v1/status", "/v1/zones/example.org/file", "/v1/audit", "/zones?scope=local"):
-        assert 403 == api.get(path, headers=bearer("between-nodes")).status_code
-    assert 403 == api.put(PATH, json=BODY, headers=bearer("between-nodes")).status_code
+        assert api.get(path, headers=bearer("between-nodes")).status_code == 403
+    assert api.put(PATH, json=BODY, headers=bearer("between-nodes")).status_code == 403
 
 
 def test_loopback_is_trusted_while_there_is_no_token(cluster: FakeCluster) -> None:
     """Clients on this machine need a token, too, from the first one on, be it of the file or of the log."""
     api = with_token(cluster, "read")
     api.context = replace(api.context, trusted_loopback=True)
-    assert 401 == api.put(PATH, json=BODY).status_code
+    assert api.put(PATH, json=BODY).status_code == 401
     api.context.file.tokens = ()
-    assert 200 == api.put(PATH, json=BODY).status_code
+    assert api.put(PATH, json=BODY).status_code == 200
     cluster.do(TOKEN.put(ApiToken("admin", hashlib.sha256(SECRET.encode()).digest(), ("admin",))))
-    assert 401 == api.put(PATH, json=BODY).status_code
-    assert 200 == api.put(PATH, json=BODY, headers=bearer()).status_code
+    assert api.put(PATH, json=BODY).status_code == 401
+    assert api.put(PATH, json=BODY, headers=bearer()).status_code == 200
 
 
 def test_the_unix_socket_needs_no_token(cluster: FakeCluster) -> None:
     """Whom the kernel let connect to the socket is an administrator, under the name that the kernel knows."""
     api = with_token(cluster, "read")
     api.client_address = "unix:alice"
-    assert 200 == api.put(PATH, json=BODY).status_code
-    assert "local:alice" == cluster.entries[-1].actor
-    assert 403 == api.put(PATH, json=BODY, headers=bearer()).status_code
-    assert 401 == api.put(PATH, json=BODY, headers=bearer("wrong")).status_code
+    assert api.put(PATH, json=BODY).status_code == 200
+    assert cluster.entries[-1].actor == "local:alice"
+    assert api.put(PATH, json=BODY, headers=bearer()).status_code == 403
+    assert api.put(PATH, json=BODY, headers=bearer("wrong")).status_code == 401
 
 
 @pytest.mark.parametrize("host", ["evil.example:7380", "rebound.test", "127.0.0.1.evil.example"])
 def test_dns_rebinding(api: Api, host: str) -> None:
     """A client without a token must call this node by address or as localhost."""
-    assert 403 == api.get("/v1/status", headers={"Host": host}).status_code
+    assert api.get("/v1/status", headers={"Host": host}).status_code == 403
 
 
 def test_writes_from_other_sites_are_refused(api: Api) -> None:
@@ -142,16 +142,17 @@ def test_writes_from_other_sites_are_refused(api: Api) -> None:
         {"Sec-Fetch-Site": "cross-site"},
         {"Sec-Fetch-Site": "same-site"},
     ):
-        assert 403 == api.put(PATH, json=BODY, headers=headers).status_code
-    assert 200 == api.put(PATH, json=BODY, headers={"Origin": "http://localhost:7380"}).status_code
+        assert api.put(PATH, json=BODY, headers=headers).status_code == 403
+    assert api.put(PATH, json=BODY, headers={"Origin": "http://localhost:7380"}).status_code == 200
 
 
 def test_write_through_a_proxy_that_replaces_the_host(api: Api) -> None:
     """Over HTTPS, the browser says that the page is ours. Over HTTP it does not, and the refusal names the cure."""
     headers = {"Origin": "https://dns.example.com", "Sec-Fetch-Site": "same-origin"}
-    assert 200 == api.put(PATH, json=BODY, headers=headers).status_code
+    assert api.put(PATH, json=BODY, headers=headers).status_code == 200
     refused = api.put(PATH, json=BODY, headers={"Origin": "http://dns.example.com"})
-    assert (403, True) == (refused.status_code, "Host header" in refused.json()["hint"])
+    assert refused.status_code == 403
+    assert "Host header" in refused.json()["hint"]
 
 
 def test_wrong_tokens_are_limited(cluster: FakeCluster) -> None:
@@ -163,12 +164,12 @@ def test_wrong_tokens_are_limited(cluster: FakeCluster) -> None:
             (await client.get("/v1/status", headers=bearer(f"wrong{n}"))).status_code
             for n in range(ATTEMPTS_MAX)
         ]
-        assert 200 == (await client.get("/v1/status", headers=bearer())).status_code
+        assert (await client.get("/v1/status", headers=bearer())).status_code == 200
         return codes, await client.get("/v1/status", headers=bearer("wrong"))
 
     codes, last = api.run(guess)
-    assert [401] * ATTEMPTS_MAX == codes
-    assert 429 == last.status_code
+    assert codes == [401] * ATTEMPTS_MAX
+    assert last.status_code == 429
     assert 0 < int(last.headers["retry-after"]) <= WINDOW_S
 
 
@@ -177,7 +178,7 @@ def test_ipv6_addresses_share_the_limit_of_their_network(cluster: FakeCluster) -
     for number in range(ATTEMPTS_MAX + 1):
         api.client_address = f"2001:db8::{number}"
         codes.append(api.get("/v1/status", headers=bearer("wrong")).status_code)
-    assert [401] * ATTEMPTS_MAX + [429] == codes
+    assert codes == [401] * ATTEMPTS_MAX + [429]
 
 
 def test_failed_logins_expire() -> None:
@@ -185,11 +186,11 @@ def test_failed_logins_expire() -> None:
     logins = LoginAttempts()
     for _ in range(ATTEMPTS_MAX):
         logins.add("192.0.2.1", 100.0)
-    assert 0 < logins.wait_s("192.0.2.1", 101.0)
-    assert 0 == logins.wait_s("192.0.2.1", 100.0 + WINDOW_S)
+    assert logins.wait_s("192.0.2.1", 101.0) > 0
+    assert logins.wait_s("192.0.2.1", 100.0 + WINDOW_S) == 0
     for number in range(ADDRESSES_MAX):
         logins.add(f"10.{number}", 101.0)
-    assert 0 == logins.wait_s("192.0.2.1", 102.0)
+    assert logins.wait_s("192.0.2.1", 102.0) == 0
 
 
 @pytest.mark.parametrize(
@@ -212,9 +213,9 @@ def test_local_hosts(host: str, local: bool) -> None:
 
 def test_loopback_addresses() -> None:
     """Loopback is 127/8, ::1 and its mapped form; nobody's address is not."""
-    assert [True, True, True, False, False, False] == [
+    assert [
         is_loopback(each) for each in ("127.0.0.3", "::1", "::ffff:127.0.0.1", "", "192.0.2.1", "testclient")
-    ]
+    ] == [True, True, True, False, False, False]
 
 
 def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
@@ -224,7 +225,7 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
     check = {"url": "http://{}:80/?token=hunter2", "headers": headers}
     body = {"zone": "example.org", "healthcheck": check, "endpoints": ["192.0.2.1"]}
     writer.put(url, json=body | {"healthcheck": check | {"url": "http://{}:80/hunter2"}}, headers=bearer())
-    assert 200 == writer.put(url, json=body, headers=bearer()).status_code
+    assert writer.put(url, json=body, headers=bearer()).status_code == 200
     assert headers == writer.get(url, headers=bearer()).json()["definition"]["healthcheck"]["headers"]
     reader = with_token(cluster, "read", "heartbeat")
     for path in (
@@ -236,15 +237,17 @@ def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
         "/services/web.example.org",
     ):
         seen = reader.get(path, headers=bearer())
-        assert (200, False) == (seen.status_code, "hunter2" in seen.text), path
+        assert seen.status_code == 200, path
+        assert "hunter2" not in seen.text, path
     heard = reader.call("POST", f"{url}/endpoints/192.0.2.1/heartbeat", headers=bearer())
-    assert (409, False) == (heard.status_code, "hunter2" in heard.text)
+    assert heard.status_code == 409
+    assert "hunter2" not in heard.text
     read = reader.get(url, headers=bearer()).json()["definition"]["healthcheck"]
     assert "stands for a secret" in writer.put(url, json=body | {"healthcheck": read}, headers=bearer()).text
 
 
 def test_log_in_with_too_many_fields(api: Api) -> None:
-    assert 400 == api.call("POST", "/login", content="a=b&" * 20).status_code
+    assert api.call("POST", "/login", content="a=b&" * 20).status_code == 400
 
 
 def test_tokens_of_a_user_share_its_slots(api: Api) -> None:
@@ -253,4 +256,4 @@ def test_tokens_of_a_user_share_its_slots(api: Api) -> None:
     names = ("eve/a", "eve/b", "eve/c", "eve", "bob")
     requests = [Request("GET", "/v1/zones", route, identity=Identity(name, ("read",))) for name in names]
     is_taken = [api.context.downloads.take(request.holder) is None for request in requests]
-    assert [True, True, False, True, True] == is_taken
+    assert is_taken == [True, True, False, True, True]

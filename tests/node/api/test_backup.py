@@ -20,20 +20,20 @@ from tests.node.api.conftest import SEED, Api, FakeCluster
 def test_download(api: Api) -> None:
     """What comes is a whole backup of the State, and its headers say of which index."""
     response = api.get("/v1/backup")
-    assert 200 == response.status_code
-    assert "application/octet-stream" == response.headers["content-type"]
+    assert response.status_code == 200
+    assert response.headers["content-type"] == "application/octet-stream"
     reader = BackupReader(io.BytesIO(response.content))
     assert api.cluster.state == snapshot.load(reader.pieces())
-    assert ("prod", "ns1", "1.0.0") == (reader.header.cluster, reader.header.node, reader.header.version)
+    assert (reader.header.cluster, reader.header.node, reader.header.version) == ("prod", "ns1", "1.0.0")
     assert str(reader.header.index) == response.headers["qdns-index"]
-    assert 'attachment; filename="quorumdns-20231114T221320Z.qdns"' == response.headers["content-disposition"]
+    assert response.headers["content-disposition"] == 'attachment; filename="quorumdns-20231114T221320Z.qdns"'
 
 
 @pytest.mark.parametrize("path", ["/v1/backup", "/v1/events"])
 def test_head(api: Api, path: str) -> None:
     """HEAD tells of a file or a stream without making it, and ends."""
     response = api.call("HEAD", path, headers={"Accept": "text/event-stream"})
-    assert (200, b"") == (response.status_code, response.content)
+    assert (response.status_code, response.content) == (200, b"")
     assert "content-length" not in response.headers
 
 
@@ -49,15 +49,15 @@ def test_requires_admin() -> None:
     for scope, status in (("read", 403), ("write", 403), ("admin", 200)):
         response = api.get("/v1/backup", headers={"Authorization": f"Bearer {scope}"})
         assert status == response.status_code
-    assert 401 == api.get("/v1/backup").status_code
+    assert api.get("/v1/backup").status_code == 401
 
 
 def test_without_quorum(api: Api) -> None:
     """Who asks for what the leader knows is refused without one; this node's own copy can be had."""
     api.cluster.refusal = NotCommitted("no-quorum", "1 of 3 nodes")
     refused = api.get("/v1/backup?consistency=leader")
-    assert (503, "no_quorum") == (refused.status_code, refused.json()["code"])
-    assert 200 == api.get("/v1/backup").status_code
+    assert (refused.status_code, refused.json()["code"]) == (503, "no_quorum")
+    assert api.get("/v1/backup").status_code == 200
 
 
 def test_one_token_gets_a_share_of_the_slots() -> None:
@@ -118,4 +118,4 @@ def test_one_token_gets_a_share_of_the_slots() -> None:
         app.close()
         return statuses
 
-    assert [429, 200, 200] == asyncio.run(run())
+    assert asyncio.run(run()) == [429, 200, 200]

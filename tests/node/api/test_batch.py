@@ -45,12 +45,12 @@ def test_one_entry(api: Api) -> None:
         {"method": "PUT", "path": "/v1/services/a.fresh.test", "body": service},
         {"method": "PUT", "path": "/v1/services/a.fresh.test/endpoints/192.0.2.1/drain", "body": {}},
     )
-    assert (200, {"index": before + 1, "serial": None, "changed": True}) == (answer.status_code, answer.json())
+    assert (answer.status_code, answer.json()) == (200, {"index": before + 1, "serial": None, "changed": True})
     state = api.cluster.state
     assert before + 1 == state.index
     assert isinstance(api.cluster.entries[-1].command, BatchCommand)
-    assert "drain" == state.services[from_text("a.fresh.test")].overrides[0][1].kind
-    assert 200 == api.get(RECORD.format("fresh.test", "www.fresh.test")).status_code
+    assert state.services[from_text("a.fresh.test")].overrides[0][1].kind == "drain"
+    assert api.get(RECORD.format("fresh.test", "www.fresh.test")).status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -100,15 +100,16 @@ def test_refused_operation_changes_nothing(cluster: FakeCluster, monkeypatch: py
         ("POST", "/v1/services/www.example.org/endpoints/192.0.2.10/heartbeat", None),
     ):
         refused = post(api, {"method": method, "path": path, "body": given})
-        assert (422, True) == (refused.status_code, "not possible in a batch" in refused.json()["detail"])
-    assert [] == done
+        assert refused.status_code == 422
+        assert "not possible in a batch" in refused.json()["detail"]
+    assert done == []
 
 
 def test_if_match_on_new_object(api: Api) -> None:
     """If-Match: * holds for what an operation before made, and If-None-Match: * for what one took away."""
     again = {**FILLED, "body": {"rdatas": ["192.0.2.2"]}, "if_match": "*"}
     gone = {"method": "DELETE", "path": FILLED["path"]}
-    assert 200 == post(api, FRESH, FILLED, again, gone, {**FILLED, "if_none_match": "*"}).status_code
+    assert post(api, FRESH, FILLED, again, gone, {**FILLED, "if_none_match": "*"}).status_code == 200
 
 
 def test_conditions_are_checked_when_applied(api: Api) -> None:
@@ -118,8 +119,9 @@ def test_conditions_are_checked_when_applied(api: Api) -> None:
     faster = ChangeZone(ZONE, (DeleteRRset(from_text("a.example.org"), 1),))
     api.cluster.before = lambda: api.cluster.do(faster)
     answer = post(api, put("b.example.org", "192.0.2.5"), put("a.example.org", "192.0.2.6", if_match=etag))
-    assert (412, True) == (answer.status_code, "change 2 of 2" in answer.json()["detail"])
-    assert 404 == api.get(RECORD.format("example.org", "b.example.org")).status_code
+    assert answer.status_code == 412
+    assert "change 2 of 2" in answer.json()["detail"]
+    assert api.get(RECORD.format("example.org", "b.example.org")).status_code == 404
 
 
 def test_idempotency_key(api: Api) -> None:
@@ -129,8 +131,8 @@ def test_idempotency_key(api: Api) -> None:
     api.call("DELETE", RECORD.format("example.org", "a.example.org"))
     again = post(api, put("a.example.org", "192.0.2.1"), headers=key)
     assert (200, first.json()) == (again.status_code, again.json())
-    assert 404 == api.get(RECORD.format("example.org", "a.example.org")).status_code
-    assert 422 == post(api, put("b.example.org", "192.0.2.1"), headers=key).status_code
+    assert api.get(RECORD.format("example.org", "a.example.org")).status_code == 404
+    assert post(api, put("b.example.org", "192.0.2.1"), headers=key).status_code == 422
 
 
 def test_each_operation_needs_its_scope(cluster: FakeCluster) -> None:
@@ -138,22 +140,22 @@ def test_each_operation_needs_its_scope(cluster: FakeCluster) -> None:
     api = Api(cluster)
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
     api.put("/v1/tokens/ci", json=body("records:write name=a.example.org"), headers=bearer(ADMIN))
-    assert 200 == post(api, put("a.example.org", "192.0.2.1"), headers=bearer(SECRET)).status_code
+    assert post(api, put("a.example.org", "192.0.2.1"), headers=bearer(SECRET)).status_code == 200
     for other in (
         put("b.example.org", "192.0.2.1"),
         FRESH,
         {"method": "DELETE", "path": "/v1/services/www.example.org"},
     ):
-        assert 403 == post(api, put("a.example.org", "192.0.2.2"), other, headers=bearer(SECRET)).status_code
-    assert ["192.0.2.1"] == api.get(
-        RECORD.format("example.org", "a.example.org"), headers=bearer(ADMIN)
-    ).json()["rdatas"]
+        assert post(api, put("a.example.org", "192.0.2.2"), other, headers=bearer(SECRET)).status_code == 403
+    assert api.get(RECORD.format("example.org", "a.example.org"), headers=bearer(ADMIN)).json()["rdatas"] == [
+        "192.0.2.1"
+    ]
 
 
 @pytest.mark.parametrize("operations", [[], [put("a.example.org", "192.0.2.1")] * 1001])
 def test_limits(api: Api, operations: list[dict[str, Any]]) -> None:
     """A batch holds something, and not more than its limit."""
-    assert 422 == post(api, *operations).status_code
+    assert post(api, *operations).status_code == 422
 
 
 def test_operation_with_a_query(api: Api) -> None:
@@ -163,4 +165,4 @@ def test_operation_with_a_query(api: Api) -> None:
         "body": {"nameservers": ["a.test"]},
     }
     refused = api.call("POST", "/v1/batch", json={"operations": [operation]})
-    assert (422, 1) == (refused.status_code, len(api.cluster.state.zones))
+    assert (refused.status_code, len(api.cluster.state.zones)) == (422, 1)

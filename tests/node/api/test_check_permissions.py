@@ -38,11 +38,11 @@ def test_only_an_administrator_checks_a_forbidden_address(
     api: Api, cluster: FakeCluster, endpoint: object
 ) -> None:
     refused = api.put(PATH, json=body(endpoint), headers=TENANT)
-    assert 403 == refused.status_code
+    assert refused.status_code == 403
     assert "[egress] allow" in refused.json()["detail"]
     assert APP not in cluster.state.services
     assert api.put(PATH, json=body(endpoint), headers=ADMIN).is_success
-    assert () == cluster.state.services[APP].limited
+    assert cluster.state.services[APP].limited == ()
 
 
 def test_tenant_cannot_redefine_the_probe_of_an_administrator(api: Api, cluster: FakeCluster) -> None:
@@ -52,25 +52,26 @@ def test_tenant_cannot_redefine_the_probe_of_an_administrator(api: Api, cluster:
         {"healthcheck": "http://{}:80/x"},
         {"interval": "1500ms"},
     ):
-        assert 403 == api.put(PATH, json=body("127.0.0.1", **change), headers=TENANT).status_code
-    assert 403 == api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=TENANT).status_code
+        assert api.put(PATH, json=body("127.0.0.1", **change), headers=TENANT).status_code == 403
+    assert api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=TENANT).status_code == 403
     assert api.put(PATH, json=body("127.0.0.1", ttl=9), headers=TENANT).is_success
     assert api.put(f"{PATH}/endpoints/203.0.113.1", json={}, headers=TENANT).is_success
-    assert ("203.0.113.1",) == cluster.state.services[APP].limited
+    assert cluster.state.services[APP].limited == ("203.0.113.1",)
 
 
 def test_undo_and_batch_are_checked(api: Api, cluster: FakeCluster) -> None:
     cluster.do(PutService(service("127.0.0.1", fqdn=APP)))
     cluster.do(DeleteService(APP), actor="tenant")
     undo = api.call("POST", f"/v1/audit/{cluster.state.index}/undo", json={}, headers=TENANT)
-    assert (403, True) == (undo.status_code, "loopback" in undo.text)
+    assert undo.status_code == 403
+    assert "loopback" in undo.text
 
     def batch(address: str) -> int:
         operations = [{"method": "PUT", "path": PATH, "body": body(address)}]
         return api.call("POST", "/v1/batch", json={"operations": operations}, headers=TENANT).status_code
 
-    assert (403, 200) == (batch("127.0.0.1"), batch("203.0.113.1"))
-    assert ("203.0.113.1",) == cluster.state.services[APP].limited
+    assert (batch("127.0.0.1"), batch("203.0.113.1")) == (403, 200)
+    assert cluster.state.services[APP].limited == ("203.0.113.1",)
 
 
 def test_endpoint_stays_limited_until_an_administrator_chooses_its_target(cluster: FakeCluster) -> None:
@@ -78,9 +79,9 @@ def test_endpoint_stays_limited_until_an_administrator_chooses_its_target(cluste
     cluster.do(PutService(written, is_limited=True))
     cluster.do(PutService(replace(written, check=Check("tcp", 81))))
     cluster.do(PutEndpoint(APP, Endpoint("203.0.113.2")))
-    assert ("203.0.113.1",) == cluster.state.services[APP].limited
+    assert cluster.state.services[APP].limited == ("203.0.113.1",)
     cluster.do(PutEndpoint(APP, Endpoint("203.0.113.1", probe_address="127.0.0.1")))
-    assert () == cluster.state.services[APP].limited
+    assert cluster.state.services[APP].limited == ()
 
 
 def undo_as_administrator(api: Api, index: int) -> None:
@@ -105,7 +106,7 @@ def test_undo_brings_each_endpoint_back_as_limited_as_it_was(
     cluster.do(removal)
     undo_as_administrator(api, cluster.state.index)
     after = cluster.state.services[APP]
-    assert (before, ("203.0.113.1",)) == (after.service, after.limited)
+    assert (after.service, after.limited) == (before, ("203.0.113.1",))
 
 
 def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tenant(
@@ -123,7 +124,7 @@ def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tena
     cluster.do(DeleteService(APP), actor="tenant")
     undo_as_administrator(api, cluster.state.index)
     assert api.put(f"{PATH}/endpoints/127.0.0.2", json={}, headers=ADMIN).is_success
-    assert {"127.0.0.1", "127.0.0.2", "203.0.113.1"} == set(cluster.state.services[APP].limited)
+    assert set(cluster.state.services[APP].limited) == {"127.0.0.1", "127.0.0.2", "203.0.113.1"}
 
 
 def with_registered_address(cluster: FakeCluster, address: str, *, is_writable: bool = False) -> Api:
@@ -153,9 +154,9 @@ def token_body(scope: str) -> dict[str, object]:
 def test_new_rights_do_not_end_running_checks(cluster: FakeCluster, path: str, rights: object) -> None:
     api = with_registered_address(cluster, "10.0.0.1")
     refused = api.put(f"/v1/{path}", json=rights, headers=ADMIN)
-    assert 409 == refused.status_code, refused.text
+    assert refused.status_code == 409, refused.text
     assert all(word in refused.text for word in ("app.example.org", "in.example.org", "10.0.0.1", "[egress]"))
-    assert ["admin"] == [*cluster.state.tokens, *cluster.state.users, *cluster.state.tsig_keys]
+    assert [*cluster.state.tokens, *cluster.state.users, *cluster.state.tsig_keys] == ["admin"]
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ OPENDKIM = f"mail._domainkey\tIN\tTXT\t( {STRINGS} )  ; ----- DKIM key mail for 
 
 def put(api: Api, prefix: str, type_: str, *rdatas: str, query: str = "") -> list[str]:
     response = api.put(f"{PATH}/rrsets/{prefix}example.org/{type_}{query}", json={"rdatas": rdatas})
-    assert 200 == response.status_code, response.text
+    assert response.status_code == 200, response.text
     return list(json.loads(response.headers.get("Qdns-Warning", "[]")))
 
 
@@ -60,9 +60,9 @@ def checked(api: Api, zone: str = "example.org") -> list[str]:
 def test_mistake_in_a_mail_record(api: Api, prefix: str, texts: list[str], expected: str) -> None:
     (warning,) = put(api, prefix, "TXT", *texts, query="?dry_run=true")
     assert expected in warning
-    assert [warning] == put(api, prefix, "TXT", *texts)
+    assert put(api, prefix, "TXT", *texts) == [warning]
     assert warning in checked(api)
-    assert [] == put(api, "", "A", "192.0.2.1")
+    assert put(api, "", "A", "192.0.2.1") == []
 
 
 @pytest.mark.parametrize(
@@ -85,24 +85,24 @@ def test_mistake_in_a_mail_record(api: Api, prefix: str, texts: list[str], expec
     ],
 )
 def test_valid_mail_record(api: Api, prefix: str, text: str) -> None:
-    assert [] == put(api, prefix, "TXT", text)
+    assert put(api, prefix, "TXT", text) == []
 
 
 @pytest.mark.parametrize("newline", ["\n", " ", ""])
 def test_key_of_opendkim_is_read_whole_or_refused(api: Api, newline: str) -> None:
     expected = rdata_from_input(TXT, STRINGS.replace("\n", ""), ZONE)
     for text in (OPENDKIM, OPENDKIM[OPENDKIM.index("(") :], f"({STRINGS})"):
-        assert expected == rdata_from_input(TXT, text.replace("\n", newline), ZONE)
+        assert rdata_from_input(TXT, text.replace("\n", newline), ZONE) == expected
     for text in (f"( {STRINGS}", f"{STRINGS} )"):
         with pytest.raises(BadRdata):
             rdata_from_input(TXT, text.replace("\n", newline), ZONE)
-    assert [] == put(api, "mail._domainkey.", "TXT", OPENDKIM.replace("\n", newline))
+    assert put(api, "mail._domainkey.", "TXT", OPENDKIM.replace("\n", newline)) == []
 
 
 def test_target_of_an_mx_goes_and_becomes_an_alias(api: Api) -> None:
     api.cluster.do(PutZone(from_text("example.net"), SETTINGS))
     api.put("/v1/zones/example.net/rrsets/example.net/MX", json={"rdatas": ["10 mail.example.org."]})
-    assert [] == put(api, "mail.", "A", "192.0.2.1") + put(api, "shop.", "MX", "10 mail")
+    assert put(api, "mail.", "A", "192.0.2.1") + put(api, "shop.", "MX", "10 mail") == []
     deleted = api.call("DELETE", f"{PATH}/rrsets/mail.example.org/A")
     assert "shop.example.org MX: mail.example.org. has no address" in deleted.headers["Qdns-Warning"]
     text = "mail.example.org. is an alias (RFC 2181 section 10.3)"
@@ -117,7 +117,7 @@ def test_target_of_an_mx_goes_and_becomes_an_alias(api: Api) -> None:
 
 def test_cost_is_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(check.SpotCheck, "check_references")
-    assert [] == put(api, "a.", "A", "192.0.2.1")
+    assert put(api, "a.", "A", "192.0.2.1") == []
     monkeypatch.setattr(check, "SPOT_STEPS_MAX", 1)
     (warning,) = put(api, "a.", "MX", "1 b", "2 c")
     assert "too large to check" in warning
@@ -145,7 +145,7 @@ def test_target_of_an_mx_outside_the_zone(api: Api, rdatas: list[str], expected:
         ).raise_for_status()
     warnings = put(api, "", "MX", *rdatas)
     if expected is None:
-        assert [] == warnings
+        assert warnings == []
     else:
         (warning,) = warnings
         assert expected in warning
@@ -157,5 +157,5 @@ def test_write_says_if_dns_lacks_it(api: Api, monkeypatch: pytest.MonkeyPatch, i
     monkeypatch.setattr("node.api.dispatch.WRITE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(api.context.cluster, "wait_applied", AsyncMock(return_value=is_answered))
     response = api.put("/v1/zones/example.org/rrsets/new.example.org/A", json={"rdatas": ["192.0.2.9"]})
-    assert 200 == response.status_code
+    assert response.status_code == 200
     assert is_answered != ("still gives the old answers" in response.headers.get("Qdns-Warning", ""))

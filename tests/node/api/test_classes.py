@@ -11,36 +11,37 @@ RECORDS = "/v1/zones/-/rrsets/wiki.example.org/A/for/office"
 
 
 def test_records_of_a_class(api: Api) -> None:
-    assert 404 == api.put(RECORDS, json={"rdatas": ["10.0.0.6"]}).status_code
+    assert api.put(RECORDS, json={"rdatas": ["10.0.0.6"]}).status_code == 404
     api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]})
     api.put(RECORDS, json={"rdatas": ["10.0.0.6", "10.0.0.7"], "ttl": 30})
     api.call("PATCH", RECORDS, json={"add": ["10.0.0.8"], "remove": ["10.0.0.6"]})
     (row,) = api.get("/v1/class-rrsets?class_name=office&name=wiki.*").json()["items"]
-    assert (30, ["10.0.0.7", "10.0.0.8"], row) == (row["ttl"], row["rdatas"], api.get(RECORDS).json())
+    assert (row["ttl"], row["rdatas"], api.get(RECORDS).json()) == (30, ["10.0.0.7", "10.0.0.8"], row)
     rcodes = [
         api.get(f"/v1/explain?name=wiki.example.org&from={each}").json()["rcode"]
         for each in ("10.1.2.3", "::1")
     ]
-    assert [0, 3] == rcodes
+    assert rcodes == [0, 3]
     for path in ("/v1/search?q=10.0.0.0/24", "/v1/explain?name=10.0.0.8"):
         assert "wiki.example.org" in api.get(path).text
-    assert 412 == api.call("DELETE", RECORDS, headers={"If-Match": '"1"'}).status_code
-    assert 422 == api.put(RECORDS, json={"rdatas": ["10.0.0.6"], "lease_s": 60}).status_code
+    assert api.call("DELETE", RECORDS, headers={"If-Match": '"1"'}).status_code == 412
+    assert api.put(RECORDS, json={"rdatas": ["10.0.0.6"], "lease_s": 60}).status_code == 422
     for more in ({"comment": "one"}, {"disabled": True}):
-        assert 422 == api.call("PATCH", RECORDS, json={"add": ["10.0.0.7"], **more}).status_code
-    assert [409, 200, 200] == [
+        assert api.call("PATCH", RECORDS, json={"add": ["10.0.0.7"], **more}).status_code == 422
+    assert [
         api.call("DELETE", each).status_code for each in ("/v1/classes/office", RECORDS, "/v1/classes/office")
-    ]
+    ] == [409, 200, 200]
 
 
 def test_maps(api: Api) -> None:
     for bad in (LAYER[:-1], LAYER.replace(b"\x01\0\0\0\x02", b"\x03\0\0\0\x02"), make_layer([(4, 1, 2, 2)])):
-        assert 422 == api.put("/v1/class-maps/regions", json=map_body(bad)).status_code
-    assert [True, False] == [
-        api.put("/v1/class-maps/regions", json=map_body()).json()["changed"] for _ in range(2)
+        assert api.put("/v1/class-maps/regions", json=map_body(bad)).status_code == 422
+    assert [api.put("/v1/class-maps/regions", json=map_body()).json()["changed"] for _ in range(2)] == [
+        True,
+        False,
     ]
     found = api.get("/v1/clients/1.2.3.4").json()
-    assert ("eu", "1.0.0.0/8", "regions") == (found["class_name"], found["network"], found["map"])
+    assert (found["class_name"], found["network"], found["map"]) == ("eu", "1.0.0.0/8", "regions")
     commit(api, "/settings/classes", "map regions", action="unload", name="regions")
     assert api.get("/v1/clients/1.2.3.4").json()["class_name"] is None
 
@@ -54,8 +55,8 @@ def test_dashboard(api: Api) -> None:
         api, "/settings/classes?new=class", action="add", name="office", networks="10.0.0.0/8", sites="fra, nyc"
     )
     record = {"action": "records", "name": "wiki.example.org", "type": "a"}
-    assert 303 == send(api, "/settings/classes/office", **record, index="0", rdatas="10.0.0.6").status_code
-    assert 412 == send(api, "/settings/classes/office", **record, index="0", rdatas="10.0.0.7").status_code
+    assert send(api, "/settings/classes/office", **record, index="0", rdatas="10.0.0.6").status_code == 303
+    assert send(api, "/settings/classes/office", **record, index="0", rdatas="10.0.0.7").status_code == 412
     for path in (
         "/settings/classes/office",
         "/zones/example.org",

@@ -66,7 +66,7 @@ def test_expensive_reads_end_in_a_refusal(api: Api, monkeypatch: pytest.MonkeyPa
         return [await client.get(RRSETS, headers=who) for who in (SHOP, SHOP, BLOG, *[bearer(ADMIN)] * 2)]
 
     responses = api.run(ask)
-    assert [200, 429, 200, 200, 200] == [response.status_code for response in responses]
+    assert [response.status_code for response in responses] == [200, 429, 200, 200, 200]
     assert "qdns quota set --client shop" in responses[1].text
     assert int(responses[1].headers["Retry-After"]) > 60
 
@@ -80,14 +80,14 @@ def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> No
         return [await client.get(path, headers=SHOP) for path in (RRSETS, RRSETS, "/external-dns/records")]
 
     _, refused, external_dns = api.run(ask)
-    assert 503 == external_dns.status_code
+    assert external_dns.status_code == 503
     assert _quota_wait_s(refused) > 60
 
     refused.headers["Retry-After"] = "7"
     responses, waits = iter([refused, httpx.Response(200)]), []
     monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=waits.append))
     sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses))
-    assert (200, [7]) == (Client._send(sender, "GET", "", None).status_code, waits)
+    assert (Client._send(sender, "GET", "", None).status_code, waits) == (200, [7])
 
 
 def test_the_share_grows_with_the_quota(api: Api) -> None:
@@ -96,7 +96,7 @@ def test_the_share_grows_with_the_quota(api: Api) -> None:
         quota = {"writes_per_s": rate}
         assert api.put("/v1/quotas/clients/shop", json=quota, headers=bearer(ADMIN)).is_success
         shares.append(write_rates.processor_share(api.cluster.state, "shop/deploy"))
-    assert [0.25, 0.25, 0.5] == shares
+    assert shares == [0.25, 0.25, 0.5]
 
 
 def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -108,7 +108,7 @@ def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.Monke
         await until(lambda: bool(started))
         assert (await client.get("/v1/zones", headers=BLOG)).is_success
         written = await client.put(f"{RRSETS}/a.example.org/A", json={"rdatas": ["192.0.2.1"]}, headers=SHOP)
-        assert (200, 1) == (written.status_code, len(started))
+        assert (written.status_code, len(started)) == (200, 1)
         may_end.set()
         assert all(response.is_success for response in await reads)
 
@@ -142,7 +142,7 @@ def test_quick_steps_of_administrators_stay_in_the_loop(api: Api, monkeypatch: p
     monkeypatch.setattr(time, "perf_counter", time.thread_time)  # a busy machine must not make a step slow
     gc.disable()  # a collection would count as work
     try:
-        assert [[False], [True], [False], [True, False], [False]] == api.run(ask_all)
+        assert api.run(ask_all) == [[False], [True], [False], [True, False], [False]]
     finally:
         gc.enable()
 
@@ -185,7 +185,7 @@ def test_writes_that_wait_too_long_for_the_log_are_refused(api: Api, monkeypatch
         log.may_commit.set()
         return sorted(response.status_code for response in await asyncio.gather(*writes))
 
-    assert [200, 429, 429, 429, 429] == api.run(ask)
+    assert api.run(ask) == [200, 429, 429, 429, 429]
 
 
 def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
@@ -207,8 +207,8 @@ def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
         log.may_commit.set()
         return (await read).status_code, Counter(response.status_code for response in await writes)
 
-    assert (401, {200: 1, 401: 4}) == api.run(ask)
-    assert 1 == log.proposed_count
+    assert api.run(ask) == (401, {200: 1, 401: 4})
+    assert log.proposed_count == 1
 
 
 @pytest.mark.parametrize("query", ["", "?dry_run=true"])
@@ -233,7 +233,8 @@ def test_an_administrator_who_holds_back_the_body_loses_the_rights_too(
         headers = bearer("qdns_thief_1") | {"Content-Type": "application/json"}
         return (await client.put(f"/v1/tokens/new{query}", content=body(), headers=headers)).status_code
 
-    assert (401, False) == (api.run(ask), "new" in api.cluster.state.tokens)
+    assert api.run(ask) == 401
+    assert "new" not in api.cluster.state.tokens
 
 
 def test_a_token_that_is_revoked_while_it_waits_for_an_index_gets_no_backup(
@@ -249,7 +250,7 @@ def test_a_token_that_is_revoked_while_it_waits_for_an_index_gets_no_backup(
     monkeypatch.setattr(
         client_time.QuickSteps, "run", lambda _self, _request, _step, work, _run: asyncio.sleep(0, work())
     )
-    assert 401 == api.get("/v1/backup?min_index=1", headers=bearer("qdns_thief_1")).status_code
+    assert api.get("/v1/backup?min_index=1", headers=bearer("qdns_thief_1")).status_code == 401
 
 
 def test_a_download_is_cut_off_when_its_token_is_revoked(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -270,7 +271,7 @@ def test_a_download_is_cut_off_when_its_token_is_revoked(api: Api, monkeypatch: 
     monkeypatch.setattr(app, "CHUNK_BYTES", 1)
     asyncio.run(ask())
     # The response has no end, so the client cannot take a part for the whole file.
-    assert [(b"first", True)] == [(message["body"], message["more_body"]) for message in messages[1:]]
+    assert [(message["body"], message["more_body"]) for message in messages[1:]] == [(b"first", True)]
 
 
 @pytest.mark.parametrize(("scope", "status"), [("write", 200), ("write zone=example.com", 403)])
@@ -297,7 +298,7 @@ def test_downloads_are_charged(api: Api, monkeypatch: pytest.MonkeyPatch, query:
     download = Download(index=1, file_name="zone", content_type="text/plain", pieces=pieces)
     path = "/v1/zones/example.org/file"
     monkeypatch.setattr(find_route("GET", path)[0], "handler", lambda _context, _request: download)
-    assert "; empty" == api.get(path + query, headers=SHOP).text
+    assert api.get(path + query, headers=SHOP).text == "; empty"
     assert isinstance(accounts[0], TimeAccount)
 
 

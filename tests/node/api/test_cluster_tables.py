@@ -41,17 +41,17 @@ def test_tsig_key(cluster: FakeCluster) -> None:
     first, second = Node(cluster), Node(cluster)
     api = first.api(cluster)
     headers = {"Idempotency-Key": "one"}
-    assert 200 == api.put("/v1/tsig/Dyn.", json=KEY, headers=headers).status_code
+    assert api.put("/v1/tsig/Dyn.", json=KEY, headers=headers).status_code == 200
     name = from_text("dyn")
     for node in (first, second):
         respond = node.dns.settings.respond
-        assert b"a TSIG secret that nobody knows!" == respond.keys[name].secret
+        assert respond.keys[name].secret == b"a TSIG secret that nobody knows!"
         assert respond.access.transfer_problem(name, "192.0.2.1") is None
         assert respond.access.update_problem(name, from_text("a.dyn.example.org"), A) is None
         assert node.pusher.settings.tsig == {"dyn": TsigSecret("hmac-sha256", SECRET)}
     listed = api.get("/v1/tsig")
     (row,) = listed.json()["items"]
-    assert ("dyn", ["**.dyn.example.org A"], "cluster") == (row["name"], row["grant"], row["source"])
+    assert (row["name"], row["grant"], row["source"]) == ("dyn", ["**.dyn.example.org A"], "cluster")
     seen = [
         listed.content,
         api.get("/v1/events").content,
@@ -60,10 +60,10 @@ def test_tsig_key(cluster: FakeCluster) -> None:
     ]
     assert not any(secret in each for each in seen for secret in (SECRET.encode(), b"nobody knows"))
     cluster.do(TARGET.put(Target("far", "rfc2136", server="192.0.2.53:53", tsig="Dyn.")))
-    assert 409 == api.call("DELETE", "/v1/tsig/dyn").status_code
+    assert api.call("DELETE", "/v1/tsig/dyn").status_code == 409
     cluster.do(TARGET.delete("far"))
-    assert 200 == api.call("DELETE", "/v1/tsig/dyn").status_code
-    assert ({}, {}) == (second.dns.settings.respond.keys, second.pusher.settings.tsig)
+    assert api.call("DELETE", "/v1/tsig/dyn").status_code == 200
+    assert (second.dns.settings.respond.keys, second.pusher.settings.tsig) == ({}, {})
 
 
 def test_powerdns_metadata_names_the_key_of_a_secondary_zone(cluster: FakeCluster) -> None:
@@ -85,10 +85,10 @@ def test_powerdns_tsigkeys(cluster: FakeCluster) -> None:
     api = node.api(cluster)
     secret = api.call("POST", path, json={"name": "new", "algorithm": "hmac-sha256"}).json()["key"]
     assert base64.b64decode(secret) == node.dns.settings.respond.keys[from_text("new")].secret
-    assert "" == api.get(f"{path}/new.").json()["key"]
+    assert api.get(f"{path}/new.").json()["key"] == ""
     assert not any(secret.encode() in encode(entry) for entry in cluster.entries)
     api.put("/v1/tsig/dyn", json=KEY)
-    assert 200 == api.put(f"{path}/dyn.", json={"key": secret}).status_code
+    assert api.put(f"{path}/dyn.", json={"key": secret}).status_code == 200
     assert base64.b64decode(secret) == node.dns.settings.respond.keys[from_text("dyn")].secret
     rows = api.get("/v1/tsig").json()["items"]
     assert [(KEY["grant"], True), ([], False)] == [(row["grant"], row["transfer"]) for row in rows]
@@ -104,7 +104,7 @@ def test_log_has_no_digest_of_secrets(cluster: FakeCluster) -> None:
         operation = {"method": "PUT", "path": "/v1/tsig/dyn", "body": {"secret": secret}}
         headers = {"Idempotency-Key": secret[:8] + str(len(secret))}
         sent = api.call("POST", "/v1/batch", json={"operations": [operation]}, headers=headers)
-        assert 200 == sent.status_code
+        assert sent.status_code == 200
     first, second = (each.request_id for each in cluster.entries[-2:])
     assert first is not None
     assert second is not None
@@ -114,7 +114,7 @@ def test_log_has_no_digest_of_secrets(cluster: FakeCluster) -> None:
 def test_only_administrators_change_tsig_keys(cluster: FakeCluster) -> None:
     tokens = (Token("ci", hashlib.sha256(b"qdns_ci").hexdigest(), ("write",)),)
     api = Node(cluster).api(cluster, tokens=tokens)
-    assert 403 == api.put("/v1/tsig/dyn", json=KEY, headers={"Authorization": "Bearer qdns_ci"}).status_code
+    assert api.put("/v1/tsig/dyn", json=KEY, headers={"Authorization": "Bearer qdns_ci"}).status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_only_administrators_change_tsig_keys(cluster: FakeCluster) -> None:
 )
 def test_invalid_tsig_key(cluster: FakeCluster, changes: dict[str, Any], pointer: str) -> None:
     refused = Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY | changes)
-    assert (422, pointer) == (refused.status_code, refused.json()["errors"][0]["pointer"])
+    assert (refused.status_code, refused.json()["errors"][0]["pointer"]) == (422, pointer)
     assert "no base64!" not in refused.text
 
 
@@ -143,13 +143,13 @@ def test_receiver(cluster: FakeCluster) -> None:
         "secret": "hidden",
         "severity": "critical",
     }
-    assert 200 == api.put("/v1/notify/ops", json=hook).status_code
+    assert api.put("/v1/notify/ops", json=hook).status_code == 200
     (receiver,) = node.notifier.settings.receivers.values()
     assert Webhook("https://hooks.example.net/hidden", b"hidden") == receiver.channel
-    assert "critical" == receiver.subscription.severity
+    assert receiver.subscription.severity == "critical"
     listed, events = api.get("/v1/notify"), api.get("/v1/events")
-    assert "cluster" == listed.json()["items"][0]["source"]
-    assert "webhook hooks.example.net" == events.json()["items"][-1]["text"]
+    assert listed.json()["items"][0]["source"] == "cluster"
+    assert events.json()["items"][-1]["text"] == "webhook hooks.example.net"
     seen = [listed.content, events.content, *map(encode, cluster.entries), *snapshot.dump(cluster.state)]
     assert not any(b"hidden" in each for each in seen)
     for changes, pointer in (
@@ -159,10 +159,10 @@ def test_receiver(cluster: FakeCluster) -> None:
         ({"events": ["no.such"]}, "/events/0"),
     ):
         refused = api.put("/v1/notify/other", json=hook | changes)
-        assert (422, pointer) == (refused.status_code, refused.json()["errors"][0]["pointer"])
+        assert (refused.status_code, refused.json()["errors"][0]["pointer"]) == (422, pointer)
         assert "hidden" not in refused.text
-    assert 200 == api.call("DELETE", "/v1/notify/ops").status_code
-    assert {} == node.notifier.settings.receivers
+    assert api.call("DELETE", "/v1/notify/ops").status_code == 200
+    assert node.notifier.settings.receivers == {}
 
 
 def test_number_of_receivers_is_limited(cluster: FakeCluster) -> None:
@@ -170,7 +170,7 @@ def test_number_of_receivers_is_limited(cluster: FakeCluster) -> None:
     for number in range(RECEIVERS_MAX):
         cluster.do(RECEIVER.put(SealedTable("receiver", f"r{number}", b"x")))
     cluster.do(RECEIVER.put(SealedTable("receiver", "r0", b"y")))
-    assert b"y" == cluster.state.sealed_receivers["r0"].spec.sealed
+    assert cluster.state.sealed_receivers["r0"].spec.sealed == b"y"
     assert isinstance(cluster.do(RECEIVER.put(SealedTable("receiver", "more", b"x"))), Refused)
     assert isinstance(cluster.do(TSIG_KEY.put(SealedTable("tsig", "more", b"x"))), Accepted)
 
@@ -180,24 +180,24 @@ def test_push_target(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api = node.api(cluster)
     target = {"type": "powerdns", "url": "https://ns.test", "token": "hidden", "zones": ["example.org"]}
-    assert 200 == api.put("/v1/push/far", json=target, headers={"If-None-Match": "*"}).status_code
-    assert 412 == api.put("/v1/push/far", json=target, headers={"If-None-Match": "*"}).status_code
+    assert api.put("/v1/push/far", json=target, headers={"If-None-Match": "*"}).status_code == 200
+    assert api.put("/v1/push/far", json=target, headers={"If-None-Match": "*"}).status_code == 412
     tokens = {("far", "powerdns", "https://ns.test"): "hidden"}
     assert tokens == node.pusher.settings.tokens
     without_token = {**target, "token": None, "records": "all"}
-    assert 200 == api.put("/v1/push/far", json=without_token).status_code
+    assert api.put("/v1/push/far", json=without_token).status_code == 200
     assert tokens == node.pusher.settings.tokens
     refused = api.put("/v1/push/far", json={**without_token, "url": "https://evil.test"})
-    assert (422, "/token") == (refused.status_code, refused.json()["errors"][0]["pointer"])
+    assert (refused.status_code, refused.json()["errors"][0]["pointer"]) == (422, "/token")
     moved = msgspec.structs.replace(cluster.state.targets["far"].spec, url="https://evil.test")
     cluster.do(TARGET.put(moved))  # as qdns apply does
-    assert {} == node.pusher.settings.tokens
+    assert node.pusher.settings.tokens == {}
     assert ("push", "far") in node.tables.unreadable
     assert not any(b"hidden" in each for each in (*map(encode, cluster.entries), *snapshot.dump(cluster.state)))
-    assert 409 == Node(cluster, tokens=tokens).api(cluster).put("/v1/push/far", json=target).status_code
-    assert 200 == api.call("DELETE", "/v1/push/far").status_code
-    assert 0 == len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(
-        cluster.state.tsig_keys
+    assert Node(cluster, tokens=tokens).api(cluster).put("/v1/push/far", json=target).status_code == 409
+    assert api.call("DELETE", "/v1/push/far").status_code == 200
+    assert (
+        len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(cluster.state.tsig_keys) == 0
     )
 
 
@@ -215,13 +215,16 @@ def test_pages(cluster: FakeCluster) -> None:
         grant="**.example.org A\n*.test TXT",
     )
     (key,) = node.pusher.settings.tsig.values()
-    assert (200, True) == (created.status_code, key.secret in created.text)
+    assert created.status_code == 200
+    assert key.secret in created.text
     listed = api.get("/settings/tsig").text
-    assert ("**.example.org A" in listed, key.secret in listed) == (True, False)
+    assert "**.example.org A" in listed
+    assert key.secret not in listed
     hook = {"action": "add", "service": "webhook", "name": "ops", "url": "https://hooks.test/hidden"}
-    assert 303 == send(api, "/settings/notifications", **hook).status_code
+    assert send(api, "/settings/notifications", **hook).status_code == 303
     again = send(api, "/settings/notifications", **hook)
-    assert (412, False) == (again.status_code, "hooks.test/hidden" in again.text)
+    assert again.status_code == 412
+    assert "hooks.test/hidden" not in again.text
     mail = {
         "action": "add",
         "service": "mail",
@@ -231,11 +234,9 @@ def test_pages(cluster: FakeCluster) -> None:
         "to": "nobody",
     }
     refused = send(api, "/settings/notifications", **mail)
-    assert (422, True, True) == (
-        refused.status_code,
-        "is not a mail address" in refused.text,
-        '"nobody"' in refused.text,
-    )
+    assert refused.status_code == 422
+    assert "is not a mail address" in refused.text
+    assert '"nobody"' in refused.text
     target = {
         "action": "add",
         "type": "desec",
@@ -244,15 +245,15 @@ def test_pages(cluster: FakeCluster) -> None:
         "zones": "example.org example.net",
     }
     send(api, "/settings/push", **target)
-    assert 2 == len(cluster.state.targets["far"].spec.zones)
+    assert len(cluster.state.targets["far"].spec.zones) == 2
     for path, name in (
         ("/settings/push", "far"),
         ("/settings/notifications", "ops"),
         ("/settings/tsig", "xfr"),
     ):
         send(api, path, action="delete", name=name)
-    assert 0 == len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(
-        cluster.state.tsig_keys
+    assert (
+        len(cluster.state.push_tokens) + len(cluster.state.sealed_receivers) + len(cluster.state.tsig_keys) == 0
     )
 
 
@@ -279,12 +280,12 @@ def test_undo_restores_secrets(
     api, history = node.api(cluster), []
     for action, given in (("add", added), ("change", changed), ("delete", {})):
         before = (node.notifier.settings, node.pusher.settings)
-        assert 303 == send(api, path, action=action, name="ops", **given).status_code
+        assert send(api, path, action=action, name="ops", **given).status_code == 303
         assert "s3cret" not in api.get(f"{path}?edit=ops").text
         assert before != (node.notifier.settings, node.pusher.settings)
         history.append((cluster.state.index, before))
     for index, before in reversed(history):
-        assert 303 == send(api, f"/undo/{index}").status_code
+        assert send(api, f"/undo/{index}").status_code == 303
         assert before == (node.notifier.settings, node.pusher.settings)
     assert not any(b"s3cret" in each for each in (api.get("/v1/audit").content, *snapshot.dump(cluster.state)))
 
@@ -292,8 +293,8 @@ def test_undo_restores_secrets(
 def test_former_tsig_keys_are_gone(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api = node.api(cluster)
-    assert 303 == send(api, f"/undo/{api.put('/v1/tsig/dyn', json=KEY).json()['index']}").status_code
-    assert {} == node.pusher.settings.tsig
+    assert send(api, f"/undo/{api.put('/v1/tsig/dyn', json=KEY).json()['index']}").status_code == 303
+    assert node.pusher.settings.tsig == {}
     api.put("/v1/tsig/dyn", json=KEY)
     sealed = cluster.state.tsig_keys["dyn"].spec.sealed
     saved = send(api, "/settings/tsig", action="change", name="dyn")
@@ -308,22 +309,23 @@ def test_the_file_has_priority(cluster: FakeCluster) -> None:
     own = TsigSecret("hmac-sha256", "")
     node = Node(cluster, tsig={"dyn": own})
     refused = node.api(cluster).put("/v1/tsig/dyn", json=KEY)
-    assert (409, True) == (refused.status_code, "in the configuration file" in refused.json()["detail"])
-    assert 200 == Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code
+    assert refused.status_code == 409
+    assert "in the configuration file" in refused.json()["detail"]
+    assert Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code == 200
     assert own == node.pusher.settings.tsig["dyn"]
 
 
 def test_node_without_the_secret(cluster: FakeCluster) -> None:
     """It continues without the key and says so."""
-    assert 200 == Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code
+    assert Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY).status_code == 200
     for keyring, reason in ((Keyring(b"1" * 32), "differs from that"), (NO_KEYRING, "is missing")):
         node = Node(cluster, keyring)
         api = node.api(cluster)
-        assert {} == node.pusher.settings.tsig
+        assert node.pusher.settings.tsig == {}
         assert reason in api.get("/v1/tsig").json()["items"][0]["problem"]
         problems = [each["text"] for each in api.get("/v1/status").json()["problems"]]
         assert any(text.startswith("ns1 cannot use the tsig dyn: [encryption] secret") for text in problems)
-    assert 409 == api.put("/v1/tsig/other", json=KEY).status_code
+    assert api.put("/v1/tsig/other", json=KEY).status_code == 409
 
 
 def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
@@ -334,13 +336,13 @@ def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
         target = {"type": "powerdns", "url": f"https://{host}.test", "token": token, "zones": ["example.org"]}
         api.put("/v1/push/far", json=target)
     undone = api.call("POST", f"/v1/audit/{cluster.state.index - 1}/undo", json={})
-    assert (409, ["3"]) == (undone.status_code, list(node.pusher.settings.tokens.values()))
+    assert (undone.status_code, list(node.pusher.settings.tokens.values())) == (409, ["3"])
 
 
 @pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "a different secret")])
 def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, text: str) -> None:
     api = Node(cluster).api(cluster)
-    assert 404 == api.call("POST", "/v1/tsig/dyn/test").status_code
+    assert api.call("POST", "/v1/tsig/dyn/test").status_code == 404
     api.put("/v1/tsig/dyn", json=KEY)
     assert "no push target or secondary zone" in send(api, "/settings/tsig", action="test", name="dyn").text
     form = form_fields(api.get("/settings/tsig"), action="test", name="dyn")
@@ -359,9 +361,10 @@ def test_tsig_key_is_tested_with_its_servers(cluster: FakeCluster, secret: str, 
             cluster.do(TARGET.put(Target("other", "rfc2136", "127.0.0.1:1", tsig="other")))
             cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("new.test"), (primary,), "dyn")))
             rows = (await client.post("/v1/tsig/Dyn./test")).json()["servers"]
-            assert {target: secret == SECRET, primary: False} == {each["server"]: each["ok"] for each in rows}
+            assert {each["server"]: each["ok"] for each in rows} == {target: secret == SECRET, primary: False}
             page = (await client.post("/settings/tsig", data=form)).text
-            assert (True, True) == (text in page, "without a signature" in page)
+            assert text in page
+            assert "without a signature" in page
 
     api.run(ask)
 
@@ -372,7 +375,7 @@ def test_undo_of_a_batch_names_the_key_that_stays(cluster: FakeCluster) -> None:
     operations = [{"method": "PUT", "path": f"/v1/tsig/{name}", "body": KEY} for name in ("old", "new")]
     index = api.call("POST", "/v1/batch", json={"operations": operations}).json()["index"]
     changes = api.get(f"/v1/audit/{index}/undo").json()["changes"]
-    assert {"new": "removed", "old": "left"} == {each["name"]: each["change"] for each in changes}
+    assert {each["name"]: each["change"] for each in changes} == {"new": "removed", "old": "left"}
 
 
 def test_patch_confirms_no_guess_of_a_secret(cluster: FakeCluster) -> None:
@@ -412,4 +415,4 @@ def test_patch_on_a_node_that_is_behind_keeps_the_new_secret(cluster: FakeCluste
     current, rotation = cluster.state, cluster.entries[-1].command
     cluster.state, cluster.before = behind, lambda: cluster.do(rotation)
     patched = api.call("PATCH", path, json=change, headers=headers | {"If-Match": f'"{current.index}"'})
-    assert 412 == patched.status_code, patched.text
+    assert patched.status_code == 412, patched.text

@@ -55,9 +55,8 @@ def test_api_refuses_sessions(api: Api, method: str, path: str, body: Any) -> No
     for session in (session_of(api), token_session_of(api)):
         index = api.cluster.state.index
         refused = api.call(method, path, json=body, headers=bearer(session))
-        assert (403, True) == (refused.status_code, "this action needs confirmation" in refused.text), (
-            refused.text
-        )
+        assert refused.status_code == 403, refused.text
+        assert "this action needs confirmation" in refused.text, refused.text
         assert index == api.cluster.state.index
 
 
@@ -69,8 +68,8 @@ def test_confirmation_counts_for_one_request(api: Api) -> None:
             ).status_code
             for sent in (session, secret, "")
         ]
-        assert [403, 200, 403] == statuses
-        assert 200 == api.call("DELETE", f"/v1/tokens/{name}", headers=bearer(session)).status_code
+        assert statuses == [403, 200, 403]
+        assert api.call("DELETE", f"/v1/tokens/{name}", headers=bearer(session)).status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -99,18 +98,19 @@ def test_forms_ask_again(api: Api, fields: dict[str, str]) -> None:
     session = session_of(api)
     index = api.cluster.state.index
     assert 'name="confirmation"' in send(api, session, **fields, step="", confirmation="").text
-    assert 403 == send(api, session, **fields, confirmation="").status_code
+    assert send(api, session, **fields, confirmation="").status_code == 403
     asked = send(api, session, **fields, confirmation="a wrong guess")
-    assert (403, index) == (asked.status_code, api.cluster.state.index)
+    assert (asked.status_code, api.cluster.state.index) == (403, index)
     assert "a wrong guess" not in asked.text
     assert "the password of a thief" not in asked.text
     confirmed = send(api, session, fields["path"], **hidden(asked))
-    assert (True, index + 1) == (confirmed.status_code in (200, 303), api.cluster.state.index), confirmed.text
+    assert confirmed.status_code in (200, 303), confirmed.text
+    assert api.cluster.state.index == index + 1, confirmed.text
 
 
 def test_backup_form(api: Api) -> None:
     session = session_of(api)
-    assert 403 == send(api, session, "/nodes", action="backup", confirmation="").status_code
+    assert send(api, session, "/nodes", action="backup", confirmation="").status_code == 403
     assert "attachment" in send(api, session, "/nodes", action="backup").headers["content-disposition"]
 
 
@@ -121,9 +121,9 @@ def test_guesses_count_as_wrong_logins(api: Api) -> None:
         api.get("/v1/backup", headers=headers | {"Qdns-Confirmation": guess}).status_code
         for guess in ["wrong"] * ATTEMPTS_MAX + [PASSWORD]
     ]
-    assert [403] * ATTEMPTS_MAX + [429] == statuses
+    assert statuses == [403] * ATTEMPTS_MAX + [429]
     assert "too many attempts" in send(api, session, "/nodes", action="backup").text
-    assert 429 == api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code
+    assert api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code == 429
 
 
 def test_session_of_a_token_ends(api: Api) -> None:
@@ -134,14 +134,14 @@ def test_session_of_a_token_ends(api: Api) -> None:
 
     first, second = token_session_of(api), token_session_of(api)
     for session in (first, session_of(api)):
-        assert 401 == api.call("POST", "/login", data={"token": session}).status_code
+        assert api.call("POST", "/login", data={"token": session}).status_code == 401
     api.call("POST", "/logout", headers={"Cookie": f"qdns_token={first}"})
-    assert (401, 200) == (status(first), status(second))
+    assert (status(first), status(second)) == (401, 200)
     api.cluster.now_ms += 12 * 3_600_000
     third = token_session_of(api)
-    assert (401, 200) == (status(second), status(third))
-    assert 200 == api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN)).status_code
-    assert 401 == status(third)
+    assert (status(second), status(third)) == (401, 200)
+    assert api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN)).status_code == 200
+    assert status(third) == 401
 
 
 @pytest.mark.parametrize(
@@ -160,8 +160,8 @@ def test_check_does_not_carry_secrets_away(api: Api, check: object, address: str
     body = {"healthcheck": check, "endpoints": [{"address": address}]}
     response = api.put(path, json=body, headers=headers)
     assert status == response.status_code, response.text
-    assert 200 == api.put(path, json=body, headers=headers | {"Qdns-Confirmation": PASSWORD}).status_code
-    assert 200 == api.put(path, json=body | {"ttl": 77}, headers=headers).status_code
+    assert api.put(path, json=body, headers=headers | {"Qdns-Confirmation": PASSWORD}).status_code == 200
+    assert api.put(path, json=body | {"ttl": 77}, headers=headers).status_code == 200
 
 
 @pytest.mark.parametrize("is_user_last", [True, False])
@@ -171,10 +171,10 @@ def test_session_does_not_open_the_api(api: Api, is_user_last: bool) -> None:
     session, secret = token_session_of(api), ADMIN
     if is_user_last:
         first, last, session, secret = last, first, session_of(api), PASSWORD
-    assert 200 == api.call("DELETE", first, headers=bearer(session)).status_code
-    assert 403 == api.call("DELETE", last, headers=bearer(session)).status_code
-    assert 401 == api.get("/v1/backup").status_code
-    assert 200 == api.call("DELETE", last, headers=bearer(session) | {"Qdns-Confirmation": secret}).status_code
+    assert api.call("DELETE", first, headers=bearer(session)).status_code == 200
+    assert api.call("DELETE", last, headers=bearer(session)).status_code == 403
+    assert api.get("/v1/backup").status_code == 401
+    assert api.call("DELETE", last, headers=bearer(session) | {"Qdns-Confirmation": secret}).status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -188,17 +188,17 @@ def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: di
     for _ in range(ATTEMPTS_MAX):
         send(api, stolen, "/settings/tokens", own="on", name="thief", scopes="read", confirmation="")
     with patch.object(WriteRates, "wait_s", return_value=60.0):
-        assert 429 == api.put("/v1/zones/example.net", json={}, headers=bearer(stolen)).status_code
-        assert 303 == send(api, own, **{"confirmation": "", **fields}).status_code
-    assert 401 == api.get("/v1/status", headers=bearer(stolen)).status_code
+        assert api.put("/v1/zones/example.net", json={}, headers=bearer(stolen)).status_code == 429
+        assert send(api, own, **{"confirmation": "", **fields}).status_code == 303
+    assert api.get("/v1/status", headers=bearer(stolen)).status_code == 401
 
 
 def test_session_of_a_token_is_valid_on_all_nodes(api: Api) -> None:
     """And after a restart. A log-out at any node ends it."""
     session, other = token_session_of(api), Api(api.cluster)
-    assert 200 == other.get("/v1/backup", headers=bearer(session) | {"Qdns-Confirmation": ADMIN}).status_code
+    assert other.get("/v1/backup", headers=bearer(session) | {"Qdns-Confirmation": ADMIN}).status_code == 200
     other.call("POST", "/logout", headers={"Cookie": f"qdns_token={session}"})
-    assert 401 == api.get("/v1/status", headers=bearer(session)).status_code
+    assert api.get("/v1/status", headers=bearer(session)).status_code == 401
 
 
 def test_session_that_the_log_does_not_take_is_valid_on_one_node(api: Api) -> None:
@@ -210,16 +210,16 @@ def test_session_that_the_log_does_not_take_is_valid_on_one_node(api: Api) -> No
         statuses = [
             node.get("/v1/status", headers=bearer(session)).status_code for node in (api, Api(api.cluster))
         ]
-        assert [200, 401] == statuses
+        assert statuses == [200, 401]
         api.call("POST", "/logout", headers={"Cookie": f"qdns_token={session}"})
-        assert 401 == api.get("/v1/status", headers=bearer(session)).status_code
+        assert api.get("/v1/status", headers=bearer(session)).status_code == 401
 
 
 def test_first_zone_needs_no_confirmation_but_secondaries_do(api: Api) -> None:
     headers = bearer(session_of(api))
-    assert 200 == api.put("/v1/zones/first.example", json={}, headers=headers).status_code
-    assert "first.example" == plain(source_zone(api.cluster.state))
-    assert 403 == api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}, headers=headers).status_code
+    assert api.put("/v1/zones/first.example", json={}, headers=headers).status_code == 200
+    assert plain(source_zone(api.cluster.state)) == "first.example"
+    assert api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}, headers=headers).status_code == 403
 
 
 def add_session(api: Api, user: str = "alice") -> dict[str, str]:

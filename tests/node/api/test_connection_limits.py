@@ -48,17 +48,17 @@ def test_order_of_closing() -> None:
     open_ = Connections(4, per_address_max=3)
     crowd = [Held("192.0.2.1") for _ in range(4)]
     assert all(open_.add(each) for each in crowd)
-    assert ["too_many", "", "", ""] == [each.problem for each in crowd]
+    assert [each.problem for each in crowd] == ["too_many", "", "", ""]
     served, idle = Held("192.0.2.1", is_served=True), Held("192.0.2.2")
     for each in (idle, served):
         assert open_.add(each)
         open_.authenticated(each, Holder(str(id(each)), is_admin=True))
-    assert ["too_many", "too_many", "", ""] == [each.problem for each in crowd]
+    assert [each.problem for each in crowd] == ["too_many", "too_many", "", ""]
     others = [Held("192.0.2.3", is_served=True) for _ in range(3)]
     for each in others:
         assert open_.add(each)
         open_.authenticated(each, Holder(str(id(each)), is_admin=True))
-    assert ("busy", "busy", "") == (crowd[3].problem, idle.problem, served.problem)
+    assert (crowd[3].problem, idle.problem, served.problem) == ("busy", "busy", "")
     assert not open_.add(Held("192.0.2.4"))
     open_.remove(served)
     assert open_.add(Held("192.0.2.4"))
@@ -66,8 +66,8 @@ def test_order_of_closing() -> None:
 
 def test_networks() -> None:
     """Limits by address count an IPv4 address or a /64 network of IPv6."""
-    assert {"192.0.2.1"} == {client_network(each) for each in ("192.0.2.1", "::ffff:192.0.2.1")}
-    assert {"2001:db8::/64"} == {client_network(each) for each in ("2001:db8::1", "2001:db8::ffff:0:0:2%eth0")}
+    assert {client_network(each) for each in ("192.0.2.1", "::ffff:192.0.2.1")} == {"192.0.2.1"}
+    assert {client_network(each) for each in ("2001:db8::1", "2001:db8::ffff:0:0:2%eth0")} == {"2001:db8::/64"}
 
 
 @pytest.mark.parametrize("sent", HALF_SENT)
@@ -85,9 +85,9 @@ def test_half_sent_requests(cluster: FakeCluster, sent: bytes) -> None:
             crowd[-1][1].write(sent)
         for _ in range(3):
             async with httpx.AsyncClient(base_url=client.base_url) as operator:
-                assert 200 == (await operator.get("/v1/zones", headers=SHOWN)).status_code
+                assert (await operator.get("/v1/zones", headers=SHOWN)).status_code == 200
         assert not watch.done()
-        assert 6 >= connections(server)
+        assert connections(server) <= 6
         watch.cancel()
         for _, writer in crowd:
             writer.close()
@@ -103,8 +103,8 @@ def test_handshakes_are_counted(cluster: FakeCluster) -> None:
         host, _, port = server.addresses[0].rpartition(":")
         silent = [await asyncio.open_connection(host, int(port)) for _ in range(4)]
         async with asyncio.timeout(30):  # less than a handshake may take
-            assert b"" == await silent[0][0].read()
-            assert b"" == await silent[1][0].read()
+            assert await silent[0][0].read() == b""
+            assert await silent[1][0].read() == b""
         for _, writer in silent:
             writer.close()
 
@@ -119,7 +119,7 @@ def test_many_headers(cluster: FakeCluster) -> None:
 
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         many = await client.get("/healthz", headers=[(f"x-{each}", "") for each in range(200)])
-        assert (431, "long_headers") == (many.status_code, many.json()["code"])
+        assert (many.status_code, many.json()["code"]) == (431, "long_headers")
 
     serve(cluster, work)
 
@@ -163,15 +163,15 @@ def test_connections_of_one_client() -> None:
     idle_of_other = connect(Holder("b"), is_served=False)
     idle = connect(Holder("a"), is_served=False)
     served = [connect(Holder("a")) for _ in range(2)]
-    assert ("too_many_at_once", "") == (idle.problem, idle_of_other.problem)
+    assert (idle.problem, idle_of_other.problem) == ("too_many_at_once", "")
     with pytest.raises(Problem, match="a has reached its limit of 2 connections"):
         connect(Holder("a"))
     served += [connect(Holder(name)) for name in "ccdd"]
-    assert ("busy", "") == (idle_of_other.problem, idle_of_admin.problem)
+    assert (idle_of_other.problem, idle_of_admin.problem) == ("busy", "")
     with pytest.raises(Problem, match="the rest is for administrators"):
         connect(Holder("e"))
     served += [connect(Holder("ops", is_admin=True)) for _ in range(2)]
-    assert {""} == {connection.problem for connection in served}
+    assert {connection.problem for connection in served} == {""}
 
 
 def test_pipelined_requests(cluster: FakeCluster) -> None:
@@ -185,15 +185,15 @@ def test_pipelined_requests(cluster: FakeCluster) -> None:
         reader, writer = await asyncio.open_connection(host, int(port))
         writer.write(ask * count + ask[:9])
         for _ in range(count):
-            assert b"HTTP/1.1 200 OK\r\n" == await reader.readline()
+            assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
             await reader.readuntil(b"dns ok\n")
             held.extend(len(each.pipeline) for each in protocols(server))
         writer.write(ask[9:])
-        assert b"HTTP/1.1 200 OK\r\n" == await reader.readline()
+        assert await reader.readline() == b"HTTP/1.1 200 OK\r\n"
         writer.close()
 
     serve(cluster, work)
-    assert 200 > max(held)
+    assert max(held) < 200
 
 
 def test_stream_ends_with_connection(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -208,7 +208,7 @@ def test_stream_ends_with_connection(cluster: FakeCluster, monkeypatch: pytest.M
         await reader.readuntil(b"retry: 2000\n\n")
         app = server._app
         assert app is not None
-        assert 1 == app._streams.used
+        assert app._streams.used == 1
         writer.close()
         await until(lambda: not app._streams.used)
 

@@ -74,7 +74,7 @@ def delegation(api: Api, zone: str) -> tuple[str, str]:
 @pytest.fixture(name="api")
 def _api(api: Api) -> Api:
     set_nodes(api, ONE, TWO)
-    assert SERVERS == create(api, "first.com")
+    assert create(api, "first.com") == SERVERS
     return api
 
 
@@ -141,9 +141,9 @@ def _internet(api: Api, monkeypatch: pytest.MonkeyPatch) -> Internet:
 
 def test_later_zones_use_the_names_of_the_first(api: Api) -> None:
     assert SERVERS == create(api, "second.com") == create(api, "2.0.192.in-addr.arpa")
-    assert 2 == api.get("/v1/zones/second.com").json()["rrsets"]
-    assert SERVERS == create(api, "copy.com", template="first.com")
-    assert ["ns.other.net."] == create(api, "own.com", nameservers=["ns.other.net"])
+    assert api.get("/v1/zones/second.com").json()["rrsets"] == 2
+    assert create(api, "copy.com", template="first.com") == SERVERS
+    assert create(api, "own.com", nameservers=["ns.other.net"]) == ["ns.other.net."]
     imported = send(api, "/new-zone", name="file.com", file="www 60 A 192.0.2.1", step="commit")
     assert imported.headers["location"].startswith("/zones/file.com/delegation")
     api.call("POST", "/api/v1/servers/localhost/zones", json={"name": "pdns.com.", "kind": "Native"})
@@ -151,7 +151,7 @@ def test_later_zones_use_the_names_of_the_first(api: Api) -> None:
 
 
 def test_public_zone_gets_no_internal_names(api: Api) -> None:
-    assert 422 == api.put("/v1/settings", json={"nameservers_from": "typo.com"}).status_code
+    assert api.put("/v1/settings", json={"nameservers_from": "typo.com"}).status_code == 422
     api.call("DELETE", "/v1/zones/first.com").raise_for_status()
     assert create(api, "a.internal") == create(api, "b.internal")
     assert ["ns1.a.com.", "ns2.a.com."] == create(api, "a.com") == create(api, "b.com")
@@ -162,20 +162,20 @@ def test_form_of_secondaries_keeps_the_default(api: Api) -> None:
     index = str(api.get("/v1/settings").json()["index"])
     send(api, "/settings/cluster", action="settings", also_notify="192.0.2.9", index=index)
     settings = api.get("/v1/settings").json()
-    assert (["192.0.2.9:53"], "first.com") == (settings["also_notify"], settings["nameservers_from"])
+    assert (settings["also_notify"], settings["nameservers_from"]) == (["192.0.2.9:53"], "first.com")
 
 
 def test_deleted_zone_of_the_name_servers(api: Api) -> None:
     create(api, "second.com")
     refused = api.call("DELETE", "/v1/zones/first.com")
-    assert 409 == refused.status_code
+    assert refused.status_code == 409
     assert "ns1.first.com, a name server of second.com" in refused.text
     assert api.call("DELETE", "/api/v1/servers/localhost/zones/first.com.").is_error
     for server in SERVERS:
         api.call("DELETE", f"/v1/zones/first.com/rrsets/{server}/A").raise_for_status()
     api.call("DELETE", "/v1/zones/first.com").raise_for_status()
     assert "first.com was deleted" in problems(api)[0]
-    assert ["ns1.third.com.", "ns2.third.com."] == create(api, "third.com")
+    assert create(api, "third.com") == ["ns1.third.com.", "ns2.third.com."]
 
 
 def test_add_zone_ends_with_the_registrar(api: Api) -> None:
@@ -187,8 +187,8 @@ def test_add_zone_ends_with_the_registrar(api: Api) -> None:
 def test_address_follows_the_node(api: Api) -> None:
     for type_, address in (("A", NEW), ("A", TWO), ("AAAA", "2a00::1")):
         set_nodes(api, ONE, address)
-        assert ([address], []) == (api.get(f"{NS2}/{type_}").json()["rdatas"], problems(api))
-    assert 404 == api.get(f"{NS2}/A").status_code
+        assert (api.get(f"{NS2}/{type_}").json()["rdatas"], problems(api)) == ([address], [])
+    assert api.get(f"{NS2}/A").status_code == 404
 
 
 @pytest.mark.parametrize(("entered", "expected"), [(OTHER, OTHER), (NEW, TWO)])
@@ -196,7 +196,7 @@ def test_entered_address_stays_unless_the_node_moves_there(api: Api, entered: st
     api.put(f"{NS2}/A", json={"rdatas": [entered], "comment": api.get(f"{NS2}/A").json()["comment"]})
     set_nodes(api, ONE, NEW)
     set_nodes(api, ONE, TWO)
-    assert ([expected], []) == (api.get(f"{NS2}/A").json()["rdatas"], problems(api))
+    assert (api.get(f"{NS2}/A").json()["rdatas"], problems(api)) == ([expected], [])
 
 
 @pytest.mark.parametrize("addresses", [(ONE,), (ONE, "10.0.0.2")])
@@ -214,14 +214,14 @@ def test_node_is_removed_or_moves_behind_nat(api: Api, addresses: tuple[str, ...
 def test_other_delegation_is_no_problem(api: Api, internet: Internet, glue: dict[str, str], state: str) -> None:
     internet.glue = glue
     internet.check()
-    assert ((state, "none"), []) == (delegation(api, "first.com"), problems(api))
+    assert (delegation(api, "first.com"), problems(api)) == ((state, "none"), [])
 
 
 def test_servers_of_the_former_provider_are_not_ours(api: Api, internet: Internet) -> None:
     create(api, "imported.com", nameservers=["ns.other.net"])
     internet.glue = {"ns.other.net.": OTHER}
     internet.check()
-    assert "unknown" == delegation(api, "imported.com")[0]
+    assert delegation(api, "imported.com")[0] == "unknown"
 
 
 def test_ds(api: Api, internet: Internet) -> None:
@@ -229,8 +229,8 @@ def test_ds(api: Api, internet: Internet) -> None:
     for records, state in (([], "missing"), ([f"1 13 2 {'0' * 64}"], "wrong"), (right, "matches")):
         internet.ds = records
         internet.check()
-        assert ("delegated", state) == delegation(api, "signed.com")
-    assert "wrong" == delegation(api, "first.com")[1]
+        assert delegation(api, "signed.com") == ("delegated", state)
+    assert delegation(api, "first.com")[1] == "wrong"
     assert "DS matches" in api.get("/zones").text
 
 
@@ -238,7 +238,7 @@ def test_without_internet(api: Api, internet: Internet) -> None:
     internet.check()
     internet.running.clear()
     internet.check()
-    assert (("unknown", "unknown"), []) == (delegation(api, "first.com"), problems(api))
+    assert (delegation(api, "first.com"), problems(api)) == (("unknown", "unknown"), [])
 
 
 def test_stale_glue_is_one_problem(api: Api, internet: Internet) -> None:
@@ -247,10 +247,10 @@ def test_stale_glue_is_one_problem(api: Api, internet: Internet) -> None:
     internet.check()
     (problem,) = problems(api)
     assert f"has the glue {TWO}, where no server answers" in problem
-    assert "differs" == delegation(api, "first.com")[0]
+    assert delegation(api, "first.com")[0] == "differs"
     internet.glue[SERVERS[1]] = NEW
     internet.check()
-    assert [] == problems(api)
+    assert problems(api) == []
 
 
 def test_address_behind_nat_is_dead_only_after_it_has_answered(api: Api, internet: Internet) -> None:
@@ -270,7 +270,7 @@ def test_zones_take_turns_and_internal_ones_are_not_asked_for(api: Api, internet
         internet.asked.clear()
         internet.check(after_s=5)
         assert count == len(internet.asked)
-    assert ("internal", "none") == delegation(api, "a.internal")
+    assert delegation(api, "a.internal") == ("internal", "none")
 
 
 def test_parent_of_a_client_cannot_blame_our_name_servers(api: Api, internet: Internet) -> None:
@@ -278,7 +278,7 @@ def test_parent_of_a_client_cannot_blame_our_name_servers(api: Api, internet: In
     create(api, "zone.client.com")
     internet.glue[SERVERS[1]] = OTHER
     internet.check(after_s=5)
-    assert ("delegated", []) == (delegation(api, "zone.client.com")[0], problems(api))
+    assert (delegation(api, "zone.client.com")[0], problems(api)) == ("delegated", [])
 
 
 def test_private_address_of_a_node_cannot_be_guessed(api: Api, internet: Internet) -> None:
@@ -286,7 +286,7 @@ def test_private_address_of_a_node_cannot_be_guessed(api: Api, internet: Interne
     create(api, "client.com", nameservers=["ns.guess.com"])
     internet.glue = {"ns.guess.com.": "10.0.0.2"}
     internet.check()
-    assert "unknown" == delegation(api, "client.com")[0]
+    assert delegation(api, "client.com")[0] == "unknown"
 
 
 def test_client_cannot_displace_the_problem_of_a_default_name_server(api: Api) -> None:
@@ -316,7 +316,7 @@ def test_malformed_referral_does_not_end_the_checks(
 
     monkeypatch.setattr(dns_client, "exchange_udp", exchange)
     internet.check()
-    assert "unknown" == delegation(api, "first.com")[0]
+    assert delegation(api, "first.com")[0] == "unknown"
 
 
 def test_add_node(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -345,28 +345,28 @@ def severities(api: Api, code: str = "name_server_dead") -> list[str]:
 def test_tenant_of_the_default_name_servers_is_reported(api: Api, scope: str, expected: list[str]) -> None:
     create(api, "second.com")
     add_client(api, scope)
-    assert expected == severities(api, "name_servers_writable")
+    assert severities(api, "name_servers_writable") == expected
 
 
 def test_first_zone_of_a_customer_is_not_the_default(api: Api) -> None:
     add_client(api, "write zone=first.com")
     api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}).raise_for_status()
     for zone in ("second.com", "third.com"):
-        assert [f"ns1.{zone}.", f"ns2.{zone}."] == create(api, zone)
-    assert ["ns1.copy.com.", "ns2.copy.com."] == create(api, "copy.com", template="first.com")
+        assert create(api, zone) == [f"ns1.{zone}.", f"ns2.{zone}."]
+    assert create(api, "copy.com", template="first.com") == ["ns1.copy.com.", "ns2.copy.com."]
     api.call("POST", "/api/v1/servers/localhost/zones", json={"name": "pdns.com.", "kind": "Native"})
-    assert ["ns1.pdns.com."] == servers_of(api, "pdns.com")
+    assert servers_of(api, "pdns.com") == ["ns1.pdns.com."]
     upload = send(api, "/new-zone", name="file.com", file="www 60 A 192.0.2.1", step="commit")
     assert "has no NS records" in upload.text
     assert "has no NS records" in api.put("/v1/zones/file.com/file", content="www 60 A 192.0.2.1").text
-    assert [] == severities(api, "name_servers_writable")
+    assert severities(api, "name_servers_writable") == []
 
 
 def test_operator_can_name_a_zone_that_a_limited_client_may_write(api: Api) -> None:
     add_client(api, "write zone=first.com")
     api.put("/v1/settings", json={"nameservers_from": "first.com"}).raise_for_status()
-    assert SERVERS == create(api, "second.com")
-    assert ["note"] == severities(api, "name_servers_writable")
+    assert create(api, "second.com") == SERVERS
+    assert severities(api, "name_servers_writable") == ["note"]
 
 
 def test_default_does_not_return_when_the_customer_leaves(api: Api) -> None:
@@ -378,18 +378,18 @@ def test_default_does_not_return_when_the_customer_leaves(api: Api) -> None:
     leader = SimpleNamespace(state=api.cluster.state, status=lambda: status, propose=propose)
     asyncio.run(mark_first_zone(leader, api.context.delegations.has_tenant))
     add_client(api, "read")
-    assert ["ns1.second.com.", "ns2.second.com."] == create(api, "second.com")
+    assert create(api, "second.com") == ["ns1.second.com.", "ns2.second.com."]
     assert "others may change the name servers of first.com" in api.get("/v1/audit").text
     api.call("DELETE", "/v1/zones/first.com").raise_for_status()
     for zone in ("third.com", "fourth.com"):
-        assert [f"ns1.{zone}.", f"ns2.{zone}."] == create(api, zone)
+        assert create(api, zone) == [f"ns1.{zone}.", f"ns2.{zone}."]
 
 
 def test_first_zone_that_became_a_secondary_is_not_the_default(api: Api) -> None:
     state = replace(
         api.cluster.state, secondary_zones=api.cluster.state.secondary_zones.set(from_text("first.com"), None)
     )
-    assert () == default_name_servers(state, from_text("second.com"), lambda _name: False)
+    assert default_name_servers(state, from_text("second.com"), lambda _name: False) == ()
 
 
 def test_naming_another_zone_does_not_hide_the_customer(api: Api) -> None:
@@ -398,9 +398,9 @@ def test_naming_another_zone_does_not_hide_the_customer(api: Api) -> None:
     add_client(api, "write zone=first.com")
     api.put("/v1/settings", json={"nameservers_from": "own.com"}).raise_for_status()
     create(api, "first.com", nameservers=["other.first.com"])
-    assert ["note"] == severities(api, "name_servers_writable")
+    assert severities(api, "name_servers_writable") == ["note"]
     create(api, "second.com", nameservers=["ns.own.com"])
-    assert [] == severities(api, "name_servers_writable")
+    assert severities(api, "name_servers_writable") == []
 
 
 @pytest.mark.parametrize(
@@ -415,7 +415,7 @@ def test_naming_another_zone_does_not_hide_the_customer(api: Api) -> None:
 )
 def test_only_rights_to_the_name_servers_end_the_default(api: Api, scope: str, is_default: bool) -> None:
     add_client(api, scope)
-    assert is_default == (SERVERS == create(api, "second.com"))
+    assert is_default == (create(api, "second.com") == SERVERS)
 
 
 def test_tenant_cannot_degrade_the_cluster(api: Api, internet: Internet) -> None:
@@ -423,18 +423,18 @@ def test_tenant_cannot_degrade_the_cluster(api: Api, internet: Internet) -> None
     body = {"rdatas": [OTHER], "comment": f"follows the node gone at {OTHER}"}
     api.put("/v1/zones/a.com/rrsets/ns.a.com/A", json=body).raise_for_status()
     internet.check()
-    assert ["warning", "warning"] == severities(api)
+    assert severities(api) == ["warning", "warning"]
     add_client(api, "records:write zone=a.com")
-    assert ["note", "note"] == severities(api)
+    assert severities(api) == ["note", "note"]
     create(api, "own.com", nameservers=[*SERVERS, "none.first.com"])
     internet.check()
-    assert ["warning", "note"] == severities(api)
+    assert severities(api) == ["warning", "note"]
 
 
 def test_lost_default_name_server_is_always_a_warning(api: Api) -> None:
     add_client(api, "records:write zone=first.com")
     set_nodes(api, ONE)
-    assert ["warning"] == severities(api)
+    assert severities(api) == ["warning"]
 
 
 def test_probes_of_a_zone_are_limited(api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -443,7 +443,7 @@ def test_probes_of_a_zone_are_limited(api: Api, internet: Internet, monkeypatch:
     internet.glue |= {f"ns{server}.other.net.": OTHER for server in range(9)}
     internet.check()
     probed = {ONE, TWO, *api.context.delegations.views[from_text("first.com")].dead}
-    assert delegation_checks.PROBES_MAX == len(probed)
+    assert len(probed) == delegation_checks.PROBES_MAX
 
 
 @pytest.mark.parametrize(
@@ -488,7 +488,7 @@ def test_glue_is_checked_as_soon_as_a_node_has_moved(api: Api, internet: Interne
 def test_template_needs_no_registrar(api: Api, internet: Internet) -> None:
     create(api, "customer")
     internet.check()
-    assert ("internal", "none") == delegation(api, "customer")
+    assert delegation(api, "customer") == ("internal", "none")
 
 
 def test_parent_that_may_not_be_asked(api: Api, internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -537,7 +537,7 @@ def test_refusal_by_the_own_nat_router_is_no_problem(api: Api, internet: Interne
     (internet.without_zones if has_server else internet.closed).add(ONE)
     for internet.router, state in (("", "lame"), (ONE, "delegated")):
         internet.check()
-        assert (state, state == "lame") == (delegation(api, "first.com")[0], bool(problems(api)))
+        assert (delegation(api, "first.com")[0], bool(problems(api))) == (state, state == "lame")
 
 
 def test_silent_address_is_dead_for_a_node_with_a_public_address(api: Api, internet: Internet) -> None:
@@ -546,10 +546,10 @@ def test_silent_address_is_dead_for_a_node_with_a_public_address(api: Api, inter
     internet.glue[SERVERS[1]] = OTHER
     internet.running.add(ONE)
     internet.check()
-    assert [f"the name server ns2.first.com of first.com does not answer at {OTHER}"] == problems(api)
+    assert problems(api) == [f"the name server ns2.first.com of first.com does not answer at {OTHER}"]
     internet.running.add(OTHER)
     internet.check(after_s=delegation_checks.RETRY_S)
-    assert [] == problems(api)
+    assert problems(api) == []
 
 
 def test_egress_policy_permits_the_public_dns_port_of_a_node(api: Api, internet: Internet) -> None:
@@ -572,16 +572,16 @@ def test_wrong_ds_is_critical(api: Api, internet: Internet, is_signed: bool) -> 
     internet.ds = [WRONG_DS]
     for internet.running in ({PARENT}, set()):  # a parent that does not answer has not corrected it
         internet.check()
-        assert ["critical"] == severities(api, "ds_mismatch")
+        assert severities(api, "ds_mismatch") == ["critical"]
     internet.ds, internet.running = [], {PARENT}
     internet.check(after_s=delegation_checks.RETRY_S)
-    assert [] == severities(api, "ds_mismatch")
+    assert severities(api, "ds_mismatch") == []
 
 
 def test_ds_for_the_former_provider_is_no_problem(api: Api, internet: Internet) -> None:
     internet.ds, internet.glue = [WRONG_DS], {"ns.other.net.": OTHER}
     internet.check()
-    assert [] == severities(api, "ds_mismatch")
+    assert severities(api, "ds_mismatch") == []
 
 
 def test_wrong_ds_at_configured_servers(api: Api, internet: Internet) -> None:
@@ -589,7 +589,7 @@ def test_wrong_ds_at_configured_servers(api: Api, internet: Internet) -> None:
     api.context.delegations.parent_servers = {from_text("a.internal"): [f"{NEW}:53"]}
     internet.ds, internet.running = [WRONG_DS], {NEW}
     internet.check()
-    assert ["critical"] == severities(api, "ds_mismatch")
+    assert severities(api, "ds_mismatch") == ["critical"]
 
 
 @pytest.fixture(name="main_loop")
@@ -615,9 +615,9 @@ def test_correction_is_seen_on_request(api: Api, internet: Internet, path: str) 
     internet.check()
     internet.ds = []
     api.get(path.partition("?")[0], headers={"X-Refresh": "1"}).raise_for_status()
-    assert "wrong" == delegation(api, "first.com")[1]
+    assert delegation(api, "first.com")[1] == "wrong"
     api.get(path).raise_for_status()
-    assert (("delegated", "none"), []) == (delegation(api, "first.com"), severities(api, "ds_mismatch"))
+    assert (delegation(api, "first.com"), severities(api, "ds_mismatch")) == (("delegated", "none"), [])
 
 
 @pytest.mark.parametrize(
@@ -636,7 +636,7 @@ def test_site_that_holds_the_quorum(api: Api, sites: str, expected: list[str]) -
     members = tuple(Member(f"ns{number}", site=site) for number, site in enumerate(sites, 1))
     api.cluster.state = replace(api.cluster.state, members=members)
     rows = api.get("/v1/status").json()["problems"]
-    assert expected == [row["subject"] for row in rows if row["code"] == "site_holds_quorum"]
+    assert [row["subject"] for row in rows if row["code"] == "site_holds_quorum"] == expected
 
 
 @pytest.mark.usefixtures("main_loop", "internet")
@@ -688,13 +688,13 @@ def test_zone_that_is_signed_before_its_move_is_no_problem(api: Api, internet: I
     create(api, "signed.com", sign=True)
     internet.ds, internet.glue = [WRONG_DS], {"ns.other.net.": OTHER}
     internet.check()
-    assert [] == severities(api, "ds_mismatch")
+    assert severities(api, "ds_mismatch") == []
 
 
 def test_ds_for_former_servers_of_the_same_names_is_no_problem(api: Api, internet: Internet) -> None:
     internet.ds, internet.glue = [WRONG_DS], dict.fromkeys(SERVERS, OTHER)
     internet.check()
-    assert [] == severities(api, "ds_mismatch")
+    assert severities(api, "ds_mismatch") == []
 
 
 def test_wrong_ds_with_own_names_for_the_servers_behind_nat(api: Api, internet: Internet) -> None:
@@ -726,7 +726,7 @@ def test_zone_that_leads_to_a_name_server_is_kept(api: Api, name: str, type_: st
     create(api, "infra.net")
     api.put(f"/v1/zones/infra.net/rrsets/{name}/{type_}", json={"rdatas": [rdata]}).raise_for_status()
     create(api, "second.com", nameservers=["ns.infra.net"])
-    assert 409 == api.call("DELETE", "/v1/zones/infra.net").status_code
+    assert api.call("DELETE", "/v1/zones/infra.net").status_code == 409
 
 
 def test_secondary_zone_that_was_never_transferred_can_be_deleted(api: Api) -> None:

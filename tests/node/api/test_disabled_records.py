@@ -26,7 +26,7 @@ def write(api: Api, enabled: str, others: str) -> int:
     """Store a TXT record for each letter; return the log index."""
     given = disabled("REPLACE", NAME, "TXT", *(f'"{letter}"' for letter in others))
     given["records"] += [{"content": f'"{letter}"'} for letter in enabled]
-    assert 204 == patch(api, given).status_code
+    assert patch(api, given).status_code == 204
     return api.cluster.state.index
 
 
@@ -40,15 +40,16 @@ def stored(api: Api) -> tuple[str, str]:
 @pytest.mark.parametrize("type_", ["NS", "SOA"])
 def test_apex_cannot_be_disabled(api: Api, type_: str) -> None:
     refused = patch(api, disabled("EXTEND", "example.org.", type_, *records(api, "example.org.", type_)))
-    assert (422, True) == (refused.status_code, "must keep its" in refused.text)
+    assert refused.status_code == 422
+    assert "must keep its" in refused.text
     assert not any(rrset.disabled for rrset in api.cluster.state.zones[ZONE].iter_rrsets())
 
 
 def test_disabled_name_server_does_not_replace_the_last_one(api: Api) -> None:
     servers = records(api, "example.org.", "NS")
-    assert 204 == patch(api, disabled("EXTEND", "example.org.", "NS", "off.example.net.")).status_code
+    assert patch(api, disabled("EXTEND", "example.org.", "NS", "off.example.net.")).status_code == 204
     refused = api.call("PATCH", "/v1/zones/example.org/rrsets/@/NS", json={"remove": servers})
-    assert 409 == refused.status_code
+    assert refused.status_code == 409
     node = api.cluster.state.zones[ZONE].nodes[ZONE]
     assert {NS, SOA} <= {rrset.type for rrset in node.rrsets if rrset.is_served}
 
@@ -59,7 +60,7 @@ def test_added_disabled_records_count_for_the_size(api: Api) -> None:
     statuses = [
         patch(api, disabled("EXTEND", NAME, "TXT", f'"{letter * 40_000}"')).status_code for letter in "bc"
     ]
-    assert [204, 422] == statuses
+    assert statuses == [204, 422]
     assert (
         api.cluster.state.zones[ZONE].digest
         == snapshot.load(snapshot.dump(api.cluster.state)).zones[ZONE].digest
@@ -69,10 +70,10 @@ def test_added_disabled_records_count_for_the_size(api: Api) -> None:
 def test_lease_ends_only_its_record(api: Api) -> None:
     write(api, "", "b")
     assert api.call("PATCH", PATH, json={"add": ["a"], "lease_s": 60}).is_success
-    assert ("a", "b") == stored(api)
+    assert stored(api) == ("a", "b")
     ((key, lease),) = api.cluster.state.leases.items()
     api.cluster.do(ExpireLeases((LeasePeriod(key, lease.index),)))
-    assert ("", "b") == stored(api)
+    assert stored(api) == ("", "b")
 
 
 @pytest.mark.parametrize(
@@ -87,7 +88,7 @@ def test_put_keeps_them(api: Api, body: dict[str, Any], expected: tuple[str, str
     """``qdns record set`` and the dashboard's form use this route."""
     write(api, "a", "bc")
     assert api.put(PATH, json=body).is_success
-    assert expected == stored(api)
+    assert stored(api) == expected
 
 
 @pytest.mark.parametrize(
@@ -121,7 +122,7 @@ def test_export_keeps_them(api: Api) -> None:
     text = api.get(f"{ZONE_PATH}/export").text
     write(api, "c", "d")
     assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
-    assert ("a", "b") == stored(api)
+    assert stored(api) == ("a", "b")
 
 
 def test_plan_ignores_what_a_file_cannot_say(api: Api) -> None:
@@ -129,11 +130,11 @@ def test_plan_ignores_what_a_file_cannot_say(api: Api) -> None:
     servers = change("REPLACE", "example.org.", "NS", *records(api, "example.org.", "NS"), ttl=3600)
     servers["records"].append({"content": "off.example.net.", "disabled": True})
     servers["comments"] = [{"content": "ours", "account": "jane"}]
-    assert 204 == patch(api, servers).status_code
-    assert [] == post(api, "/v1/plan", FILE).json()["changes"]
+    assert patch(api, servers).status_code == 204
+    assert post(api, "/v1/plan", FILE).json()["changes"] == []
 
 
 def test_backup_keeps_them(api: Api) -> None:
     write(api, "a", "b")
     api.cluster.state = snapshot.load(BackupReader(io.BytesIO(backup_of(api.cluster.state))).pieces())
-    assert ("a", "b") == stored(api)
+    assert stored(api) == ("a", "b")

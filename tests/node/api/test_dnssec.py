@@ -26,27 +26,29 @@ DAY_MS = 86_400_000
 
 def test_a_key_from_its_first_to_its_last_day(api: Api) -> None:
     """Sign a zone, replace the key, stop signing; each answer says what to do."""
-    assert 404 == api.get(PATH).status_code
-    assert 200 == api.put(PATH, json={}).status_code
+    assert api.get(PATH).status_code == 404
+    assert api.put(PATH, json={}).status_code == 200
     signed = api.get(PATH).json()
     (key,), (ds,) = signed["keys"], signed["ds"]
     assert ds.startswith(f"{key['tag']} 13 2 ")
     page = api.get("/v1/dnssec").json()
-    assert [signed] == page["items"]
+    assert page["items"] == [signed]
     described = Description(api.get("/openapi.json").json())
-    assert [] == described.faults("get", "/v1/dnssec", page)
-    assert [] == described.faults("get", "/v1/zones/{zone}/dnssec", signed)
+    assert described.faults("get", "/v1/dnssec", page) == []
+    assert described.faults("get", "/v1/zones/{zone}/dnssec", signed) == []
 
-    assert 200 == api.call("POST", f"{PATH}/ds-seen", json={"tag": key["tag"]}).status_code
-    assert 200 == api.call("POST", f"{PATH}/roll", json={}).status_code
+    assert api.call("POST", f"{PATH}/ds-seen", json={"tag": key["tag"]}).status_code == 200
+    assert api.call("POST", f"{PATH}/roll", json={}).status_code == 200
     rolling = api.get(PATH).json()
-    assert ("publish", 2, [ds]) == (rolling["step"], len(rolling["keys"]), rolling["ds"])
+    assert (rolling["step"], len(rolling["keys"]), rolling["ds"]) == ("publish", 2, [ds])
 
-    assert 200 == api.call("DELETE", PATH).status_code
+    assert api.call("DELETE", PATH).status_code == 200
     waiting = api.get(PATH).json()
-    assert ("withdraw-ds", [], True) == (waiting["step"], waiting["ds"], "remove the DS" in waiting["text"])
-    assert 200 == api.call("DELETE", f"{PATH}?force=true").status_code
-    assert 404 == api.get(PATH).status_code
+    assert waiting["step"] == "withdraw-ds"
+    assert waiting["ds"] == []
+    assert "remove the DS" in waiting["text"]
+    assert api.call("DELETE", f"{PATH}?force=true").status_code == 200
+    assert api.get(PATH).status_code == 404
 
 
 @pytest.mark.parametrize("nsec3", [False, True])
@@ -58,13 +60,13 @@ def test_a_large_zone_shows_its_progress(api: Api, nsec3: bool) -> None:
     )
     total = len(api.cluster.state.zones[ZONE].nodes)
     assert api.put(PATH, json={"nsec3": nsec3}).json()["is_signing"]
-    assert {"signed_names": 1, "total_names": total} == api.get(PATH).json()["progress"]
+    assert api.get(PATH).json()["progress"] == {"signed_names": 1, "total_names": total}
     texts = [api.get(PATH).json()["text"]]
     for command in filter(None, signing_work(api.cluster.state, ZONE, NOW_MS // 1000)):
         api.cluster.do(command)
         texts.append(api.get(PATH).json()["text"])
-    assert f"the nodes are signing the zone: 1 of {total:,} names are done" == texts[0]
-    assert f"the nodes are signing the zone: 101 of {total:,} names are done" == texts[1]
+    assert texts[0] == f"the nodes are signing the zone: 1 of {total:,} names are done"
+    assert texts[1] == f"the nodes are signing the zone: 101 of {total:,} names are done"
     assert texts[-1].startswith("signed")
 
 
@@ -89,10 +91,11 @@ def test_times_that_do_not_suit_a_signed_zone(api: Api) -> None:
     """Signing, a check and an import warn of them: resolvers would deny new names or get expired signatures."""
     times = {"default_ttl": 3600, "negative_ttl": 900, "expire_s": 20 * 86_400}
     assert (
-        200 == api.put("/v1/zones/example.org", json={"nameservers": ["ns1.example.org."]} | times).status_code
+        api.put("/v1/zones/example.org", json={"nameservers": ["ns1.example.org."]} | times).status_code == 200
     )
     negative, expire = api.put(PATH, json={}).json()["warnings"]
-    assert ("for up to 900 seconds" in negative, "are more than 10 days" in expire) == (True, True)
+    assert "for up to 900 seconds" in negative
+    assert "are more than 10 days" in expire
     checked = api.get("/v1/zones/example.org/check").json()["items"]
     assert {negative, expire} <= {each["text"] for each in checked}
     file = "@ 900 SOA ns1 host 9 3600 600 604800 900\n@ NS ns1\nns1 A 192.0.2.1\n"
@@ -108,7 +111,7 @@ def test_an_import_keeps_what_signed_zones_below_need(api: Api) -> None:
     api.cluster.do(PutZone(child, SETTINGS))
     assert api.cluster.state.zones[ZONE].get(child, NS) is not None
     imported = api.call("PUT", "/v1/zones/example.org/file", content=before.encode())
-    assert (200, []) == (imported.status_code, imported.json()["diff"])
+    assert (imported.status_code, imported.json()["diff"]) == (200, [])
 
 
 def rsa_key() -> str:
@@ -139,7 +142,8 @@ def key_of(zone: str) -> dict[str, str]:
 )
 def test_unusable_keys_are_refused(api: Api, body: dict[str, object], text: str) -> None:
     refused = api.put(PATH, json=body)
-    assert (422, True) == (refused.status_code, text in refused.json()["detail"]), refused.json()
+    assert refused.status_code == 422, refused.json()
+    assert text in refused.json()["detail"], refused.json()
     assert not api.cluster.state.signing
 
 
@@ -148,9 +152,9 @@ def test_the_cluster_must_be_able_to_sign(cluster: FakeCluster) -> None:
     problem = "ns2 is not connected"
     api = Api(cluster, cluster__signing_problem=lambda needs_all: problem if needs_all else "")
     refused = api.put(PATH, json={})
-    assert (409, problem) == (refused.status_code, refused.json()["detail"])
+    assert (refused.status_code, refused.json()["detail"]) == (409, problem)
     sign(cluster)
-    assert 200 == api.call("POST", f"{PATH}/roll", json={}).status_code
+    assert api.call("POST", f"{PATH}/roll", json={}).status_code == 200
 
 
 def test_a_new_key_needs_the_same_secret_everywhere(cluster: FakeCluster) -> None:
@@ -159,42 +163,45 @@ def test_a_new_key_needs_the_same_secret_everywhere(cluster: FakeCluster) -> Non
     refused = Api(cluster, cluster__signing_problem=lambda **_: "ns2 has another [encryption] secret").call(
         "POST", f"{PATH}/roll", json={}
     )
-    assert (409, "ns2 has another [encryption] secret") == (refused.status_code, refused.json()["detail"])
+    assert (refused.status_code, refused.json()["detail"]) == (409, "ns2 has another [encryption] secret")
 
 
 def test_the_state_refuses_what_cannot_be(api: Api) -> None:
     """An unknown zone, a second key, and a DS that names no key."""
-    assert 404 == api.put("/v1/zones/example.net/dnssec", json={}).status_code
+    assert api.put("/v1/zones/example.net/dnssec", json={}).status_code == 404
     sign(api.cluster)
     again = api.put(PATH, json={})
-    assert (409, True) == (again.status_code, "already signed" in again.json()["detail"])
+    assert again.status_code == 409
+    assert "already signed" in again.json()["detail"]
     tag = (api.get(PATH).json()["keys"][0]["tag"] + 1) % 65_536
     unknown = api.call("POST", f"{PATH}/ds-seen", json={"tag": tag})
-    assert (422, True) == (unknown.status_code, str(tag) in unknown.json()["detail"])
+    assert unknown.status_code == 422
+    assert str(tag) in unknown.json()["detail"]
 
 
 def test_a_zone_that_the_configuration_signs_stays_signed(cluster: FakeCluster) -> None:
     sign(cluster)
     refused = Api(cluster, signed_by_file={ZONE}).call("DELETE", PATH)
-    assert (409, True) == (refused.status_code, "[[zones]] dnssec" in refused.json()["detail"])
+    assert refused.status_code == 409
+    assert "[[zones]] dnssec" in refused.json()["detail"]
 
 
 def test_only_administrators_know_private_keys(cluster: FakeCluster) -> None:
     refused = with_token(cluster, "write").put(PATH, json={"keys": [key_of("example.org")]}, headers=bearer())
-    assert 403 == refused.status_code
+    assert refused.status_code == 403
     sign(cluster)
     keys = f"{PATH}/keys"
-    assert 403 == with_token(cluster, "write").get(keys, headers=bearer()).status_code
+    assert with_token(cluster, "write").get(keys, headers=bearer()).status_code == 403
     shown = with_token(cluster, "admin").get(keys, headers=bearer())
     assert "PrivateKey: " in shown.json()["keys"][0]["private_key"]
-    assert "no-store" == shown.headers["cache-control"]
+    assert shown.headers["cache-control"] == "no-store"
 
 
 def test_a_token_for_one_zone_signs_that_zone(cluster: FakeCluster) -> None:
     other = with_token(cluster, "records:write zone=example.net")
-    assert 404 == other.put(PATH, json={}, headers=bearer()).status_code
+    assert other.put(PATH, json={}, headers=bearer()).status_code == 404
     own = with_token(cluster, "records:write zone=example.org")
-    assert 200 == own.put(PATH, json={}, headers=bearer()).status_code
+    assert own.put(PATH, json={}, headers=bearer()).status_code == 200
 
 
 def problems(api: Api) -> dict[str, str]:
@@ -205,11 +212,11 @@ def test_the_status_reports_signatures_from_the_future_until_all_are_replaced(ap
     cluster, now_s = api.cluster, NOW_MS // 1000
     cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), now_s + 3 * 3_600))
     for is_complete in (False, True):
-        assert "critical" == problems(api)["signatures_ahead"]
+        assert problems(api)["signatures_ahead"] == "critical"
         index = cluster.state.signing[ZONE].index
         cluster.do(KeepSignatures(ZONE, now_s, index, complete=is_complete, valid_until_s=now_s + 10**6))
     assert "signatures_ahead" not in problems(api)
-    assert "note" == problems(api)["clock_went_back"]
+    assert problems(api)["clock_went_back"] == "note"
 
 
 @pytest.mark.parametrize(("days", "code"), [(40, "signatures_end"), (-40, "signatures_ahead")])
@@ -229,15 +236,15 @@ def test_the_status_warns_of_what_resolvers_refuse(api: Api) -> None:
     known = problems(api)
     assert not {"signatures_end", "ds_missing", "not_delegated"} & known.keys()
     cluster.now_ms = NOW_MS + 12 * DAY_MS
-    assert "warning" == problems(api)["signatures_end"]
+    assert problems(api)["signatures_end"] == "warning"
     cluster.now_ms += 3 * DAY_MS
-    assert "critical" == problems(api)["signatures_end"]
+    assert problems(api)["signatures_end"] == "critical"
     child = from_text("sub.example.org")
     cluster.do(PutZone(child, SETTINGS))
     assert "not_delegated" not in problems(api)
     zone = with_changes(cluster.state.zones[ZONE], [Replacement(child, NS, None)], 1)  # a backup may have it so
     cluster.state = msgspec.structs.replace(cluster.state, zones=cluster.state.zones.set(ZONE, zone))
-    assert "critical" == problems(api)["not_delegated"]
+    assert problems(api)["not_delegated"] == "critical"
 
 
 def test_the_dashboard_shows_the_ds(api: Api) -> None:
@@ -252,22 +259,25 @@ def test_powerdns_cryptokeys(api: Api) -> None:
     """Clients sign a zone by creating a key, and stop by deleting it."""
     zone = "/api/v1/servers/localhost/zones/example.org."
     keys = f"{zone}/cryptokeys"
-    assert ([], False) == (api.get(keys).json(), api.get(zone).json()["dnssec"])
+    assert api.get(keys).json() == []
+    assert api.get(zone).json()["dnssec"] is False
     created = api.call("POST", keys, json={"keytype": "ksk", "active": True})
-    assert (201, "csk") == (created.status_code, created.json()["keytype"])
+    assert (created.status_code, created.json()["keytype"]) == (201, "csk")
     key = f"{keys}/{created.json()['id']}"
-    assert ([created.json()], True) == (api.get(keys).json(), api.get(zone).json()["dnssec"])
+    assert api.get(keys).json() == [created.json()]
+    assert api.get(zone).json()["dnssec"] is True
     assert "PrivateKey: " in api.get(key).json()["privatekey"]
-    assert [204, 422] == [api.put(key, json={"active": active}).status_code for active in (True, False)]
-    assert 422 == api.call("POST", keys, json={"algorithm": "rsasha256"}).status_code
-    assert 204 == api.call("DELETE", key).status_code
-    assert 204 == api.put(zone, json={"dnssec": True}).status_code
+    assert [api.put(key, json={"active": active}).status_code for active in (True, False)] == [204, 422]
+    assert api.call("POST", keys, json={"algorithm": "rsasha256"}).status_code == 422
+    assert api.call("DELETE", key).status_code == 204
+    assert api.put(zone, json={"dnssec": True}).status_code == 204
 
 
 def test_powerdns_creates_signed_zones(api: Api) -> None:
     body = {"name": "example.net.", "kind": "Native", "nameservers": ["ns1.example.net."], "dnssec": True}
     created = api.call("POST", "/api/v1/servers/localhost/zones", json=body)
-    assert (201, True) == (created.status_code, created.json()["dnssec"])
+    assert created.status_code == 201
+    assert created.json()["dnssec"] is True
 
 
 def test_explain_shows_the_end_of_a_signature(api: Api) -> None:

@@ -10,18 +10,22 @@ def test_explain(api: Api) -> None:
     """The answer, why, and every endpoint of the asked family."""
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     found = api.get("/v1/explain?name=www.example.org").json()
-    assert ("www.example.org", "A", "answer", 0) == tuple(
-        found[key] for key in ("name", "type", "kind", "rcode")
+    assert tuple(found[key] for key in ("name", "type", "kind", "rcode")) == (
+        "www.example.org",
+        "A",
+        "answer",
+        0,
     )
-    assert ["www.example.org. A 192.0.2.11"] == found["records"]
-    assert [("192.0.2.10", False, "down"), ("192.0.2.11", True, "undecided")] == [
-        (each["address"], each["published"], each["reason"]) for each in found["endpoints"]
+    assert found["records"] == ["www.example.org. A 192.0.2.11"]
+    assert [(each["address"], each["published"], each["reason"]) for each in found["endpoints"]] == [
+        ("192.0.2.10", False, "down"),
+        ("192.0.2.11", True, "undecided"),
     ]
     assert any("▼ ns1 fra  HTTP 503" in line["text"] for line in found["endpoints"][0]["lines"])
     assert api.cluster.state.index == found["index"]
-    assert 400 == api.get("/v1/explain").status_code
-    assert 422 == api.get("/v1/explain?name=a..b").status_code
-    assert 422 == api.get("/v1/explain?name=a&type=NONSENSE").status_code
+    assert api.get("/v1/explain").status_code == 400
+    assert api.get("/v1/explain?name=a..b").status_code == 422
+    assert api.get("/v1/explain?name=a&type=NONSENSE").status_code == 422
 
 
 def test_one_entry(api: Api) -> None:
@@ -31,25 +35,25 @@ def test_one_entry(api: Api) -> None:
     found = api.get(f"/v1/events/{index}").json()
     kinds = ["vote.cast", "verdict.changed", "service.records_changed", "zone.changed"]
     assert kinds == [each["kind"] for each in found["events"]]
-    assert ["www.example.org. 5 A 192.0.2.10"] == found["records"][0]["removed"]
+    assert found["records"][0]["removed"] == ["www.example.org. 5 A 192.0.2.10"]
     assert found == api.get(f"/v1/events/{index}.2").json()
-    assert 404 == api.get("/v1/events/99").status_code
-    assert 400 == api.get("/v1/events/x").status_code
+    assert api.get("/v1/events/99").status_code == 404
+    assert api.get("/v1/events/x").status_code == 400
     state = api.cluster.state
     last = state.events_next - 1
     api.cluster.state = msgspec.structs.replace(state, events=Map({last: state.events[last]}))
     gone = api.get("/v1/events/1")
-    assert (410, "qdns event list") == (gone.status_code, gone.json()["hint"])
+    assert (gone.status_code, gone.json()["hint"]) == (410, "qdns event list")
 
 
 def test_address(api: Api) -> None:
     """An address is explained by the names that have it, and by each service it is an endpoint of."""
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     gone = api.get("/v1/explain?name=192.0.2.10").json()
-    assert ("192.0.2.10", "address", []) == (gone["name"], gone["kind"], gone["records"])
+    assert (gone["name"], gone["kind"], gone["records"]) == ("192.0.2.10", "address", [])
     assert "www.example.org: 192.0.2.10 is not published" in gone["endpoints"][0]["lines"][0]["text"]
     here = api.get("/v1/explain?name=2001:DB8:0::12").json()
-    assert ["www.example.org. AAAA 2001:db8::12"] == here["records"]
+    assert here["records"] == ["www.example.org. AAAA 2001:db8::12"]
     assert "of any service" in api.get("/v1/explain?name=192.0.2.99").json()["lines"][1]["text"]
     assert "not published" in api.get("/query?name=192.0.2.10").text
 
@@ -57,8 +61,8 @@ def test_address(api: Api) -> None:
 def test_events_of_one_service(api: Api) -> None:
     """The filter comes before the limit, so newer events about other things do not hide them."""
     api.cluster.vote("192.0.2.10", False, "ns1", "ns2")
-    assert "zone.changed" == api.get("/v1/events?limit=1").json()["items"][0]["kind"]
+    assert api.get("/v1/events?limit=1").json()["items"][0]["kind"] == "zone.changed"
     (newest,) = api.get("/v1/events?limit=1&service=WWW.example.org").json()["items"]
-    assert "service.records_changed" == newest["kind"]
-    assert [] == api.get("/v1/events?after=0&service=other.example.org").json()["items"]
-    assert 422 == api.get("/v1/events?service=a..b").status_code
+    assert newest["kind"] == "service.records_changed"
+    assert api.get("/v1/events?after=0&service=other.example.org").json()["items"] == []
+    assert api.get("/v1/events?service=a..b").status_code == 422

@@ -48,13 +48,13 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
         {"method": "PUT", "path": f"{WWW_PATH}/endpoints/{LB}", "body": {}},
     ]
     response = api.call("POST", "/v1/batch", json={"operations": operations})
-    assert 200 == response.status_code
+    assert response.status_code == 200
     assert LB not in response.headers.get("Qdns-Warning", "")
     assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
-    assert ("192.0.2.1",) == addresses_of(cluster.state.services[WWW], LB)
+    assert addresses_of(cluster.state.services[WWW], LB) == ("192.0.2.1",)
     assert api.put(APP_PATH, json=body(LB, "cdn.test")).is_success
-    assert ("192.0.2.2",) == addresses_of(cluster.state.services[APP], "cdn.test")
-    assert 1 == resolver.queries[LB, A]
+    assert addresses_of(cluster.state.services[APP], "cdn.test") == ("192.0.2.2",)
+    assert resolver.queries[LB, A] == 1
 
 
 OLD, NEW = {"address": "old.cloud.test", "weight": 95}, {"address": "new.cloud.test", "weight": 5}
@@ -103,7 +103,8 @@ def test_write_and_explain_say_if_the_families_differ(
     response = api.put(APP_PATH, json=body() | settings)
     assert response.is_success, response.text
     warning = " ".join(own_warnings(response))
-    assert (bool(expected), True) == (bool(warning), expected in warning), warning
+    assert bool(warning) == bool(expected), warning
+    assert expected in warning, warning
     assert expected in api.get("/v1/explain?name=app.example.org&type=AAAA").text
 
 
@@ -123,7 +124,8 @@ def test_service_that_replaces_an_alias_has_addresses_at_once(
         "/v1/zones/example.org/rrsets/app.example.org/ALIAS", json={"ttl": 60, "rdatas": [LB]}
     ).is_success
     assert api.put(f"{APP_PATH}?replace_records=true", json=body()).is_success
-    assert (True, False) == (APP in cluster.state.services, APP in cluster.state.aliases)
+    assert APP in cluster.state.services
+    assert APP not in cluster.state.aliases
     assert (bytes([192, 0, 2, 1]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
 
 
@@ -131,10 +133,10 @@ def test_name_without_address_gives_a_warning(api: Api, cluster: FakeCluster, re
     resolver.fail("cdn.test")
     response = api.put(APP_PATH, json=body(LB, "cdn.test"))
     assert APP in cluster.state.services
-    assert [
+    assert own_warnings(response) == [
         f"app.example.org: {LB} has no address",
         "app.example.org: cdn.test could not be looked up (192.0.2.53:53: SERVFAIL)",
-    ] == own_warnings(response)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -151,7 +153,8 @@ def test_records_are_not_replaced_by_nothing(
     assert api.call("DELETE", f"{APP_PATH}?keep_records=true").is_success
     resolver.answers |= {(LB, A): ipv4, (LB, AAAA): ipv6}
     refused = api.put(f"{APP_PATH}?replace_records=true", json=body(LB))
-    assert (409, True) == (refused.status_code, "the current addresses would be lost" in refused.text)
+    assert refused.status_code == 409
+    assert "the current addresses would be lost" in refused.text
     assert (bytes([192, 0, 2, 7]),) == cluster.state.zones[ZONE].get(APP, A).rdatas
     resolver.put(LB, "192.0.2.1")
     assert api.put(f"{APP_PATH}?replace_records=true", json=body(LB)).is_success
@@ -161,13 +164,15 @@ def test_records_are_not_replaced_by_nothing(
 @pytest.mark.parametrize("answer", ["addresses", "cname"])
 def test_service_keeps_its_endpoints_if_the_new_one_does_not_exist(api: Api, answer: str) -> None:
     refused = api.put(WWW_PATH, json=body(LB) | {"answer": answer})
-    assert (409, True) == (refused.status_code, "the current addresses would be lost" in refused.text)
+    assert refused.status_code == 409
+    assert "the current addresses would be lost" in refused.text
 
 
 def test_loop_through_foreign_cnames_is_refused(api: Api, resolver: StubResolver) -> None:
     resolver.put(LB, "192.0.2.10", cnames=(WWW,))
     refused = api.put(WWW_PATH, json=body(LB))
-    assert (409, True) == (refused.status_code, "lead back to www.example.org" in refused.text)
+    assert refused.status_code == 409
+    assert "lead back to www.example.org" in refused.text
 
 
 def test_write_does_not_wait_for_a_hanging_lookup(
@@ -191,9 +196,9 @@ def test_limited_client_learns_nothing_of_internal_names(
         started_s = time.monotonic()
         response = api.put(APP_PATH, json=body(name), headers=bearer("qdns_tenant_1"))
         assert time.monotonic() - started_s >= 0.19
-        assert () == addresses_of(cluster.state.services[APP], name)
+        assert addresses_of(cluster.state.services[APP], name) == ()
         seen.add(response.headers["Qdns-Warning"].replace(name, ""))
-    assert 1 == len(seen)
+    assert len(seen) == 1
 
 
 @pytest.mark.parametrize("is_limited", [False, True])

@@ -50,10 +50,13 @@ def test_heartbeat(cluster: FakeCluster) -> None:
     here, heard = api(cluster, "heartbeat name=www.example.org")
     before = cluster.state.index
     answer = post(here)
-    assert (200, [(WWW, "192.0.2.1")], before) == (answer.status_code, heard, cluster.state.index)
+    assert (answer.status_code, heard, cluster.state.index) == (200, [(WWW, "192.0.2.1")], before)
     body = answer.json()
-    assert ("ns1", 30, "undecided", True) == tuple(
-        body[key] for key in ("node", "lease_s", "verdict", "published")
+    assert tuple(body[key] for key in ("node", "lease_s", "verdict", "published")) == (
+        "ns1",
+        30,
+        "undecided",
+        True,
     )
 
 
@@ -75,7 +78,8 @@ def test_heartbeats_pass_while_all_threads_are_busy(
         reading = asyncio.create_task(client.get("/login"))
         await until(started.is_set)
         await client.post(PATH, headers={"Authorization": f"Bearer {SECRET}"})
-        assert ([(WWW, "192.0.2.1")], False) == (heard, reading.done())
+        assert heard == [(WWW, "192.0.2.1")]
+        assert not reading.done()
         may_end.set()
         await reading
 
@@ -85,46 +89,47 @@ def test_heartbeats_pass_while_all_threads_are_busy(
 def test_heartbeat_scope(cluster: FakeCluster) -> None:
     """Not for another name, not for reading, not without it."""
     here, heard = api(cluster, "heartbeat name=other.example.org")
-    assert 403 == post(here).status_code
-    assert 403 == here.get("/v1/status", headers={"Authorization": f"Bearer {SECRET}"}).status_code
+    assert post(here).status_code == 403
+    assert here.get("/v1/status", headers={"Authorization": f"Bearer {SECRET}"}).status_code == 403
     assert 401 == here.call("POST", PATH).status_code == post(here, secret="qdns_wrong").status_code
-    assert [] == heard
+    assert heard == []
 
 
 def test_other_scopes(cluster: FakeCluster) -> None:
     """The scope is part of those that may take endpoints out."""
     here, heard = api(cluster, "endpoints:operate")
-    assert 200 == post(here).status_code
-    assert 1 == len(heard)
+    assert post(here).status_code == 200
+    assert len(heard) == 1
 
 
 def test_refused_heartbeats(cluster: FakeCluster) -> None:
     """A service that is probed, an endpoint that is not there, one just learned of, a node that does not vote."""
     here, _ = api(cluster, "heartbeat")
-    assert 404 == post(here, PATH.replace("192.0.2.1", "192.0.2.9")).status_code
-    assert 503 == post(here, PATH.replace("192.0.2.1", "192.0.2.2")).status_code
+    assert post(here, PATH.replace("192.0.2.1", "192.0.2.9")).status_code == 404
+    assert post(here, PATH.replace("192.0.2.1", "192.0.2.2")).status_code == 503
     members = cluster.state.members
     cluster.state = msgspec.structs.replace(cluster.state, members=(Member("ns2"),))
     assert "ns1 does not vote" in post(here).json()["detail"]
     cluster.state = msgspec.structs.replace(cluster.state, members=members)
     cluster.do(PutService(service("192.0.2.1")))
     refused = post(here)
-    assert (409, True) == (refused.status_code, "is probed by http://" in refused.json()["detail"])
+    assert refused.status_code == 409
+    assert "is probed by http://" in refused.json()["detail"]
 
 
 def test_push_check(cluster: FakeCluster) -> None:
     """In one line or in full; nobody probes, so there is nowhere to probe from."""
     here = Api(cluster)
     path = "/v1/services/jobs.example.org"
-    assert 200 == here.put(path, json={"healthcheck": "push://5m", "endpoints": ["192.0.2.1"]}).status_code
+    assert here.put(path, json={"healthcheck": "push://5m", "endpoints": ["192.0.2.1"]}).status_code == 200
     read = here.get(path).json()
-    assert ({"url": "push://300s"}, "push://300s") == (
+    assert (
         read["definition"]["healthcheck"],
         read["check_text"],
-    )
+    ) == ({"url": "push://300s"}, "push://300s")
     narrowed = [{"address": "192.0.2.1", "probe_from": ["ns1"]}]
     assert (
         "sends heartbeats"
         in here.put(path, json={"healthcheck": "push://5m", "endpoints": narrowed}).json()["detail"]
     )
-    assert 422 == here.put(path, json={"healthcheck": "push://soon"}).status_code
+    assert here.put(path, json={"healthcheck": "push://soon"}).status_code == 422

@@ -79,7 +79,7 @@ def test_search_does_not_block(large: Api, gate: Gate, path: str) -> None:
         return other, await searching
 
     other, found = large.run(work)
-    assert (200, 200) == (other.status_code, found.status_code)
+    assert (other.status_code, found.status_code) == (200, 200)
 
 
 def test_handlers_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,7 +99,7 @@ def test_handlers_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     async def ask_all(client: httpx.AsyncClient) -> list[int]:
         return [(await client.request(route.method, route.pattern)).status_code for route in asked]
 
-    assert {200} == set(api.run(ask_all))
+    assert set(api.run(ask_all)) == {200}
     assert len(threads) >= len(asked) > 100
     assert threading.get_ident() not in threads
 
@@ -122,7 +122,7 @@ def test_long_bodies_are_joined_in_threads(api: Api, monkeypatch: pytest.MonkeyP
 
         return await client.put("/v1/zones/example.org/rrsets/joined.example.org/A", content=pieces())
 
-    assert ["192.0.2.7"] == api.run(send_pieces).json()["rdatas"]
+    assert api.run(send_pieces).json()["rdatas"] == ["192.0.2.7"]
     assert threads
     assert threading.get_ident() not in threads
 

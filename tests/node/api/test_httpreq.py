@@ -28,22 +28,22 @@ def values(cluster: FakeCluster) -> list[bytes]:
 def test_two_challenges_for_one_name(api: Api) -> None:
     """Each keeps its own value; what is there is added, and what is gone removed, without harm."""
     for value in ("one", "two", "one"):
-        assert 200 == post(api, "present", value)
-    assert [b"\x03one", b"\x03two"] == values(api.cluster)
+        assert post(api, "present", value) == 200
+    assert values(api.cluster) == [b"\x03one", b"\x03two"]
     for _ in range(2):
-        assert 200 == post(api, "cleanup", "one")
-    assert [b"\x03two"] == values(api.cluster)
-    assert 200 == post(api, "cleanup", "two")
-    assert [] == values(api.cluster)
+        assert post(api, "cleanup", "one") == 200
+    assert values(api.cluster) == [b"\x03two"]
+    assert post(api, "cleanup", "two") == 200
+    assert values(api.cluster) == []
 
 
 def test_refusals(api: Api) -> None:
     """Names of other people, and values that no TXT holds, are told and change nothing."""
     index = api.cluster.state.index
-    assert 404 == post(api, "present", fqdn="_acme-challenge.example.net.")
-    assert 422 == post(api, "present", value="")
-    assert 422 == post(api, "present", value="\u00fc" * 200)
-    assert 422 == post(api, "present", fqdn="a..b")
+    assert post(api, "present", fqdn="_acme-challenge.example.net.") == 404
+    assert post(api, "present", value="") == 422
+    assert post(api, "present", value="\u00fc" * 200) == 422
+    assert post(api, "present", fqdn="a..b") == 422
     assert index == api.cluster.state.index
 
 
@@ -58,8 +58,8 @@ def test_token_as_password(cluster: FakeCluster, credentials: bytes, status: int
     basic = {"Authorization": f"Basic {base64.b64encode(credentials).decode()}"}
     assert status == post(api, "present", **basic)
     if status == 200:
-        assert 403 == post(api, "present", fqdn="www.example.org.", **basic)
-    assert 401 == post(api, "present", Authorization="Basic not-base64!")
+        assert post(api, "present", fqdn="www.example.org.", **basic) == 403
+    assert post(api, "present", Authorization="Basic not-base64!") == 401
 
 
 @pytest.mark.parametrize("target", ["example.org.", "shop.hosting.example."])
@@ -68,10 +68,10 @@ def test_refusal_names_the_cname(cluster: FakeCluster, target: str) -> None:
     token = Token("lego", hashlib.sha256(b"qdns_acme").hexdigest(), ("acme zone=example.org",))
     body, headers = {"fqdn": target, "value": "one"}, {"Authorization": "Bearer qdns_acme"}
     refused = Api(cluster, tokens=(token,)).call("POST", "/v1/acme/present", json=body, headers=headers)
-    assert 403 == refused.status_code
+    assert refused.status_code == 403
     assert "followed a CNAME" in refused.json()["detail"]
     assert "LEGO_DISABLE_CNAME_SUPPORT=true" in refused.json()["hint"]
 
 
 def test_target_of_a_cname_is_taken_with_enough_rights(api: Api) -> None:
-    assert 200 == post(api, "present", fqdn="challenges.example.org.")
+    assert post(api, "present", fqdn="challenges.example.org.") == 200

@@ -186,7 +186,8 @@ def test_a_zone_needs_nsec3_records_with_equal_settings(api: Api, other: Nsec3Se
     stray = make_rrset(from_text("0" * 32, APEX), NSEC3, 60, [other.encode() + b"\x14" + bytes(20)])
     import_with_nsec3(api, lambda _zone: stray)
     response = api.call("PUT", f"{PATH}/dnssec", json={"keys": [KSK.file]})
-    assert (response.status_code, "other settings" in response.text) == (409, True)
+    assert response.status_code == 409
+    assert "other settings" in response.text
 
 
 @pytest.mark.parametrize(("flagged", "flag"), [("@", 0), ("@", 1), ("ns1", 1)])
@@ -254,7 +255,8 @@ def test_only_administrators_make_rsa_keys(api: Api, cluster: FakeCluster) -> No
     assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success
     tenant = with_token(cluster, "read", "records:write")
     refused = tenant.call("POST", f"{PATH}/dnssec/roll", json={"emergency": True}, headers=bearer())
-    assert (refused.status_code, "--algorithm p256" in refused.json()["hint"]) == (403, True)
+    assert refused.status_code == 403
+    assert "--algorithm p256" in refused.json()["hint"]
     body = {"emergency": True, "algorithm": "p256"}
     assert tenant.call("POST", f"{PATH}/dnssec/roll", json=body, headers=bearer()).is_success
     assert [key.algorithm for key in cluster.state.signing[apex].keys] == [RSASHA256, RSASHA256, P256]

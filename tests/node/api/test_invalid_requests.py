@@ -65,7 +65,7 @@ def test_any_request_gets_a_response(data: st.DataObject) -> None:
     options["content"] = body if isinstance(body, bytes) else json.dumps(body).encode()
     response = Api(cluster).run(lambda client: client.request(route.method, path, **options))
     assert isinstance(response, httpx.Response)
-    assert 500 > response.status_code, response.text
+    assert response.status_code < 500, response.text
     if response.status_code >= 400:
         assert response.content
 
@@ -101,46 +101,48 @@ HOSTILE = [
 def test_hostile_bodies(api: Api, method: str, path: str, body: bytes) -> None:
     """Numbers that the log cannot carry, halves of characters and depth without end are bad requests."""
     assert 400 <= api.call(method, path, content=body).status_code < 500
-    assert 1 == len(api.cluster.entries)
+    assert len(api.cluster.entries) == 1
 
 
 def test_many_errors(api: Api) -> None:
     """A body with faults without number tells of some and of how many there are, in a moment."""
     path = "/api/v1/servers/localhost/zones/example.org."
     answer = api.call("PATCH", path, json={"rrsets": [{}] * 1_000})
-    assert 422 == answer.status_code
+    assert answer.status_code == 422
     assert "(and 1999 more)" in answer.json()["error"]
     answer = api.put("/v1/zones/a.org", json={f"k{each}": 0 for each in range(150)})
-    assert 50 == len(answer.json()["errors"])
+    assert len(answer.json()["errors"]) == 50
     began_s = time.process_time()
     answer = api.put("/v1/zones/a.org", content=json.dumps({f"k{each}": 0 for each in range(20_000)}).encode())
-    assert 2 > time.process_time() - began_s
+    assert time.process_time() - began_s < 2
     assert "the body has 20000 keys" in answer.json()["detail"]
     many = api.call("PATCH", path, content=b'{"rrsets":[' + b"1," * 1_000_000 + b"1]}")
-    assert (422, True) == (many.status_code, "(and 5001 more)" in many.json()["error"])
+    assert many.status_code == 422
+    assert "(and 5001 more)" in many.json()["error"]
 
 
 def test_long_keys(api: Api) -> None:
     """Neither the answer nor the search for a similar key grows with a key or a value of the body."""
     began_s = time.process_time()
     answer = api.call("POST", "/v1/batch", json={"x" * FIELD_CHARACTERS_MAX: 1})
-    assert 2 == len(answer.json()["errors"])
-    assert 10_000 > len(answer.content)
-    assert 1 > time.process_time() - began_s
+    assert len(answer.json()["errors"]) == 2
+    assert len(answer.content) < 10_000
+    assert time.process_time() - began_s < 1
     answer = api.put(
         "/v1/zones/a.org", json={"nameservers": ["a"], "serial_policy": "x" * FIELD_CHARACTERS_MAX}
     )
-    assert (422, True) == (answer.status_code, 10_000 > len(answer.content))
+    assert answer.status_code == 422
+    assert len(answer.content) < 10_000
 
 
 def test_many_patterns(api: Api) -> None:
     """Each pattern is tried on each event, so there are few."""
-    assert 400 == api.get("/v1/events?kind=" + "x," * 5_000).status_code
-    assert 400 == api.get("/v1/events?kind=" + "*a" * 1_000).status_code
+    assert api.get("/v1/events?kind=" + "x," * 5_000).status_code == 400
+    assert api.get("/v1/events?kind=" + "*a" * 1_000).status_code == 400
     assert api.get("/v1/events?kind=zone.*,%20service.*").json()["items"]
 
 
 def test_invalid_origin(api: Api) -> None:
     """What is no URL is not this site."""
     answer = api.put("/v1/zones/a.org", json={"nameservers": ["a"]}, headers={"Origin": "http://["})
-    assert 403 == answer.status_code
+    assert answer.status_code == 403

@@ -154,10 +154,10 @@ def test_any_other_effect_refuses_the_entry(
     before = cluster.state.zones
     result = cluster.do(put_records("team.corp.test", "team.corp.test", "NS", "ns.example."))
     assert isinstance(result, Refused)
-    assert ("forbidden", f"this would also change {name} {type_} in the zone {zone}") == (
+    assert (
         result.code,
         result.detail,
-    )
+    ) == ("forbidden", f"this would also change {name} {type_} in the zone {zone}")
     assert before is cluster.state.zones
 
 
@@ -220,7 +220,7 @@ def test_an_administrator_allows_a_member_inside_another_zone() -> None:
     accept(cluster, TARGET.put(Target("knot", "rfc2136", "192.0.2.54:53", (from_text("pushed.example"),))))
     members = ("partner.corp.test", "pushed.example", "test")
     assert cluster.send(catalog_transfer(*members))
-    assert [] == followed_members(cluster.state, catalog)
+    assert followed_members(cluster.state, catalog) == []
     problem = cluster.state.secondary_zones[catalog].problem
     assert all(
         why in problem for why in ("it is inside corp.test", "it is pushed to a push target", "it contains")
@@ -242,14 +242,14 @@ def test_audit_log_reports_what_it_dropped(api: Api, monkeypatch: pytest.MonkeyP
     for number in range(10):
         api.cluster.do(put_records("example.org", "_acme-challenge.example.org", "TXT", f"t{number}"), "acme")
     total, summary = api.get("/v1/audit").json()["notes"]
-    assert "the audit log has dropped 4 older entries" == total
+    assert total == "the audit log has dropped 4 older entries"
     assert summary.startswith("dropped 4 entries of acme, ")
     assert summary.endswith(": zone.changed, example.org.")
     oldest = api.get("/v1/audit?actor=acme").json()["items"][-1]
-    assert ["_acme-challenge.example.org TXT"] == [change["name"] for change in oldest["changes"]]
+    assert [change["name"] for change in oldest["changes"]] == ["_acme-challenge.example.org TXT"]
     assert "_acme-challenge.example.org TXT was changed" in api.get("/audit").text
-    assert 410 == api.get(f"/v1/audit/{oldest['index']}/undo").status_code
-    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+    assert api.get(f"/v1/audit/{oldest['index']}/undo").status_code == 410
+    assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 200
 
 
 @pytest.mark.parametrize("limit", ["CLIENT_REQUESTS_MAX", "ALL_CLIENT_REQUESTS_MAX"])
@@ -310,7 +310,7 @@ def test_abandoned_imports_of_a_zone_replace_each_other() -> None:
     cluster = TenantCluster()
     accept(cluster, StageImport("other", CORP, 0, ()))
     accept(cluster, *(StageImport(f"own{number}", TENANT, 0, ()) for number in range(5)))
-    assert ["other", "own3", "own4"] == sorted(cluster.state.imports)
+    assert sorted(cluster.state.imports) == ["other", "own3", "own4"]
 
 
 def test_one_entry_has_few_events_about_records() -> None:
@@ -332,4 +332,4 @@ def test_a_busy_zone_leaves_the_removed_records_of_others(monkeypatch: pytest.Mo
     accept(cluster, *(put_records("tenant.test", "a.tenant.test", "TXT", f"t{number}") for number in range(30)))
     removed = cluster.state.deliveries["knot"].removed_records
     assert len(removed) <= 10
-    assert CORP == removed[0].zone
+    assert removed[0].zone == CORP

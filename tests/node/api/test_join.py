@@ -48,7 +48,7 @@ from tests.node.api.described import Description
 @pytest.fixture(name="config")
 def _config(tmp_path: Path) -> Config:
     words = ["--name", "ns1", "--address", "127.0.0.1", "--no-start", "--out", str(tmp_path / "a")]
-    assert 0 == CliRunner().invoke(init, words, obj=Session(environ={})).exit_code
+    assert CliRunner().invoke(init, words, obj=Session(environ={})).exit_code == 0
     return load(tmp_path / "a/cluster.toml", {})
 
 
@@ -98,7 +98,8 @@ def join(voter: Api, **changes: Any) -> Any:
 def test_refusal_costs_no_log_entry(voter: Api, changes: dict[str, Any], status: int, detail: str) -> None:
     index = voter.cluster.state.index
     response = join(voter, **changes)
-    assert (status, True) == (response.status_code, detail in response.json()["detail"]), response.text
+    assert response.status_code == status, response.text
+    assert detail in response.json()["detail"], response.text
     assert index == voter.cluster.state.index
 
 
@@ -112,29 +113,30 @@ def test_responses_match_openapi(voter: Api) -> None:
         ),
     }
     for (method, path), response in responses.items():
-        assert (200, []) == (response.status_code, described.faults(method, path, response.json())), path
+        assert (response.status_code, described.faults(method, path, response.json())) == (200, []), path
     state = voter.cluster.state
-    assert "ns9" == state.join_tokens["valid"].node
+    assert state.join_tokens["valid"].node == "ns9"
     entry = state.audit.entries[max(state.audit.entries)]
-    assert ("join:valid", "from 127.0.0.1") == (entry.actor, entry.reason)
+    assert (entry.actor, entry.reason) == ("join:valid", "from 127.0.0.1")
 
 
 def test_wrong_tokens_are_limited(voter: Api) -> None:
     statuses = [join(voter, token="wrong").status_code for _ in range(ATTEMPTS_MAX + 1)]
-    assert [403] * ATTEMPTS_MAX + [429] == statuses
+    assert statuses == [403] * ATTEMPTS_MAX + [429]
 
 
 def test_cluster_with_an_offline_ca_admits_no_machine(api: Api) -> None:
     response = join(api)
-    assert (409, True) == (response.status_code, "qdns node create" in response.json()["hint"])
+    assert response.status_code == 409
+    assert "qdns node create" in response.json()["hint"]
 
 
 def test_only_shared_files_are_sent(config: Config) -> None:
     def names(role: str) -> set[str]:
         return {str(path.relative_to(config.base)) for path in shared_files(config, role)}
 
-    assert {"secrets/encryption", "secrets/nodes", "tls/ca.pem", "tls/revoked"} == names("replica")
-    assert {"tls/ca.key"} == names("voter") - names("replica")
+    assert names("replica") == {"secrets/encryption", "secrets/nodes", "tls/ca.pem", "tls/revoked"}
+    assert names("voter") - names("replica") == {"tls/ca.key"}
 
 
 def test_copy_of_the_configuration_has_the_same_values() -> None:
@@ -157,7 +159,7 @@ def test_node_that_has_joined_never_creates_a_cluster(config: Config) -> None:
 def test_holder_of_a_token_cannot_flood_the_log(voter: Api) -> None:
     index = voter.cluster.state.index
     statuses = [join(voter, name="ns1").status_code for _ in range(JOINS_PER_MINUTE_MAX + 1)]
-    assert [409] * JOINS_PER_MINUTE_MAX + [429] == statuses
+    assert statuses == [409] * JOINS_PER_MINUTE_MAX + [429]
     assert index + JOINS_PER_MINUTE_MAX == voter.cluster.state.index
 
 
@@ -171,7 +173,7 @@ def test_strangers_see_only_the_certificates_in_the_file_of_the_ca(voter: Api, c
 def test_own_keys_are_not_sent_if_their_paths_have_no_placeholder(config: Config) -> None:
     config.path.write_text(config.path.read_text().replace("{node}.", "ns1."))
     names = {path.name for path in shared_files(load(config.path, {}), "replica")}
-    assert {"encryption", "nodes", "ca.pem", "revoked"} == names
+    assert names == {"encryption", "nodes", "ca.pem", "revoked"}
 
 
 @pytest.mark.parametrize("secret", ["token", "key"])
@@ -194,7 +196,8 @@ def test_replica_gets_no_file_that_makes_it_a_voter(api: Api, config: Config, se
         cluster__change_nodes=AsyncMock(return_value=Committed(77, None)),
     )
     refused = join(voter, token="replica")
-    assert (409, True) == (refused.status_code, path.name in refused.json().get("detail", ""))
+    assert refused.status_code == 409
+    assert path.name in refused.json().get("detail", "")
     assert not api.cluster.state.join_tokens["replica"].node
     assert str(path.relative_to(config.base)) in join(voter, token="voter").json()["files"]
 
@@ -236,7 +239,7 @@ def test_replica_cannot_choose_the_host_of_its_certificate(
     command = "node replace ns9 --raft" if "replaces" in token else "node join-token --replica --address"
     for host in ("www.bank.example", "198.51.100.7"):
         refused = join_replica(voter, host)
-        assert 403 == refused.status_code
+        assert refused.status_code == 403
         assert refused.json()["hint"].endswith(
             f"--address {granted}" if "address" in token else f"qdns {command} {host}"
         )
@@ -325,10 +328,10 @@ def joined_replica(api: Api, config: Config) -> NodeSettings:
 def test_replica_gets_no_secret_of_the_voters(api: Api, config: Config) -> None:
     replica = joined_replica(api, config)
     contents = b"".join(path.read_bytes() for path in replica.config.base.rglob("*") if path.is_file())
-    assert [] == [
+    assert [
         path.name for path in (config.base / "secrets").iterdir() if path.read_bytes().strip() in contents
-    ]
-    assert ([], ()) == (list(faults.present()), replica.config.warnings)
+    ] == []
+    assert (list(faults.present()), replica.config.warnings) == ([], ())
     voter = node_settings(load(config.path, {}), {})
     assert voter.node_token != replica.node_token
     assert voter.secrets.tables.dns.cookie_master == replica.secrets.tables.dns.cookie_master

@@ -54,12 +54,12 @@ def test_put_and_delete(api: Any, kind: Kind[Any]) -> None:
     assert (412, api.get(path).json()) == (stale.status_code, stale.json()["present"])
     for wrong_key, value in (("name", "other"), ("unknown", 1), ("force", "yes")):
         refused = api.put(path, json=body | {wrong_key: value})
-        assert [f"/{wrong_key}"] == [error["pointer"] for error in refused.json()["errors"]]
+        assert [error["pointer"] for error in refused.json()["errors"]] == [f"/{wrong_key}"]
     assert example.other_spec == kind.find(api.cluster.state, key)
 
-    assert 200 == api.call("DELETE", f"{path}?force=true").status_code
+    assert api.call("DELETE", f"{path}?force=true").status_code == 200
     assert kind.find(api.cluster.state, key) is None
-    assert 404 == api.call("DELETE", path).status_code
+    assert api.call("DELETE", path).status_code == 404
 
 
 @pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if kind.path])
@@ -82,7 +82,8 @@ def test_refusal_without_the_scope(api: Any, name: str) -> None:
         assert (kind.read_scope if is_read else kind.write_scope) == route.scope
         path = re.sub(r"\{\w+\}", "example", route.pattern)
         response = api.call(route.method, path, headers=reader if is_read else writer)
-        assert (403, True) == (response.status_code, "lacks the scope" in response.text)
+        assert response.status_code == 403
+        assert "lacks the scope" in response.text
     assert kind.rows(before) is kind.rows(api.cluster.state)
 
 
@@ -94,6 +95,6 @@ def test_hashes_are_not_shown(api: Any) -> None:
     digest = api.cluster.state.tokens["admin"].spec.sha256
     for path in ("/v1/users", "/v1/users/alice", "/v1/tokens", "/v1/tokens/admin"):
         response = api.get(path, headers=headers)
-        assert 200 == response.status_code
+        assert response.status_code == 200
         for secret in (password, digest.hex(), base64.b64encode(digest).decode()):
             assert secret not in response.text

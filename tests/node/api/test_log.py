@@ -12,11 +12,11 @@ def test_log_level(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr("node.util.logs.level", lambda: levels[-1])
     monkeypatch.setattr("node.util.logs.set_level", levels.append)
     api = Api(cluster)
-    assert {"node": "ns1", "level": "info"} == api.get("/v1/log").json()
+    assert api.get("/v1/log").json() == {"node": "ns1", "level": "info"}
     with structlog.testing.capture_logs() as logs:
-        assert {"node": "ns1", "level": "debug"} == api.put("/v1/log", json={"level": "debug"}).json()
-    assert [("log.level_changed", "info", "debug", "local")] == [
-        (line["event"], line["before"], line["after"], line["actor"]) for line in logs
+        assert api.put("/v1/log", json={"level": "debug"}).json() == {"node": "ns1", "level": "debug"}
+    assert [(line["event"], line["before"], line["after"], line["actor"]) for line in logs] == [
+        ("log.level_changed", "info", "debug", "local")
     ]
     assert 400 <= api.put("/v1/log", json={"level": "loud"}).status_code < 500
-    assert ["info", "debug"] == levels
+    assert levels == ["info", "debug"]

@@ -125,7 +125,7 @@ def _expensive_functions_get_short_values(monkeypatch: pytest.MonkeyPatch) -> It
     watch(dns.ttl, "from_text", 0)
     watch(zone_file_entries, "_fill_template", 0)
     yield
-    assert [] == long_calls
+    assert long_calls == []
 
 
 def path_of(route: Route, **values: str) -> str:
@@ -183,14 +183,14 @@ def iter_heads(values: Iterator[str]) -> Iterator[Case]:
 
 def test_long_paths_parameters_and_headers_are_refused(api: Api) -> None:
     values = repeat(long_value("digits", HEAD_CHARACTERS_MAX + 1))
-    assert [] == send_all(
-        api, iter_heads(values), lambda _, response: names_limit(response, HEAD_CHARACTERS_MAX)
+    assert (
+        send_all(api, iter_heads(values), lambda _, response: names_limit(response, HEAD_CHARACTERS_MAX)) == []
     )
 
 
 def test_shorter_paths_parameters_and_headers_reach_no_expensive_function(api: Api) -> None:
     values = cycle(long_value(kind, GENERATE_CHARACTERS_MAX + 1) for kind in KINDS)
-    assert [] == send_all(api, iter_heads(values), lambda _, response: response.status_code != 500)
+    assert send_all(api, iter_heads(values), lambda _, response: response.status_code != 500) == []
 
 
 def test_bodies_of_limited_clients_and_strangers_have_at_most_1_mib(api: Api) -> None:
@@ -200,7 +200,7 @@ def test_bodies_of_limited_clients_and_strangers_have_at_most_1_mib(api: Api) ->
 
     content = bytes(LIMITED_BYTES_MAX + 1)
     cases = ((route, path_of(route), {"content": content}) for route in WRITES if secret_for(route) == SECRET)
-    assert [] == send_all(api, cases, is_refused)
+    assert send_all(api, cases, is_refused) == []
 
 
 def iter_documents(shape: msgspec.inspect.Type, value: str, depth: int = 0) -> Iterator[object]:
@@ -247,19 +247,19 @@ def test_long_fields_are_refused(api: Api) -> None:
         return names_limit(response, limit if len(content) > limit else FIELD_CHARACTERS_MAX)
 
     values = cycle(long_value(kind, FIELD_CHARACTERS_MAX + 1) for kind in KINDS)
-    assert [] == send_all(api, iter_bodies(api, values), is_refused)
+    assert send_all(api, iter_bodies(api, values), is_refused) == []
 
 
 def test_shorter_fields_reach_no_expensive_function(api: Api) -> None:
     values = cycle(long_value(kind, PUBLIC_BYTES_MAX - 500) for kind in KINDS)
-    assert [] == send_all(api, iter_bodies(api, values), lambda _, response: response.status_code != 500)
+    assert send_all(api, iter_bodies(api, values), lambda _, response: response.status_code != 500) == []
 
 
 @pytest.mark.parametrize("depth", [DEPTH_MAX + 2, 2_000])
 def test_deep_nesting_is_refused(api: Api, depth: int) -> None:
     routes = [route for route in WRITES if route.body is not None and route.scope is not None]
     cases = ((route, path_of(route), {"content": b"[" * depth + b"]" * depth}) for route in routes)
-    assert [] == send_all(api, cases, lambda _, response: names_limit(response, DEPTH_MAX))
+    assert send_all(api, cases, lambda _, response: names_limit(response, DEPTH_MAX)) == []
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -267,9 +267,9 @@ def test_long_words_in_records_reach_no_expensive_function(api: Api, kind: str) 
     value, index = long_value(kind, 5_000) + "w", api.cluster.state.index
     lines = ("{} A 192.0.2.1", "a {} A 192.0.2.1", "a MX 1 {}", "@ SOA a b 1 {} 1 1 1", "$TTL {}", "$ORIGIN {}")
     for line in (*lines, "$GENERATE 1-9 a$ TXT {}"):
-        assert 422 == api.put(FILE, content=line.format(value), headers=bearer(SECRET)).status_code, line
+        assert api.put(FILE, content=line.format(value), headers=bearer(SECRET)).status_code == 422, line
     rrset = "/v1/zones/example.org/rrsets/a.example.org/CNAME"
-    assert 422 == api.put(rrset, json={"rdatas": [value]}, headers=bearer(SECRET)).status_code
+    assert api.put(rrset, json={"rdatas": [value]}, headers=bearer(SECRET)).status_code == 422
     assert index == api.cluster.state.index
 
 
@@ -304,7 +304,7 @@ def test_long_confirmation_is_refused(api: Api, length: int, limit: int) -> None
 def test_long_password_is_not_normalized() -> None:
     password = long_value("combining marks", 3_000)
     assert not passwords.is_password(password, password_hash())
-    assert passwords.TOO_LONG == passwords.password_problem(password)
+    assert passwords.password_problem(password) == passwords.TOO_LONG
 
 
 @pytest.mark.parametrize(
@@ -318,20 +318,20 @@ def test_refusal_of_a_large_file_says_what_to_do(api: Api, method: str, path: st
 
 def test_administrator_may_send_a_large_file(api: Api) -> None:
     file = b"; a comment\n" * 100_000 + b"a A 192.0.2.1\n"
-    assert 200 == api.put(FILE, content=file, headers=bearer(ADMIN)).status_code
+    assert api.put(FILE, content=file, headers=bearer(ADMIN)).status_code == 200
 
 
 def test_powerdns_client_may_send_a_long_zone_file(api: Api) -> None:
     file = "; a comment\n" * 10_000 + "@ 60 NS ns.example.\n"
     body = {"name": "new.test.", "kind": "Native", "zone": file}
     response = api.call("POST", "/api/v1/servers/localhost/zones", json=body, headers=bearer(SECRET))
-    assert 201 == response.status_code, response.text
+    assert response.status_code == 201, response.text
 
 
 def test_longest_records_are_accepted(api: Api) -> None:
     escaped = " ".join(['"' + "\\200" * 255 + '"'] * 250)
-    assert 200 == api.put(TXT, json={"rdatas": [escaped]}, headers=bearer(SECRET)).status_code
-    assert 200 == api.put(FILE, content=f"b TXT {escaped}", headers=bearer(SECRET)).status_code
+    assert api.put(TXT, json={"rdatas": [escaped]}, headers=bearer(SECRET)).status_code == 200
+    assert api.put(FILE, content=f"b TXT {escaped}", headers=bearer(SECRET)).status_code == 200
     too_long = api.put(TXT, json={"rdatas": ["a" * (RDATA_CHARACTERS_MAX + 1)]}, headers=bearer(SECRET))
     assert names_limit(too_long, RDATA_CHARACTERS_MAX)
 
@@ -371,7 +371,7 @@ def test_only_imports_of_limited_clients_have_a_time_limit(api: Api, monkeypatch
     monkeypatch.setattr(cancellation, "SLICE_S", 0.0)
     monkeypatch.setattr(cancellation, "WORK_S_MAX", 0.0)
     assert "processor time" in api.put(FILE, content="a A 192.0.2.1", headers=bearer(SECRET)).text
-    assert 200 == api.put(FILE, content="a A 192.0.2.1", headers=bearer(ADMIN)).status_code
+    assert api.put(FILE, content="a A 192.0.2.1", headers=bearer(ADMIN)).status_code == 200
 
 
 @pytest.mark.parametrize(("header", "status"), [("Origin", 403), ("Referer", 303)])
@@ -402,4 +402,4 @@ def test_long_patterns_of_endpoints_are_refused(api: Api) -> None:
 
 @pytest.mark.parametrize("altitude", ["inf", "1e30"])
 def test_huge_number_in_a_record_is_refused(api: Api, altitude: str) -> None:
-    assert 422 == api.put(FILE, content=f"a LOC 1 N 1 E {altitude}", headers=bearer(SECRET)).status_code
+    assert api.put(FILE, content=f"a LOC 1 N 1 E {altitude}", headers=bearer(SECRET)).status_code == 422

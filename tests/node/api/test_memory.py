@@ -27,7 +27,7 @@ def put(api: Api, text: str, query: str = "") -> httpx.Response:
 def test_status_warns_at_80_percent(api: Api, free_bytes: int, expected: list[str]) -> None:
     leave_free(api, free_bytes)
     rows = [row for row in api.get("/v1/status").json()["problems"] if row["code"] == "memory_low"]
-    assert expected == [row["severity"] for row in rows]
+    assert [row["severity"] for row in rows] == expected
     assert all("400.0 MB of memory, and the limit of ns2 is 500.0 MB" in row["text"] for row in rows)
 
 
@@ -40,7 +40,7 @@ def test_status_warns_at_80_percent(api: Api, free_bytes: int, expected: list[st
 def test_import_is_refused_before_it_is_proposed(api: Api, text: str, query: str) -> None:
     leave_free(api, 1_000_000)
     index, response = api.cluster.state.index, put(api, text, query)
-    assert (409, index) == (response.status_code, api.cluster.state.index)
+    assert (response.status_code, api.cluster.state.index) == (409, index)
     assert "the limit of ns2 is 500.0 MB" in response.json()["detail"]
 
 
@@ -48,23 +48,23 @@ def test_zones_of_one_request_count_together(api: Api) -> None:
     leave_free(api, 1_000_000)
     lines = [json.dumps({"zone": zone, "file": hosts(500)}) for zone in ("a.test", "b.test")]
     refused = api.put("/v1/zone-files?dry_run=true", content="\n".join(lines)).json()["refused"]
-    assert ["b.test"] == list(refused)
+    assert list(refused) == ["b.test"]
     assert "not enough memory" in refused["b.test"]
 
 
 def test_full_cluster_takes_smaller_file_but_no_large_replacement(api: Api) -> None:
     put(api, hosts(5_000)).raise_for_status()
     leave_free(api, 0)
-    assert 409 == put(api, hosts(5_000, "192.0.2.2")).status_code
-    assert 200 == put(api, hosts(5_000)).status_code
-    assert 200 == put(api, hosts(1_000, "192.0.2.2")).status_code
+    assert put(api, hosts(5_000, "192.0.2.2")).status_code == 409
+    assert put(api, hosts(5_000)).status_code == 200
+    assert put(api, hosts(1_000, "192.0.2.2")).status_code == 200
 
 
 def test_dry_run_of_a_write_predicts_the_refusal(api: Api) -> None:
     put(api, hosts(1)).raise_for_status()
     leave_free(api, 0)
     path, body = "/v1/zones/new.test/rrsets/{}.new.test/A?dry_run=true", {"rdatas": ["192.0.2.2"]}
-    assert 200 == api.put(path.format("h0"), json=body).status_code
+    assert api.put(path.format("h0"), json=body).status_code == 200
     response = api.put(path.format("h1"), json=body)
-    assert 409 == response.status_code
+    assert response.status_code == 409
     assert "not enough memory" in response.json()["detail"]

@@ -36,7 +36,7 @@ def test_small_zones_do_not_wait_for_large_ones() -> None:
     with order._sorting:
         thread = threading.Thread(target=lambda: list(order.after(large, None)), daemon=True)
         thread.start()
-        assert 22 == len(list(order.after(zone(), None)))
+        assert len(list(order.after(zone(), None))) == 22
         assert thread.is_alive()
     thread.join(60)
     assert not thread.is_alive()

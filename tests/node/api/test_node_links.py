@@ -47,22 +47,23 @@ def found(cluster: FakeCluster, *, is_tls: bool, **urls: str) -> Any:
 def test_links_keep_path_and_query(cluster: FakeCluster) -> None:
     """Path and query are kept, but what was just done; a node behind a path of a proxy keeps that, too."""
     here = found(cluster, is_tls=False, ns2="http://ns2:7380/", ns3="http://proxy/ns3")
-    assert ["http://ns2:7380/services/a%2Fb?span=24h", "http://proxy/ns3/services/a%2Fb?span=24h"] == [
-        each.href for each in here
+    assert [each.href for each in here] == [
+        "http://ns2:7380/services/a%2Fb?span=24h",
+        "http://proxy/ns3/services/a%2Fb?span=24h",
     ]
-    assert ["http://ns2:7380/readyz", "http://proxy/ns3/readyz"] == [each.ready for each in here]
-    assert ("http://ns2:7380", "http://proxy") == linked_origins(here)
+    assert [each.ready for each in here] == ["http://ns2:7380/readyz", "http://proxy/ns3/readyz"]
+    assert linked_origins(here) == ("http://ns2:7380", "http://proxy")
 
 
 def test_schemes(cluster: FakeCluster) -> None:
     """A page that came over TLS leads to https alone; scripts ask only where the scheme is the page's own."""
     urls = {"ns2": "https://ns2:7380", "ns3": "http://ns3:7380"}
-    assert ["ns2"] == [each.name for each in found(cluster, is_tls=True, **urls)]
+    assert [each.name for each in found(cluster, is_tls=True, **urls)] == ["ns2"]
     plain = found(cluster, is_tls=False, **urls)
-    assert [("ns2", ""), ("ns3", "http://ns3:7380/readyz")] == [(each.name, each.ready) for each in plain]
+    assert [(each.name, each.ready) for each in plain] == [("ns2", ""), ("ns3", "http://ns3:7380/readyz")]
     over_ipv6 = found(cluster, is_tls=False, ns2="http://[2001:db8::2]:7380", ns3="javascript:alert(1)//")
-    assert [("ns2", "")] == [(each.name, each.ready) for each in over_ipv6]
-    assert () == linked_origins(over_ipv6)
+    assert [(each.name, each.ready) for each in over_ipv6] == [("ns2", "")]
+    assert linked_origins(over_ipv6) == ()
 
 
 def test_content_security_policy(cluster: FakeCluster) -> None:
@@ -92,15 +93,15 @@ def test_cors_of_readyz(cluster: FakeCluster) -> None:
     ):
         headers = {"Origin": origin} if origin else {}
         answer = api.get("/readyz", headers=headers)
-        assert (200, origin if is_shared else None) == (
+        assert (
             answer.status_code,
             answer.headers.get("access-control-allow-origin"),
-        )
+        ) == (200, origin if is_shared else None)
         assert "access-control-allow-origin" not in api.get("/v1/status", headers=headers).headers
         assert "access-control-allow-origin" not in api.get("/", headers=headers).headers
     cluster.replica = replace(cluster.replica, leader=None)
     unready = api.get("/readyz", headers={"Origin": "http://ns3"})
-    assert (503, "http://ns3") == (unready.status_code, unready.headers["access-control-allow-origin"])
+    assert (unready.status_code, unready.headers["access-control-allow-origin"]) == (503, "http://ns3")
 
 
 @pytest.mark.parametrize(
@@ -122,4 +123,4 @@ def test_redirect_after_login(cluster: FakeCluster, referer: str, place: str) ->
     api = Api(cluster, tokens=tokens, trusted_loopback=False)
     headers = {"Referer": referer} if referer else {}
     done = api.call("POST", "/login", data={"token": SECRET}, headers=headers)
-    assert (303, place) == (done.status_code, done.headers["location"])
+    assert (done.status_code, done.headers["location"]) == (303, place)

@@ -28,23 +28,23 @@ class Asked:
 def test_list_and_show(api: Api) -> None:
     """The rows are those of the status."""
     rows = api.call("GET", "/v1/nodes").json()["items"]
-    assert ["ns1", "ns2", "ns3"] == [row["name"] for row in rows]
-    assert ["voter"] * 3 == [row["member_role"] for row in rows]
-    assert "ns2" == api.call("GET", "/v1/nodes/ns2").json()["name"]
-    assert (404, "not_found") == (
+    assert [row["name"] for row in rows] == ["ns1", "ns2", "ns3"]
+    assert [row["member_role"] for row in rows] == ["voter"] * 3
+    assert api.call("GET", "/v1/nodes/ns2").json()["name"] == "ns2"
+    assert (
         api.call("GET", "/v1/nodes/ns9").status_code,
         api.call("GET", "/v1/nodes/ns9").json()["code"],
-    )
+    ) == (404, "not_found")
 
 
 @pytest.mark.parametrize(("method", "path"), [("PUT", "/v1/nodes/ns4"), ("POST", "/v1/nodes/ns3/replace")])
 def test_raft_address_may_be_a_host_name(cluster: FakeCluster, method: str, path: str) -> None:
     asked = Asked(Committed(77, None))
     api = Api(cluster, cluster__change_nodes=asked)
-    assert 200 == api.call(method, path, json={"raft": "NS4.example.net:7300"}).status_code
+    assert api.call(method, path, json={"raft": "NS4.example.net:7300"}).status_code == 200
     for wrong in ("ns4.example.net", "192.0.2.256:7300", "0.0.0.0:7300", "ns 4:7300"):
-        assert 422 == api.call(method, path, json={"raft": wrong}).status_code
-    assert ["ns4.example.net:7300"] == [more["raft"] for _, _, more in asked.calls]
+        assert api.call(method, path, json={"raft": wrong}).status_code == 422
+    assert [more["raft"] for _, _, more in asked.calls] == ["ns4.example.net:7300"]
 
 
 def test_add_node(cluster: FakeCluster) -> None:
@@ -53,15 +53,15 @@ def test_add_node(cluster: FakeCluster) -> None:
     api = Api(cluster, cluster__change_nodes=asked)
     body = {"raft": "192.0.2.4:7300", "api": "https://192.0.2.4:7380", "site": "ams", "role": "replica"}
     answer = api.call("PUT", "/v1/nodes/ns4", json=body, headers={"Qdns-Reason": "edge"})
-    assert (200, 77, "77") == (answer.status_code, answer.json()["index"], answer.headers["Qdns-Index"])
+    assert (answer.status_code, answer.json()["index"], answer.headers["Qdns-Index"]) == (200, 77, "77")
     ((kind, name, more),) = asked.calls
-    assert ("add", "ns4", "192.0.2.4:7300", "replica", "edge") == (
+    assert (
         kind,
         name,
         more["raft"],
         more["role"],
         more["reason"],
-    )
+    ) == ("add", "ns4", "192.0.2.4:7300", "replica", "edge")
     assert Member("ns4", api="https://192.0.2.4:7380", site="ams") == more["member"]
 
 
@@ -77,8 +77,8 @@ def test_invalid_api_url(cluster: FakeCluster, method: str, path: str, more: dic
     """Other nodes and browsers are sent there, so it is a URL of HTTP or nothing reaches the leader."""
     asked = Asked(Committed(77, None))
     answer = Api(cluster, cluster__change_nodes=asked).call(method, path, json={"api": url, **more})
-    assert (422, ["/api"]) == (answer.status_code, [each["pointer"] for each in answer.json()["errors"]])
-    assert [] == asked.calls
+    assert (answer.status_code, [each["pointer"] for each in answer.json()["errors"]]) == (422, ["/api"])
+    assert asked.calls == []
 
 
 @pytest.mark.parametrize(
@@ -93,25 +93,25 @@ def test_other_changes(cluster: FakeCluster, method: str, path: str, kind: str) 
     """One call each, and the answer carries the log index."""
     asked = Asked(Committed(78, None))
     answer = Api(cluster, cluster__change_nodes=asked).call(method, path)
-    assert (200, 78) == (answer.status_code, answer.json()["index"])
-    assert (kind, "ns3") == asked.calls[0][:2]
+    assert (answer.status_code, answer.json()["index"]) == (200, 78)
+    assert asked.calls[0][:2] == (kind, "ns3")
 
 
 def test_refusal(cluster: FakeCluster) -> None:
     """The leader's sentence reaches the caller."""
     api = Api(cluster, cluster__change_nodes=Asked(NotCommitted("refused", "the quorum would be lost")))
     answer = api.call("DELETE", "/v1/nodes/ns3")
-    assert (409, "conflict") == (answer.status_code, answer.json()["code"])
+    assert (answer.status_code, answer.json()["code"]) == (409, "conflict")
     assert "the quorum would be lost" in answer.json()["detail"]
 
 
 def test_no_leader(cluster: FakeCluster) -> None:
     """Nothing was changed, and the code says so."""
     api = Api(cluster, cluster__change_nodes=Asked(NotCommitted("no-leader", "nobody leads")))
-    assert (503, "no_leader") == (
+    assert (
         api.call("DELETE", "/v1/nodes/ns3").status_code,
         api.call("DELETE", "/v1/nodes/ns3").json()["code"],
-    )
+    ) == (503, "no_leader")
 
 
 def test_requires_admin(cluster: FakeCluster) -> None:
@@ -120,7 +120,7 @@ def test_requires_admin(cluster: FakeCluster) -> None:
     token = Token("ci", hashlib.sha256(secret.encode()).hexdigest(), ("write",))
     api = Api(cluster, tokens=(token,), trusted_loopback=False, cluster__change_nodes=Asked(Committed(1, None)))
     answer = api.call("DELETE", "/v1/nodes/ns3", headers={"Authorization": f"Bearer {secret}"})
-    assert 403 == answer.status_code
+    assert answer.status_code == 403
 
 
 @pytest.mark.parametrize("name", ["a b", "ns4%2F", "ns%00", "x" * 64, "né"])
@@ -131,7 +131,7 @@ def test_invalid_names(cluster: FakeCluster, name: str) -> None:
         "PUT", f"/v1/nodes/{name}", json={"raft": "192.0.2.4:7300"}
     )
     assert answer.status_code in (404, 422)
-    assert [] == asked.calls
+    assert asked.calls == []
 
 
 def test_different_configuration_files(cluster: FakeCluster) -> None:
@@ -144,8 +144,8 @@ def test_different_configuration_files(cluster: FakeCluster) -> None:
     }
     told = {each["code"]: each["text"] for each in read_status(context, answers)["problems"]}
     assert (
-        "the configuration files of ns2 and ns1, ns3 differ in settings that must be equal: dns.cookies"
-        == told["config_drift"]
+        told["config_drift"]
+        == "the configuration files of ns2 and ns1, ns3 differ in settings that must be equal: dns.cookies"
     )
     answers["ns2"] = PeerAnswer(own | {"name": "ns2", "config_hashes": {}})
     assert "config_drift" not in {each["code"] for each in read_status(context, answers)["problems"]}
@@ -183,6 +183,6 @@ def test_node_runs_at_another_address(cluster: FakeCluster, configured: str, com
     api = Api(cluster, raft_address=configured)
     status = api.call("GET", "/v1/status").json()
     (problem,) = [problem for problem in status["problems"] if problem["code"] == "config_differs"]
-    assert f"ns1 runs at {configured}, but the list of members has 127.0.0.1:7300" == problem["text"]
+    assert problem["text"] == f"ns1 runs at {configured}, but the list of members has 127.0.0.1:7300"
     assert command.split() == problem["next"]
-    assert ("127.0.0.1:7300", configured) == (status["nodes"][0]["raft"], status["nodes"][0]["configured_raft"])
+    assert (status["nodes"][0]["raft"], status["nodes"][0]["configured_raft"]) == ("127.0.0.1:7300", configured)

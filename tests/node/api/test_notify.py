@@ -19,15 +19,15 @@ ROWS = (
 def test_receiver_without_a_delivery_is_not_called_ok(cluster: FakeCluster) -> None:
     rows = (ReceiverStatus("ops", "webhook", "hooks.example.net", ReceiverProgress(7, 9)),)
     reply = Api(cluster, notifier__status=lambda: rows).get("/v1/notify").json()
-    assert ["unused"] == [row["state"] for row in reply["items"]]
+    assert [row["state"] for row in reply["items"]] == ["unused"]
 
 
 def test_list_receivers(cluster: FakeCluster) -> None:
     """Each with how it is, none with a URL."""
     reply = Api(cluster, notifier__status=lambda: ROWS).get("/v1/notify").json()
-    assert ["failing", "new", "ok"] == [row["state"] for row in reply["items"]]
+    assert [row["state"] for row in reply["items"]] == ["failing", "new", "ok"]
     assert {"failures": 2, "node": "ns2", "detail": "HTTP 503"}.items() <= reply["items"][0].items()
-    assert (3, "2023-11-14T22:13:20.000Z") == (reply["items"][2]["delivered"], reply["items"][2]["last_at"])
+    assert (reply["items"][2]["delivered"], reply["items"][2]["last_at"]) == (3, "2023-11-14T22:13:20.000Z")
 
 
 def test_notification(cluster: FakeCluster) -> None:
@@ -40,14 +40,14 @@ def test_notification(cluster: FakeCluster) -> None:
 
     api = Api(cluster, notifier__test=try_it)
     taken = api.call("POST", "/v1/notify/ops/test")
-    assert (200, "HTTP 204", "ns1") == (taken.status_code, taken.json()["detail"], taken.json()["node"])
+    assert (taken.status_code, taken.json()["detail"], taken.json()["node"]) == (200, "HTTP 204", "ns1")
     refused = api.call("POST", "/v1/notify/mail/test")
-    assert (502, "mail rejected the test notification: the mail server said 550") == (
+    assert (
         refused.status_code,
         refused.json()["detail"],
-    )
+    ) == (502, "mail rejected the test notification: the mail server said 550")
     missing = api.call("POST", "/v1/notify/nobody/test")
-    assert (404, "qdns notify list") == (missing.status_code, missing.json()["hint"])
+    assert (missing.status_code, missing.json()["hint"]) == (404, "qdns notify list")
 
 
 def test_untried_receiver_is_not_called_working(cluster: FakeCluster) -> None:

@@ -17,7 +17,7 @@ def walk(value: Any) -> list[str]:
 def test_complete(api: Api) -> None:
     """Every documented route is described, with a unique id, its scope and its body."""
     described = api.get("/openapi.json").json()
-    assert "3.1.0" == described["openapi"]
+    assert described["openapi"] == "3.1.0"
     operations = [
         (method, path, operation)
         for path, methods in described["paths"].items()
@@ -26,10 +26,10 @@ def test_complete(api: Api) -> None:
     assert len([route for route in ROUTES if route.documented]) == len(operations)
     assert len(operations) == len({operation["operationId"] for _, _, operation in operations})
     put = described["paths"]["/v1/services/{fqdn}"]["put"]
-    assert "Scope: `services:write`." == put["description"]
+    assert put["description"] == "Scope: `services:write`."
     schemas = described["components"]["schemas"]
     check = schemas["ServiceSpec"]["properties"]["healthcheck"]
-    assert [{"type": "string"}, {"$ref": "#/components/schemas/CheckSpec"}] == check["anyOf"]
+    assert check["anyOf"] == [{"type": "string"}, {"$ref": "#/components/schemas/CheckSpec"}]
 
 
 def test_references(api: Api) -> None:

@@ -29,58 +29,62 @@ def test_drain_and_undrain(api: Api) -> None:
     said = api.put(
         f"{WWW}/endpoints/{ONE}/drain", json={"for_s": 1800}, headers={"Qdns-Reason": "kernel"}
     ).json()
-    assert (True, False) == (said["changed"], said["endpoints"][0]["published"])
-    assert [TWO, SIX] == in_dns(api)
+    assert said["changed"] is True
+    assert said["endpoints"][0]["published"] is False
+    assert in_dns(api) == [TWO, SIX]
     override = api.get(WWW).json()["endpoints"][0]["override"]
-    assert ("drain", "local", "kernel") == tuple(override[key] for key in ("kind", "author", "reason"))
-    assert "2023-11-14T22:43:20.000Z" == override["until_at"]
-    assert 409 == api.call("DELETE", f"{WWW}/endpoints/{ONE}/force").status_code
+    assert tuple(override[key] for key in ("kind", "author", "reason")) == ("drain", "local", "kernel")
+    assert override["until_at"] == "2023-11-14T22:43:20.000Z"
+    assert api.call("DELETE", f"{WWW}/endpoints/{ONE}/force").status_code == 409
     assert api.call("DELETE", f"{WWW}/endpoints/{ONE}/drain").json()["changed"]
     assert not api.call("DELETE", f"{WWW}/endpoints/{ONE}/drain").json()["changed"]
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [ONE, TWO, SIX]
 
 
 def test_expiry_uses_committed_time(api: Api) -> None:
     """It ends when an entry says that its time has come, on all nodes at one index."""
     api.put(f"{WWW}/endpoints/{ONE}/drain", json={"for_s": 10})
     api.cluster.do(ApplySchedule(NOW_MS + 9_999))
-    assert [TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [TWO, SIX]
     api.cluster.do(ApplySchedule(NOW_MS + 10_000))
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [ONE, TWO, SIX]
 
 
 def test_force(api: Api) -> None:
     """An endpoint is taken for up or down whatever the votes say."""
     api.cluster.vote(ONE, False)
-    assert [TWO, SIX] == in_dns(api)
-    assert 200 == api.put(f"{WWW}/endpoints/{ONE}/force", json={"verdict": "up"}).status_code
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [TWO, SIX]
+    assert api.put(f"{WWW}/endpoints/{ONE}/force", json={"verdict": "up"}).status_code == 200
+    assert in_dns(api) == [ONE, TWO, SIX]
     api.put(f"{WWW}/endpoints/{ONE}/force", json={"verdict": "down"})
-    assert ("down", "forced down") == tuple(
-        api.get(WWW).json()["endpoints"][0][key] for key in ("verdict", "reason")
+    assert tuple(api.get(WWW).json()["endpoints"][0][key] for key in ("verdict", "reason")) == (
+        "down",
+        "forced down",
     )
-    assert 422 == api.put(f"{WWW}/endpoints/{ONE}/force", json={"verdict": "maybe"}).status_code
-    assert 404 == api.put(f"{WWW}/endpoints/192.0.2.99/force", json={"verdict": "up"}).status_code
+    assert api.put(f"{WWW}/endpoints/{ONE}/force", json={"verdict": "maybe"}).status_code == 422
+    assert api.put(f"{WWW}/endpoints/192.0.2.99/force", json={"verdict": "up"}).status_code == 404
 
 
 def test_patterns(api: Api) -> None:
     """Patterns are read where they are carried out; what would empty a service changes no endpoint."""
     refused = api.call("POST", "/v1/overrides", json={"endpoints": ["www.example.org/*"], "action": "drain"})
-    assert 409 == refused.status_code
+    assert refused.status_code == 409
     assert "this would leave www.example.org without a healthy endpoint" in refused.json()["detail"]
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [ONE, TWO, SIX]
     body = {
         "endpoints": ["WWW.example.org./192.0.2.1?", f"*/{SIX.upper()}"],
         "action": "drain",
     }
     said = api.call("POST", "/v1/overrides?allow_empty=true", json=body).json()
-    assert [(ONE, False), (TWO, False), (SIX, False)] == [
-        (e["address"], e["published"]) for e in said["endpoints"]
+    assert [(e["address"], e["published"]) for e in said["endpoints"]] == [
+        (ONE, False),
+        (TWO, False),
+        (SIX, False),
     ]
     assert said["index"] == api.cluster.state.index
     said = api.call("POST", "/v1/overrides", json={"endpoints": ["*/*"], "action": "release"}).json()
-    assert 3 == len(said["endpoints"])
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert len(said["endpoints"]) == 3
+    assert in_dns(api) == [ONE, TWO, SIX]
 
 
 @pytest.mark.parametrize("field", [{"for_s": 60}, {"automated": True}])
@@ -88,9 +92,9 @@ def test_release_refuses_fields_without_effect(api: Api, field: dict[str, Any]) 
     body = {"endpoints": [f"*/{ONE}"]}
     api.call("POST", "/v1/overrides", json=body | {"action": "drain"})
     refused = api.call("POST", "/v1/overrides", json=body | {"action": "release"} | field)
-    assert 422 == refused.status_code
+    assert refused.status_code == 422
     assert "no effect with the action release" in refused.json()["detail"]
-    assert [TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [TWO, SIX]
 
 
 @pytest.mark.parametrize(
@@ -120,28 +124,28 @@ def test_automation_does_not_replace_person(api: Api) -> None:
     """A script may drain, and a person has the last word."""
     api.put(f"{WWW}/endpoints/{ONE}/force", json={"verdict": "up"})
     assert not api.put(f"{WWW}/endpoints/{ONE}/drain", json={"automated": True}).json()["changed"]
-    assert "up" == api.get(WWW).json()["endpoints"][0]["override"]["kind"]
+    assert api.get(WWW).json()["endpoints"][0]["override"]["kind"] == "up"
 
 
 def test_maintenance(api: Api) -> None:
     """DNS stays as it is while work goes on; the end is judged anew."""
     said = api.put(f"{WWW}/maintenance", json={"for_s": 3600}, headers={"Qdns-Reason": "db"}).json()
-    assert (True, 3, 3) == (said["maintenance"]["active"], said["published"], said["endpoints"])
+    assert said["maintenance"]["active"] is True
+    assert said["published"] == 3
+    assert said["endpoints"] == 3
     api.cluster.vote(ONE, False)
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [ONE, TWO, SIX]
     assert api.call("DELETE", f"{WWW}/maintenance").json()["changed"]
-    assert [TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [TWO, SIX]
 
 
 def test_planned_maintenance(api: Api) -> None:
     """It begins when its time has come; for_s counts from there."""
     said = api.put(f"{WWW}/maintenance", json={"from_at": "2023-11-14T23:00:00Z", "for_s": 60}).json()
-    assert (False, "2023-11-14T23:01:00.000Z") == (
-        said["maintenance"]["active"],
-        said["maintenance"]["until_at"],
-    )
+    assert said["maintenance"]["active"] is False
+    assert said["maintenance"]["until_at"] == "2023-11-14T23:01:00.000Z"
     for wrong in ("tomorrow", "2023-11-14T23:00:00"):
-        assert 422 == api.put(f"{WWW}/maintenance", json={"from_at": wrong}).status_code
+        assert api.put(f"{WWW}/maintenance", json={"from_at": wrong}).status_code == 422
 
 
 def test_failover(api: Api) -> None:
@@ -149,15 +153,18 @@ def test_failover(api: Api) -> None:
     api.cluster.vote(TWO, True)
     api.put(f"{WWW}/endpoints/{TWO}/drain")
     said = api.put(f"{WWW}/failover", json={"to": TWO}).json()
-    assert [TWO] == in_dns(api)
-    assert [(TWO, True), (ONE, False), (SIX, False)] == [
-        (e["address"], e["published"]) for e in said["endpoints"]
+    assert in_dns(api) == [TWO]
+    assert [(e["address"], e["published"]) for e in said["endpoints"]] == [
+        (TWO, True),
+        (ONE, False),
+        (SIX, False),
     ]
     assert api.call("DELETE", f"{WWW}/failover").json()["changed"]
-    assert [ONE, TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [ONE, TWO, SIX]
     assert not api.call("DELETE", f"{WWW}/failover").json()["changed"]
     refused = api.put(f"{WWW}/failover", json={"to": "mars"})
-    assert (404, True) == (refused.status_code, ONE in refused.json()["detail"])
+    assert refused.status_code == 404
+    assert ONE in refused.json()["detail"]
 
 
 @pytest.mark.parametrize("target", [TWO, "192.0.2.*"])
@@ -165,28 +172,28 @@ def test_failover_keeps_drains(api: Api, target: str) -> None:
     """A drained server may be switched off, so neither a failover nor its end brings it back."""
     api.put(f"{WWW}/endpoints/{ONE}/drain")
     said = api.put(f"{WWW}/failover", json={"to": target})
-    assert [TWO] == in_dns(api)
+    assert in_dns(api) == [TWO]
     assert f"still drained: {ONE}" in f"{said.text} {said.headers}"
     api.call("DELETE", f"{WWW}/failover")
-    assert [TWO, SIX] == in_dns(api)
+    assert in_dns(api) == [TWO, SIX]
 
 
 def test_failover_to_down_endpoint(api: Api) -> None:
     """Without fail-open nothing keeps it in DNS."""
     api.cluster.do(PutService(service(ONE, TWO, fail_open=FailOpen(0))))
     api.cluster.vote(TWO, False)
-    assert 409 == api.put(f"{WWW}/failover", json={"to": TWO}).status_code
-    assert 200 == api.put(f"{WWW}/failover?allow_empty=true", json={"to": TWO}).status_code
-    assert [] == in_dns(api)
+    assert api.put(f"{WWW}/failover", json={"to": TWO}).status_code == 409
+    assert api.put(f"{WWW}/failover?allow_empty=true", json={"to": TWO}).status_code == 200
+    assert in_dns(api) == []
 
 
 def test_refresh(api: Api) -> None:
     """Every target that follows the service's zone is read anew."""
     asked: list[str] = []
     api.context.pusher.refresh = lambda name: asked.append(name) is None
-    assert ["knot"] == api.call("POST", f"{WWW}/refresh").json()["targets"]
-    assert ["knot"] == asked
-    assert 404 == api.call("POST", "/v1/services/none.example.org/refresh").status_code
+    assert api.call("POST", f"{WWW}/refresh").json()["targets"] == ["knot"]
+    assert asked == ["knot"]
+    assert api.call("POST", "/v1/services/none.example.org/refresh").status_code == 404
 
 
 def test_overrides_are_notes(api: Api) -> None:
@@ -197,9 +204,9 @@ def test_overrides_are_notes(api: Api) -> None:
     api.cluster.vote(SIX, True)
     problems = api.get("/v1/status").json()["problems"]
     found = [each for each in problems if "www.example.org" in each["text"]]
-    assert [("drained", "note")] == [(each["code"], each["severity"]) for each in found]
-    assert "www.example.org 192.0.2.10 is drained by local (kernel)" == found[0]["text"]
-    assert ["qdns", "endpoint", "undrain", "www.example.org/192.0.2.10"] == found[0]["next"]
+    assert [(each["code"], each["severity"]) for each in found] == [("drained", "note")]
+    assert found[0]["text"] == "www.example.org 192.0.2.10 is drained by local (kernel)"
+    assert found[0]["next"] == ["qdns", "endpoint", "undrain", "www.example.org/192.0.2.10"]
     page = api.get("/").text
     assert "192.0.2.10 is drained by local (kernel)" in page
     assert "local drained 192.0.2.10 of www.example.org" in page
@@ -209,7 +216,7 @@ def test_maintenance_ends_after_an_hour(api: Api) -> None:
     for body in ({}, {"from_at": "2099-01-01T00:00:00Z"}):
         row = api.put(f"{WWW}/maintenance", json=body).json()["maintenance"]
         duration = datetime.fromisoformat(row["until_at"]) - datetime.fromisoformat(row["from_at"])
-        assert 60 == round(duration.total_seconds() / 60)
+        assert round(duration.total_seconds() / 60) == 60
 
 
 def test_dead_addresses_during_maintenance_are_critical(api: Api) -> None:
@@ -217,8 +224,9 @@ def test_dead_addresses_during_maintenance_are_critical(api: Api) -> None:
     for address in (ONE, TWO, SIX):
         api.cluster.vote(address, False)
     found = [each for each in api.get("/v1/status").json()["problems"] if "www.example.org" in each["text"]]
-    assert [("down_in_maintenance", "critical"), ("maintenance", "note")] == [
-        (each["code"], each["severity"]) for each in found
+    assert [(each["code"], each["severity"]) for each in found] == [
+        ("down_in_maintenance", "critical"),
+        ("maintenance", "note"),
     ]
     assert ONE in found[0]["text"]
     assert "keeps endpoints in DNS that are down" in api.get("/").text
@@ -242,7 +250,7 @@ def test_scope(api: Api, scope: str, status: int) -> None:
     headers = {"Authorization": "Bearer abc"}
     assert status == api.put(f"{WWW}/endpoints/{ONE}/drain", headers=headers).status_code
     if scope == "endpoints:operate":
-        assert 403 == api.call("DELETE", WWW, headers=headers).status_code
+        assert api.call("DELETE", WWW, headers=headers).status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -276,7 +284,8 @@ def test_answer_ignores_later_writes(api: Api) -> None:
     place = EndpointKey(NAME, ONE)
     api.overtake(SetOverrides((place,), "up"))
     drained = api.put(f"{WWW}/endpoints/{ONE}/drain", json={}).json()["endpoints"][0]
-    assert ("drain", False) == (drained["override"]["kind"], drained["published"])
+    assert drained["override"]["kind"] == "drain"
+    assert drained["published"] is False
 
 
 def test_maintenance_answer_ignores_later_writes(api: Api) -> None:
@@ -289,4 +298,4 @@ def test_other_override_stays(api: Api) -> None:
     place = EndpointKey(NAME, ONE)
     api.cluster.do(SetOverrides((place,), "drain"))
     api.cluster.before = lambda: api.cluster.do(SetOverrides((place,), "down")) and None
-    assert 409 == api.call("DELETE", f"{WWW}/endpoints/{ONE}/drain").status_code
+    assert api.call("DELETE", f"{WWW}/endpoints/{ONE}/drain").status_code == 409

@@ -70,4 +70,4 @@ def test_name_does_not_resolve(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     answers = asyncio.run(peers.Peers(lambda _: {"ns3": "http://ns3.a.test:7380"}, dict).ask())
-    assert "the name ns3.a.test does not resolve (Temporary failure)" == answers["ns3"].error
+    assert answers["ns3"].error == "the name ns3.a.test does not resolve (Temporary failure)"

@@ -25,7 +25,7 @@ GOLDEN = Path(__file__).parent.parent.parent / "golden" / "plan-v1.json"
 
 def test_plan_and_apply(api: Api) -> None:
     """A plan changes nothing and tells what differs; applying it is one entry, and then nothing differs."""
-    assert [] == post(api, "/v1/plan", FILE).json()["changes"]
+    assert post(api, "/v1/plan", FILE).json()["changes"] == []
     before = api.cluster.state
     planned = post(api, "/v1/plan").json()
     change = {
@@ -39,14 +39,14 @@ def test_plan_and_apply(api: Api) -> None:
     assert ([change], before.index) == (planned["changes"], planned["index"])
     assert before == api.cluster.state
     applied = post(api, "/v1/apply", plan=planned["plan"])
-    assert (200, True, before.index + 1) == (
-        applied.status_code,
-        applied.json()["changed"],
-        applied.json()["index"],
-    )
+    assert applied.status_code == 200
+    assert applied.json()["changed"] is True
+    assert applied.json()["index"] == before.index + 1
     assert isinstance(api.cluster.entries[-1].command, BatchCommand)
     again = post(api, "/v1/apply").json()
-    assert (False, [], before.index + 1) == (again["changed"], again["changes"], api.cluster.state.index)
+    assert again["changed"] is False
+    assert again["changes"] == []
+    assert api.cluster.state.index == before.index + 1
 
 
 def test_every_kind_of_change(api: Api) -> None:
@@ -87,7 +87,7 @@ def test_every_kind_of_change(api: Api) -> None:
     kinds = {(each["change"], each["kind"]) for each in found["plan"] + found["prune"]}
     named = itertools.product(("added", "changed", "removed"), ("record", "service", "endpoint", "target"))
     left = itertools.product(("left", "removed"), ("zone", "service", "target"))
-    assert {*named, *left} == kinds
+    assert kinds == {*named, *left}
 
 
 def test_outdated_plan(api: Api) -> None:
@@ -95,11 +95,12 @@ def test_outdated_plan(api: Api) -> None:
     planned = post(api, "/v1/plan").json()["plan"]
     api.cluster.do(ChangeZone(ZONE, (PutRRset(record("b")),)))
     refused = post(api, "/v1/apply", plan=planned)
-    assert (412, "changed since the plan" in refused.json()["detail"]) == (refused.status_code, True)
+    assert refused.status_code == 412
+    assert "changed since the plan" in refused.json()["detail"]
     planned = post(api, "/v1/plan").json()["plan"]
     api.cluster.before = lambda: api.cluster.do(ChangeZone(ZONE, (PutRRset(record("a", 1, "192.0.2.9")),)))
-    assert 412 == post(api, "/v1/apply", plan=planned).status_code
-    assert 200 == post(api, "/v1/apply").status_code
+    assert post(api, "/v1/apply", plan=planned).status_code == 412
+    assert post(api, "/v1/apply").status_code == 200
 
 
 def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
@@ -116,13 +117,13 @@ def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
         (*SEED.objects, TARGET.put(Target("new", "rfc2136", "192.0.2.53:53"))),
     )
     first = len(api.cluster.entries)
-    assert 200 == post(api, "/v1/apply", desired).status_code
+    assert post(api, "/v1/apply", desired).status_code == 200
     entries = api.cluster.entries[first:]
     assert len(entries) > 4
     state = api.cluster.state
     changed = [event for event in state.events.values() if event.subject in ("old.test.", "new.test.")][1:]
     assert {state.index} == {event.index for event in changed}
-    assert [] == post(api, "/v1/plan", desired).json()["changes"]
+    assert post(api, "/v1/plan", desired).json()["changes"] == []
 
 
 def test_scopes(cluster: FakeCluster) -> None:
@@ -130,17 +131,19 @@ def test_scopes(cluster: FakeCluster) -> None:
     api = Api(cluster)
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
     api.put("/v1/tokens/ci", json=body("services:write"), headers=bearer(ADMIN))
-    assert 200 == post(api, "/v1/plan", headers=bearer(SECRET)).status_code
+    assert post(api, "/v1/plan", headers=bearer(SECRET)).status_code == 200
     refused = post(api, "/v1/apply", headers=bearer(SECRET))
-    assert (403, True) == (refused.status_code, "records:write zone=example.org" in refused.json()["detail"])
-    assert 200 == post(api, "/v1/apply", headers=bearer(ADMIN)).status_code
+    assert refused.status_code == 403
+    assert "records:write zone=example.org" in refused.json()["detail"]
+    assert post(api, "/v1/apply", headers=bearer(ADMIN)).status_code == 200
 
 
 @pytest.mark.parametrize("body", [b"", b"{}", b"[1]", encode(WIDER).replace(b'"format":', b'"format":99')])
 def test_invalid_bodies(api: Api, body: bytes) -> None:
     """What qdns of this version does not write is refused with a sentence."""
     refused = api.call("POST", "/v1/apply", content=body)
-    assert (422, True) == (refused.status_code, "cannot be used" in refused.json()["detail"])
+    assert refused.status_code == 422
+    assert "cannot be used" in refused.json()["detail"]
 
 
 @pytest.mark.parametrize("address", [HostName("a..b"), HostName(""), HostName("192.0.2.1"), "lb.example.net"])
@@ -148,4 +151,5 @@ def test_invalid_addresses(api: Api, address: HostName | str) -> None:
     """Host names are looked up before the log validates their service."""
     service = msgspec.structs.replace(SEED.services[0], endpoints=(Endpoint(address),))
     refused = post(api, "/v1/apply", msgspec.structs.replace(FILE, services=(service,)))
-    assert (422, True) == (refused.status_code, "endpoints: " in refused.json()["detail"])
+    assert refused.status_code == 422
+    assert "endpoints: " in refused.json()["detail"]

@@ -22,9 +22,9 @@ def test_pause_and_resume(far, api):
     """The state is told in its row; what is so already is no change."""
     assert api.call("POST", "/v1/push/far/pause").json()["changed"]
     assert not api.call("POST", "/v1/push/far/pause").json()["changed"]
-    assert ("paused", True) == tuple(api.get("/v1/push/far").json()[key] for key in ("state", "fence"))
+    assert tuple(api.get("/v1/push/far").json()[key] for key in ("state", "fence")) == ("paused", True)
     api.call("POST", "/v1/push/far/resume")
-    assert "paused" != api.get("/v1/push/far").json()["state"]
+    assert api.get("/v1/push/far").json()["state"] != "paused"
 
 
 def test_response_has_the_keys_of_the_file(far, api):
@@ -38,20 +38,20 @@ def test_response_has_the_keys_of_the_file(far, api):
 
 def test_unknown_target(far, api):
     missing = api.call("POST", "/v1/push/near/pause")
-    assert (404, "qdns push list") == (missing.status_code, missing.json()["hint"])
+    assert (missing.status_code, missing.json()["hint"]) == (404, "qdns push list")
 
 
 def test_diff(far):
     """What stands there and what would; nothing is proposed."""
 
     async def diff(target):
-        assert "far" == target
+        assert target == "far"
         return ((ZONE, PushReplacement(WWW, 1, None, HELD)),)
 
     before = far.state.index
     reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff").json()
     change = {"zone": "example.org", "name": "www.example.org", "type": "A", "before": None}
-    assert [change | {"after": {"ttl": 60, "records": ["192.0.2.1"]}, "problem": ""}] == reply["changes"]
+    assert reply["changes"] == [change | {"after": {"ttl": 60, "records": ["192.0.2.1"]}, "problem": ""}]
     assert before == far.state.index
 
 
@@ -62,7 +62,7 @@ def test_unreachable_target(far):
         raise Problem("unreachable", "192.0.2.53:53 does not answer")
 
     reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff")
-    assert (502, "192.0.2.53:53 does not answer") == (reply.status_code, reply.json()["detail"])
+    assert (reply.status_code, reply.json()["detail"]) == (502, "192.0.2.53:53 does not answer")
 
 
 @pytest.mark.parametrize(

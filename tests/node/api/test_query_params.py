@@ -39,7 +39,7 @@ def _api() -> Api:
 def shown(api: Api, path: str, key: str) -> list[str]:
     """Return the names of the items that a path shows."""
     answer = api.get(path)
-    assert 200 == answer.status_code, answer.text
+    assert answer.status_code == 200, answer.text
     return [each[key] for each in answer.json()["items"]]
 
 
@@ -75,7 +75,7 @@ ENDPOINTS = "/v1/services/www.example.org/endpoints"
 )
 def test_filters(api: Api, path: str, key: str, expected: list[str]) -> None:
     """What fits all of what is asked is shown, in the list's order."""
-    assert expected == shown(api, path, key)
+    assert shown(api, path, key) == expected
 
 
 def test_pages_of_filtered_lists(api: Api) -> None:
@@ -96,13 +96,13 @@ def test_pages_of_filtered_lists(api: Api) -> None:
 
 def test_fields(api: Api) -> None:
     """``fields`` shows these keys of each item, in that order, and names what there is when one is not."""
-    assert [{"name": "off.example.org.", "type": "A"}] == api.get(
-        f"{RECORDS}?name=off*&fields=name,type"
-    ).json()["items"]
-    assert {"verdict", "address"} == set(api.get(f"{ENDPOINTS}?fields=address, verdict").json()["items"][0])
+    assert api.get(f"{RECORDS}?name=off*&fields=name,type").json()["items"] == [
+        {"name": "off.example.org.", "type": "A"}
+    ]
+    assert set(api.get(f"{ENDPOINTS}?fields=address, verdict").json()["items"][0]) == {"verdict", "address"}
     for wrong in ("nmae", "name,", ""):
         refused = api.get(f"{RECORDS}?fields={wrong}")
-        assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
+        assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
         assert "use one of: name, type, ttl, rdatas," in refused.json()["detail"]
 
 
@@ -119,9 +119,9 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
     path = filled(pattern)
     path += "&" if "?" in path else "?"
     refused = api.get(f"{path}vredict=down")
-    assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
     assert LISTS[pattern] == refused.json()["detail"].partition("use one of: ")[2].split(", ")
-    assert 200 == api.get(f"{path}min_index=1&consistency=leader&limit=5").status_code
+    assert api.get(f"{path}min_index=1&consistency=leader&limit=5").status_code == 200
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
 def test_invalid_values(api: Api, question: str) -> None:
     """A value that means nothing is refused, with what it could be."""
     refused = api.get(question)
-    assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
 
 
 def test_openapi_lists_parameters(api: Api) -> None:
@@ -152,11 +152,11 @@ def test_openapi_lists_parameters(api: Api) -> None:
 @pytest.mark.parametrize("path", ["/v1/zones", "/v1/services", "/v1/zones/example.org/rrsets"])
 def test_long_patterns(api: Api, path: str) -> None:
     """A longer pattern than any name is refused with what to do, by every door."""
-    assert 200 == api.get(f"{path}?name={'*a' * 127}").status_code
+    assert api.get(f"{path}?name={'*a' * 127}").status_code == 200
     refused = api.get(f"{path}?name={'*a' * 128}")
-    assert 400 == refused.status_code
+    assert refused.status_code == 400
     assert "name has 256 characters; the limit is 255" in refused.text
-    assert "use a shorter pattern" == refused.json()["hint"]
+    assert refused.json()["hint"] == "use a shorter pattern"
 
 
 @pytest.mark.parametrize(
@@ -173,11 +173,11 @@ def test_long_patterns(api: Api, path: str) -> None:
 def test_patterns_are_not_cached(api: Api, path: str) -> None:
     """Whoever asks by ever new patterns fills no cache of the process with them."""
     before = fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
-    assert 200 == api.get(path % f"*never-asked-before-{len(path)}*").status_code
+    assert api.get(path % f"*never-asked-before-{len(path)}*").status_code == 200
     assert before == fnmatch._compile_pattern.cache_info().misses  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize("name", ["dry-run", "dryRun", "DRY_RUN"])
 def test_misspelled_dry_run_changes_nothing(cluster: FakeCluster, name: str) -> None:
     refused = Api(cluster).call("DELETE", "/v1/services/www.example.org", params={name: "true"})
-    assert (400, 1) == (refused.status_code, len(cluster.state.services))
+    assert (refused.status_code, len(cluster.state.services)) == (400, 1)

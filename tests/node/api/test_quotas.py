@@ -57,12 +57,12 @@ def _tokens(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(("method", "path", "options"), WRITES)
 def test_zone_quota(api: Api, method: str, path: str, options: dict[str, Any]) -> None:
     quota, before = "/v1/quotas/zones/example.org", api.cluster.state.zones[ZONE]
-    assert 200 == api.put(quota, json={"records": 1}, headers=token("admin")).status_code
+    assert api.put(quota, json={"records": 1}, headers=token("admin")).status_code == 200
     refused = api.call(method, path, headers=token("tenant"), **options)
     status = 503 if "external-dns" in path else 403
     assert (status, before) == (refused.status_code, api.cluster.state.zones[ZONE])
     assert "but its quota is 1; an administrator can raise it" in refused.text
-    assert 403 == api.put(quota, json={"records": 99}, headers=token("tenant")).status_code
+    assert api.put(quota, json={"records": 99}, headers=token("tenant")).status_code == 403
     api.put(quota, json={"records": 99}, headers=token("admin"))
     assert api.call(method, path, headers=token("tenant"), **options).is_success
     shown = api.get("/v1/zones/example.org", headers=token("tenant")).json()
@@ -83,7 +83,7 @@ def test_write_rate(api: Api, method: str, path: str, options: dict[str, Any]) -
     responses = send_many(api, "tenant", method, path, options)
     assert all(response.is_success for response in responses[:9])
     status = 503 if "external-dns" in path else 429
-    assert (status, "1") == (responses[-1].status_code, responses[-1].headers["Retry-After"])
+    assert (responses[-1].status_code, responses[-1].headers["Retry-After"]) == (status, "1")
     assert "tenant has exceeded its quota of 1 writes per second" in responses[-1].text
     assert all(response.is_success for response in send_many(api, "admin", method, path, options))
 
@@ -91,7 +91,7 @@ def test_write_rate(api: Api, method: str, path: str, options: dict[str, Any]) -
 def test_large_write_succeeds_and_the_next_waits(api: Api) -> None:
     api.cluster.do(QUOTA.put(Quota("client", "tenant", (("writes_per_s", 1),))))
     responses = send_many(api, "tenant", "PUT", FILE, {"content": f"{HEAD}$GENERATE 1-1500 h$ A 192.0.2.1\n"})
-    assert [200, 429] == [response.status_code for response in responses[:2]]
+    assert [response.status_code for response in responses[:2]] == [200, 429]
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,8 @@ def test_generate_is_refused_before_it_is_expanded(api: Api, name: str, text: st
     if name == "admin":
         api.cluster.do(QUOTA.put(Quota("zone", "example.org", (("records", 999_999),))))
     refused = api.put(FILE, content=HEAD + "$GENERATE 1-1000000 h$ A nonsense\n", headers=token(name))
-    assert (403, True) == (refused.status_code, text in refused.text)
+    assert refused.status_code == 403
+    assert text in refused.text
 
 
 def test_zone_page_shows_usage_and_quota(api: Api) -> None:

@@ -58,14 +58,14 @@ def _two_records(api: Api) -> None:
 )
 def test_changes(api: Api, method: str, body: dict[str, Any], expected: dict[str, str]) -> None:
     assert api.call(method, PATH, json=body).is_success
-    assert expected == comments(api)
+    assert comments(api) == expected
 
 
 def test_comment_expires_with_its_record(api: Api) -> None:
     add(api, "c", comment="three", lease_s=60)
     ((key, lease),) = api.cluster.state.leases.items()
     api.cluster.do(ExpireLeases((LeasePeriod(key, lease.index),)))
-    assert ["one", "two"] == [comment["content"] for comment in powerdns_comments(api)]
+    assert [comment["content"] for comment in powerdns_comments(api)] == ["one", "two"]
 
 
 @pytest.mark.parametrize("body", [{"remove": ["a"]}, {"add": ["a"], "comment": "wrong"}])
@@ -73,7 +73,7 @@ def test_undo_after_a_later_change(api: Api, body: dict[str, Any]) -> None:
     index = api.call("PATCH", PATH, json=body).json()["index"]
     add(api, "c", comment="three")
     assert api.call("POST", f"/v1/audit/{index}/undo", json={}).is_success
-    assert BOTH | {"c": "three"} == comments(api)
+    assert comments(api) == BOTH | {"c": "three"}
 
 
 def test_export_and_import(api: Api) -> None:
@@ -81,24 +81,24 @@ def test_export_and_import(api: Api) -> None:
     text = api.get("/v1/zones/example.org/file").text
     assert api.call("DELETE", PATH).is_success
     assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
-    assert BOTH == comments(api)
+    assert comments(api) == BOTH
 
 
 def test_backup(api: Api) -> None:
     api.cluster.state = snapshot.load(BackupReader(io.BytesIO(backup_of(api.cluster.state))).pieces())
-    assert BOTH == comments(api)
+    assert comments(api) == BOTH
 
 
 def test_copy_of_a_zone(api: Api) -> None:
     add(api, "{zone}", comment="three")
     assert api.put("/v1/zones/copy.org", json={"template": "example.org"}).is_success
-    assert BOTH | {"copy.org": "three"} == comments(api, "/v1/zones/copy.org/rrsets/a.copy.org/TXT")
+    assert comments(api, "/v1/zones/copy.org/rrsets/a.copy.org/TXT") == BOTH | {"copy.org": "three"}
 
 
 def test_apply_keeps_comments_that_the_file_lacks(api: Api) -> None:
     rrset = make_rrset(from_text(NAME), TXT, 60, [b"\1a", b"\1c"])
     assert post(api, "/v1/apply", replace(FILE, zones=(replace(FILE.zones[0], rrsets=(rrset,)),))).is_success
-    assert {"a": "one", "c": ""} == comments(api)
+    assert comments(api) == {"a": "one", "c": ""}
 
 
 def test_plan_shows_a_comment_that_the_file_changes(api: Api) -> None:
@@ -119,8 +119,8 @@ def test_plan_shows_a_comment_that_the_file_changes(api: Api) -> None:
 @pytest.mark.parametrize("sends_comments", [False, True])
 def test_powerdns_client_leaves_them(api: Api, sends_comments: bool) -> None:
     more = {"comments": powerdns_comments(api)} if sends_comments else {}
-    assert 204 == patch(api, change("REPLACE", NAME, "TXT", '"a"', '"b"', '"c"', **more)).status_code
-    assert BOTH | {"c": ""} == comments(api)
+    assert patch(api, change("REPLACE", NAME, "TXT", '"a"', '"b"', '"c"', **more)).status_code == 204
+    assert comments(api) == BOTH | {"c": ""}
 
 
 def test_comment_of_a_powerdns_client_belongs_to_the_rrset(api: Api) -> None:
@@ -132,22 +132,22 @@ def test_comment_of_a_powerdns_client_belongs_to_the_rrset(api: Api) -> None:
         change("REPLACE", NAME, "TXT", '"b"', '"c"'),
         change("PRUNE", NAME, "TXT", '"b"'),
     ):
-        assert 204 == patch(api, step).status_code
+        assert patch(api, step).status_code == 204
         assert written == powerdns_comments(api)
 
 
 def test_powerdns_client_removes_a_record_and_sends_all_comments_back(api: Api) -> None:
     step = change("REPLACE", NAME, "TXT", '"b"', comments=powerdns_comments(api))
-    assert 204 == patch(api, step).status_code
-    assert {"b": "two"} == comments(api)
+    assert patch(api, step).status_code == 204
+    assert comments(api) == {"b": "two"}
 
 
 def test_etcd_clients_leave_a_disabled_record(api: Api) -> None:
     directory, path = "/v2/keys/helix/org/example/pool/A", "/v1/zones/example.org/rrsets/pool.example.org/A"
     assert api.call("PATCH", path, json={"add": ["192.0.2.1"], "disabled": True, "comment": "spare"}).is_success
     assert api.put(f"{directory}/web2", data={"value": "192.0.2.2"}).is_success
-    assert ["192.0.2.2"] == api.get(path).json()["rdatas"]
-    assert {"192.0.2.1": "spare", "192.0.2.2": "[key web2]"} == comments(api, path)
+    assert api.get(path).json()["rdatas"] == ["192.0.2.2"]
+    assert comments(api, path) == {"192.0.2.1": "spare", "192.0.2.2": "[key web2]"}
     assert api.call("DELETE", f"{directory}/web2").is_success
     assert api.get(path).json()["disabled"]
-    assert {"192.0.2.1": "spare"} == comments(api, path)
+    assert comments(api, path) == {"192.0.2.1": "spare"}

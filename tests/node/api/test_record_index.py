@@ -105,7 +105,7 @@ def test_changes_give_the_same_as_a_new_index(cluster: FakeCluster, monkeypatch:
             expected = [search(RecordIndexes(), cluster, text) for text in ("", "c1")]
             with monkeypatch.context() as patch:
                 patch.delattr(record_index, "_build")  # a change must not make it read the whole zone
-                assert expected == [search(indexes, cluster, text) for text in ("", "c1")]
+                assert [search(indexes, cluster, text) for text in ("", "c1")] == expected
 
 
 def test_a_zone_that_was_created_again_is_read_again(cluster: FakeCluster) -> None:
@@ -130,7 +130,7 @@ def test_large_zones_are_prepared_within_a_limit(cluster: FakeCluster, monkeypat
         )
     indexes.prepare(lambda: cluster.state)
     wait_until(lambda: indexes.has_index(larger), "the index is built")
-    assert [larger] == list(indexes._prepared)
+    assert list(indexes._prepared) == [larger]
 
 
 def test_memory_is_limited(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,4 +139,4 @@ def test_memory_is_limited(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
     cluster.do(PutZone(apex, SETTINGS))
     for name in (ZONE, apex):
         indexes.list_records(name, lambda: cluster.state)
-    assert [apex] == list(indexes._slots)
+    assert list(indexes._slots) == [apex]

@@ -52,7 +52,7 @@ def undo(api: Api, index: int) -> int:
     """Undo a log entry as it was planned, and return the new log index."""
     plan = undo_plan(api, index)
     reply = api.call("POST", f"/v1/audit/{index}/undo", json={"plan": plan["plan"]})
-    assert 200 == reply.status_code, reply.text
+    assert reply.status_code == 200, reply.text
     return int(reply.json()["index"])
 
 
@@ -69,22 +69,22 @@ def records(api: Api) -> list[str]:
 def test_move_of_an_address(api: Api) -> None:
     """The TTL goes down before the move. Afterwards it is restored, and the new address stays."""
     first = records(api)
-    assert ["60 192.0.2.80 192.0.2.90", "60 192.0.2.80", "60 192.0.2.80"] == first
+    assert first == ["60 192.0.2.80 192.0.2.90", "60 192.0.2.80", "60 192.0.2.80"]
     lowered = apply(api, data=OLD, new_ttl=5)
     moved = apply(api, **MOVE)
-    assert ["5 192.0.2.81 192.0.2.90", "5 192.0.2.81", "5 192.0.2.81"] == records(api)
+    assert records(api) == ["5 192.0.2.81 192.0.2.90", "5 192.0.2.81", "5 192.0.2.81"]
     assert isinstance(api.cluster.entries[-1].command, BatchCommand)
     undo(api, lowered)
-    assert ["60 192.0.2.81 192.0.2.90", "60 192.0.2.81", "60 192.0.2.81"] == records(api)
+    assert records(api) == ["60 192.0.2.81 192.0.2.90", "60 192.0.2.81", "60 192.0.2.81"]
     undo(api, moved)
     assert first == records(api)
-    assert "rack 4" == api.get("/v1/zones/-/rrsets/www.customer1.test/A").json()["comment"]
+    assert api.get("/v1/zones/-/rrsets/www.customer1.test/A").json()["comment"] == "rack 4"
 
 
 def test_selection(api: Api) -> None:
     apply(api, **MOVE, zone="customer1.test")
     apply(api, **MOVE, name="*.customer2.*")
-    assert ["60 192.0.2.80 192.0.2.90", "60 192.0.2.81", "60 192.0.2.81"] == records(api)
+    assert records(api) == ["60 192.0.2.80 192.0.2.90", "60 192.0.2.81", "60 192.0.2.81"]
 
 
 def test_records_that_stay(api: Api) -> None:
@@ -93,11 +93,11 @@ def test_records_that_stay(api: Api) -> None:
     lease = LeaseRequest(LeaseKey(ZONE, leased.name, A), 90)
     api.cluster.do(ChangeZone(ZONE, (PutRRset(leased),), leases=(lease,)))
     plan = post(api, "plan", data="192.0.2.10", new_data=NEW).json()
-    assert {
+    assert {each["name"]: each["text"] for each in plan["changes"] if each["change"] == "left"} == {
         "www.example.org": "change it with: qdns service edit www.example.org",
         "leased.example.org A": "it is leased",
-    } == {each["name"]: each["text"] for each in plan["changes"] if each["change"] == "left"}
-    assert 2 == len(plan["changes"])
+    }
+    assert len(plan["changes"]) == 2
 
 
 def test_undo_keeps_later_changes(api: Api) -> None:
@@ -105,13 +105,13 @@ def test_undo_keeps_later_changes(api: Api) -> None:
     api.put("/v1/zones/-/rrsets/www.customer1.test/A", json={"rdatas": ["192.0.2.99"], "ttl": 60})
     api.call("DELETE", "/v1/zones/customer2.test")
     plan = undo_plan(api, moved)
-    assert [
+    assert [(each["name"], each["text"]) for each in plan["changes"]] == [
         ("www.customer0.test A", "60 192.0.2.81, 192.0.2.90 -> 60 192.0.2.80, 192.0.2.90"),
         ("www.customer1.test A", "it has been changed since"),
         ("customer2.test", "it has been deleted since"),
-    ] == [(each["name"], each["text"]) for each in plan["changes"]]
+    ]
     undo(api, moved)
-    assert ["192.0.2.99"] == api.get("/v1/zones/-/rrsets/www.customer1.test/A").json()["rdatas"]
+    assert api.get("/v1/zones/-/rrsets/www.customer1.test/A").json()["rdatas"] == ["192.0.2.99"]
 
 
 def test_undo_of_new_and_deleted_records(api: Api) -> None:
@@ -119,9 +119,9 @@ def test_undo_of_new_and_deleted_records(api: Api) -> None:
     created = api.put(path, json={"rdatas": [NEW]}).json()["index"]
     deleted = api.call("DELETE", path).json()["index"]
     undo(api, deleted)
-    assert [NEW] == api.get(path).json()["rdatas"]
+    assert api.get(path).json()["rdatas"] == [NEW]
     undo(api, created)
-    assert 404 == api.get(path).status_code
+    assert api.get(path).status_code == 404
 
 
 def test_undo_never_leaves_an_empty_rrset(api: Api) -> None:
@@ -129,7 +129,7 @@ def test_undo_never_leaves_an_empty_rrset(api: Api) -> None:
     path = "/v1/zones/-/rrsets/new.example.org/A"
     added = [api.put(path, json={"rdatas": each}).json()["index"] for each in ([OLD], [OLD, NEW], [NEW])][1]
     (change,) = undo_plan(api, added)["changes"]
-    assert ("left", "it has been changed since") == (change["change"], change["text"])
+    assert (change["change"], change["text"]) == ("left", "it has been changed since")
 
 
 def test_undo_of_a_delegated_zone(api: Api) -> None:
@@ -137,9 +137,9 @@ def test_undo_of_a_delegated_zone(api: Api) -> None:
     api.cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), api.cluster.now_ms // 1000))
     created = api.put("/v1/zones/sub.example.org", json={"nameservers": ["ns1.example.org"]}).json()["index"]
     (change,) = undo_plan(api, created)["changes"]
-    assert ("removed", "zone", "sub.example.org") == (change["change"], change["kind"], change["name"])
+    assert (change["change"], change["kind"], change["name"]) == ("removed", "zone", "sub.example.org")
     undo(api, created)
-    assert 404 == api.get("/v1/zones/-/rrsets/sub.example.org/NS").status_code
+    assert api.get("/v1/zones/-/rrsets/sub.example.org/NS").status_code == 404
 
 
 @pytest.mark.parametrize("is_signed", [False, True])
@@ -152,8 +152,8 @@ def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyP
     first, changed_zones = records(api), []
     api.cluster.subscribe(lambda _state, changed: changed_zones.append(len(changed.zones) if changed else -1))
     index = post(api, "apply", **MOVE).json()["index"]
-    assert ({0}, 3) == (set(changed_zones[:-1]), changed_zones[-1])
-    assert "60 192.0.2.81" == records(api)[2]
+    assert (set(changed_zones[:-1]), changed_zones[-1]) == ({0}, 3)
+    assert records(api)[2] == "60 192.0.2.81"
     undo(api, index)
     assert first == records(api)
 
@@ -161,12 +161,13 @@ def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyP
 def test_outdated_plan_and_scopes(cluster: FakeCluster, api: Api) -> None:
     plan = post(api, "plan", **MOVE).json()["plan"]
     apply(api, **MOVE, zone="customer1.test")
-    assert 412 == post(api, "apply", **MOVE, plan=plan).status_code
+    assert post(api, "apply", **MOVE, plan=plan).status_code == 412
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
     api.put("/v1/tokens/ci", json=body("read", "records:write zone=customer2.test"), headers=bearer(ADMIN))
     refused = post(api, "apply", bearer(SECRET), **MOVE)
-    assert (403, True) == (refused.status_code, "zone=customer0.test" in refused.json()["detail"])
-    assert 200 == post(api, "apply", bearer(SECRET), **MOVE, zone="customer2.test").status_code
+    assert refused.status_code == 403
+    assert "zone=customer0.test" in refused.json()["detail"]
+    assert post(api, "apply", bearer(SECRET), **MOVE, zone="customer2.test").status_code == 200
 
 
 def test_change_and_undo_in_the_browser(api: Api) -> None:
@@ -178,7 +179,7 @@ def test_change_and_undo_in_the_browser(api: Api) -> None:
     assert "added: www.customer1.test A 60 192.0.2.81" in text(preview.text)
     assert first == records(api)
     done = api.call("POST", "/records", data=hidden(preview))
-    assert "60 192.0.2.81" == records(api)[1]
+    assert records(api)[1] == "60 192.0.2.81"
     event = api.get(done.headers["location"])
     (path,) = re.findall(r'action="(/undo/[0-9]+)"', event.text)
     back = api.get(path)
@@ -202,6 +203,5 @@ def test_change_and_undo_in_the_browser(api: Api) -> None:
 )
 def test_bad_input(api: Api, change: dict[str, Any], sentence: str) -> None:
     refused = post(api, "plan", **change)
-    assert (True, True) == (refused.status_code in (404, 422), sentence in refused.json()["detail"]), (
-        refused.text
-    )
+    assert refused.status_code in (404, 422), refused.text
+    assert sentence in refused.json()["detail"], refused.text

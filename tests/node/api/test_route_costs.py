@@ -136,9 +136,9 @@ def test_no_route_is_expensive_for_the_data_of_a_tenant(monkeypatch: pytest.Monk
     small, large = measure(1, counter), measure(1 + SIZE, counter)
     growth = {request: large[request] - small[request] for request in large}
     assert sum(calls["thread"] > 100 * SIZE for calls in growth.values()) > 10, "the data must matter"
-    assert {} == {
+    assert {
         request: calls
         for request, calls in growth.items()
         # Work in another pool of threads costs the loop some hundred calls.
         if calls["loop"] > 600 + LOOP_CALLS_PER_ITEM_MAX * SIZE or calls["thread"] > CALLS_PER_ITEM_MAX * SIZE
-    }
+    } == {}

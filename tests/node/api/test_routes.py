@@ -47,7 +47,7 @@ def test_different_keys(api: Api) -> None:
         api.put(RECORD, json=BODY, headers=headers).json()["index"]
         for headers in (KEY, {"Idempotency-Key": "other"}, {}, {})
     ]
-    assert 4 == len(set(indexes))
+    assert len(set(indexes)) == 4
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_key_reused(path: str, options: dict[str, Any], api: Api, cluster: FakeC
     api.put(RECORD, json=BODY, headers=KEY)
     before = serial(cluster)
     refused = api.put(path, **(options | {"headers": options.get("headers", {}) | KEY}))
-    assert (422, "key_reused") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (422, "key_reused")
     assert before == serial(cluster)
 
 
@@ -75,7 +75,7 @@ def test_repeated_deletion(api: Api, cluster: FakeCluster) -> None:
         answers = [
             told(api.call("DELETE", path, headers={"Idempotency-Key": f"key-{len(path)}"})) for _ in range(2)
         ]
-        assert 200 == answers[0][0]
+        assert answers[0][0] == 200
         assert answers[0] == answers[1]
     assert ZONE not in cluster.state.zones
 
@@ -93,7 +93,7 @@ def test_repeated_refusal(api: Api, cluster: FakeCluster) -> None:
     """What was refused under a key is refused under it for good, also when it would be possible by now."""
     path = "/v1/zones/late.test/rrsets/a.late.test/A"
     first = api.call("DELETE", path, headers=KEY)
-    assert 404 == first.status_code
+    assert first.status_code == 404
     assert isinstance(cluster.entries[-1].command, RecordRefusal)
     api.put("/v1/zones/late.test", json={"nameservers": ["ns.late.test"]})
     again = api.call("DELETE", path, headers=KEY)
@@ -105,7 +105,7 @@ def test_repeated_precondition_failure(api: Api) -> None:
     headers = KEY | {"If-Match": '"1"'}
     first = api.put(RECORD, json=BODY, headers=headers)
     again = api.put(RECORD, json=BODY, headers=headers)
-    assert (412, 412) == (first.status_code, again.status_code)
+    assert (first.status_code, again.status_code) == (412, 412)
     assert first.json()["detail"] == again.json()["detail"]
 
 
@@ -113,7 +113,7 @@ def test_repeated_on_node_that_is_behind(cluster: FakeCluster) -> None:
     """A node that has not seen the first try asks the log before it refuses."""
     old = cluster.state
     first = Api(cluster).put("/v1/zones/new.test", json={"nameservers": ["ns.new.test"]})
-    assert 200 == first.status_code
+    assert first.status_code == 200
     path = "/v1/zones/new.test/rrsets/a.new.test/A"
     done = Api(cluster).put(path, json=BODY, headers=KEY)
     states = iter([old, old])
@@ -135,11 +135,11 @@ def test_refusal_blocks_delayed_attempt(api: Api, cluster: FakeCluster) -> None:
         on_its_way.update(circumstances, command=command)
         return UNKNOWN
 
-    assert 503 == Api(cluster, cluster__propose=hold).call("DELETE", path, headers=KEY).status_code
+    assert Api(cluster, cluster__propose=hold).call("DELETE", path, headers=KEY).status_code == 503
     assert isinstance(on_its_way["command"], ChangeZone)
     cluster.do(DeleteZone(from_text("new.test")))
     refused = api.call("DELETE", path, headers=KEY)
-    assert 404 == refused.status_code
+    assert refused.status_code == 404
     api.put("/v1/zones/new.test", json={"nameservers": ["ns.new.test"]})
     api.put(path, json=BODY)
     before = cluster.state.zones[from_text("new.test")]
@@ -170,7 +170,7 @@ def test_invalid_keys(text: str, api: Api, cluster: FakeCluster) -> None:
     """A header that is not one short string is a bad request, before anything is proposed."""
     before = len(cluster.entries)
     refused = api.put(RECORD, json=BODY, headers={"Idempotency-Key": text.encode()})
-    assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
     assert before == len(cluster.entries)
 
 
@@ -180,15 +180,15 @@ def test_quoted_key(api: Api) -> None:
         api.put(RECORD, json=BODY, headers={"Idempotency-Key": text}).json()["index"]
         for text in ('"k-1"', "k-1", ' "k-1" ')
     ]
-    assert 1 == len(set(indexes))
+    assert len(set(indexes)) == 1
 
 
 def test_invalid_request_leaves_key_unused(api: Api, cluster: FakeCluster) -> None:
     """What is wrong with the body costs no entry, and the corrected request may have the key."""
     before = len(cluster.entries)
-    assert 422 == api.put(RECORD, json={"rdatas": ["192.0.2.300"]}, headers=KEY).status_code
+    assert api.put(RECORD, json={"rdatas": ["192.0.2.300"]}, headers=KEY).status_code == 422
     assert before == len(cluster.entries)
-    assert 200 == api.put(RECORD, json=BODY, headers=KEY).status_code
+    assert api.put(RECORD, json=BODY, headers=KEY).status_code == 200
 
 
 def test_unknown_outcome(api: Api, cluster: FakeCluster) -> None:
@@ -197,18 +197,18 @@ def test_unknown_outcome(api: Api, cluster: FakeCluster) -> None:
         cluster.refusal = outcome
         for path in (RECORD, "/v1/zones/nowhere.test/rrsets/a.nowhere.test/A"):
             answer = api.call("DELETE", path, headers=KEY)
-            assert (503, code) == (answer.status_code, answer.json()["code"])
+            assert (answer.status_code, answer.json()["code"]) == (503, code)
     cluster.refusal = None
-    assert 200 == api.call("DELETE", RECORD, headers=KEY).status_code
+    assert api.call("DELETE", RECORD, headers=KEY).status_code == 200
 
 
 def test_key_is_ignored_elsewhere(api: Api, cluster: FakeCluster) -> None:
     """The header is one of ``/v1``'s writes."""
-    assert 200 == api.get("/v1/zones", headers=KEY).status_code
+    assert api.get("/v1/zones", headers=KEY).status_code == 200
     for value in ("192.0.2.1", "192.0.2.2"):
         path = "/v2/keys/helix/org/example/k/A"
         assert api.put(path, data={"value": value}, headers=KEY).status_code < 300
-    assert [None] == list({each.request_id for each in cluster.entries})
+    assert list({each.request_id for each in cluster.entries}) == [None]
 
 
 ALONE = {
@@ -269,7 +269,7 @@ def test_no_entry_for_refused_readers(cluster: FakeCluster, scope: str, entries:
     before = cluster.state.index
     headers = {**KEY, "Authorization": "Bearer secret"}
     batch = {"operations": [{"method": "DELETE", "path": "/v1/nothing"}]}
-    assert 404 == Api(cluster).call("POST", "/v1/batch", json=batch, headers=headers).status_code
+    assert Api(cluster).call("POST", "/v1/batch", json=batch, headers=headers).status_code == 404
     assert entries == cluster.state.index - before
 
 
@@ -293,4 +293,4 @@ def test_openapi_describes_key(api: Api) -> None:
 def test_refusal_of_a_long_list_names_its_length(api: Api) -> None:
     rdatas = [f"10.0.{number // 256}.{number % 256}" for number in range(1200)]
     refused = api.put("/v1/zones/example.org/rrsets/a.example.org/A", json={"rdatas": rdatas})
-    assert "/rdatas must have a length of at most 1000, not 1200" == refused.json()["detail"]
+    assert refused.json()["detail"] == "/rdatas must have a length of at most 1000, not 1200"

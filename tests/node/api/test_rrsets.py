@@ -11,16 +11,16 @@ PATH = "/v1/zones/example.org/rrsets/mail.example.org./A"
 def test_put_and_get(api: Api) -> None:
     """A written RRset is there right after, with the index it was written at as its ETag."""
     written = api.put(PATH, json={"ttl": 60, "rdatas": ["192.0.2.2", "192.0.2.1"], "comment": "two"})
-    assert 200 == written.status_code
-    assert {
+    assert written.status_code == 200
+    assert written.json() == {
         "index": 2,
         "serial": 3,
         "changed": True,
         "rdatas": ["192.0.2.1", "192.0.2.2"],
-    } == written.json()
-    assert "2" == written.headers["qdns-index"]
+    }
+    assert written.headers["qdns-index"] == "2"
     read = api.get(PATH)
-    assert {
+    assert read.json() == {
         "name": "mail.example.org.",
         "type": "A",
         "ttl": 60,
@@ -32,63 +32,65 @@ def test_put_and_get(api: Api) -> None:
         "lease_s": None,
         "lease_left_s": None,
         "record_leases": [],
-    } == read.json()
-    assert '"2"' == read.headers["etag"]
+    }
+    assert read.headers["etag"] == '"2"'
 
 
 def test_repeated_put_changes_nothing(api: Api) -> None:
     """The same PUT again is accepted and changes nothing."""
     api.put(PATH, json={"rdatas": ["192.0.2.1"]})
     again = api.put(PATH, json={"rdatas": ["192.0.2.1"]}).json()
-    assert (3, 3, False) == (again["index"], again["serial"], again["changed"])
+    assert again["index"] == 3
+    assert again["serial"] == 3
+    assert again["changed"] is False
 
 
 def test_answer_contains_records(api: Api) -> None:
     """A name with a dot is absolute, a text without quotes is one string, and the answer says so."""
     alias = "/v1/zones/-/rrsets/alias.example.org/CNAME"
-    assert ["www.hosting.example."] == api.put(alias, json={"rdatas": ["www.hosting.example"]}).json()["rdatas"]
+    assert api.put(alias, json={"rdatas": ["www.hosting.example"]}).json()["rdatas"] == ["www.hosting.example."]
     text = "/v1/zones/-/rrsets/example.org/TXT"
-    assert ['"v=spf1 a mx -all"'] == api.call("PATCH", text, json={"add": ["v=spf1 a mx -all"]}).json()[
-        "rdatas"
+    assert api.call("PATCH", text, json={"add": ["v=spf1 a mx -all"]}).json()["rdatas"] == [
+        '"v=spf1 a mx -all"'
     ]
-    assert ['"v=spf1 a mx -all"'] == api.call("PATCH", text, json={"remove": ["v=spf1 a mx -all"]}).json()[
-        "rdatas"
+    assert api.call("PATCH", text, json={"remove": ["v=spf1 a mx -all"]}).json()["rdatas"] == [
+        '"v=spf1 a mx -all"'
     ]
-    assert 404 == api.get(text).status_code
+    assert api.get(text).status_code == 404
 
 
 def test_name_servers(api: Api) -> None:
     """A zone's name servers and mailbox without a dot lie in the zone."""
     api.put("/v1/zones/example.net", json={"nameservers": ["ns1", "ns2.example.com"], "contact": "admin"})
     row = api.get("/v1/zones/example.net").json()
-    assert (["ns1.example.net.", "ns2.example.com."], "admin.example.net.") == (
+    assert (
         row["nameservers"],
         row["contact"],
-    )
+    ) == (["ns1.example.net.", "ns2.example.com."], "admin.example.net.")
 
 
 def test_default_ttl(api: Api) -> None:
     """Without a ttl the zone's default is taken."""
     api.put(PATH, json={"rdatas": ["192.0.2.1"]})
-    assert 3600 == api.get(PATH).json()["ttl"]
+    assert api.get(PATH).json()["ttl"] == 3600
 
 
 def test_longest_zone(api: Api) -> None:
     """``-`` is the longest zone that holds the name; outside all zones the zones are named."""
-    assert 200 == api.put("/v1/zones/-/rrsets/a.b.example.org/TXT", json={"rdatas": ['"x"']}).status_code
+    assert api.put("/v1/zones/-/rrsets/a.b.example.org/TXT", json={"rdatas": ['"x"']}).status_code == 200
     refused = api.put("/v1/zones/-/rrsets/a.example.net/A", json={"rdatas": ["192.0.2.1"]})
-    assert (404, "not_found", "the zones are: example.org") == (
+    assert (
         refused.status_code,
         refused.json()["code"],
         refused.json()["hint"],
-    )
+    ) == (404, "not_found", "the zones are: example.org")
 
 
 def test_a_mistyped_name_creates_no_zone_in_development_mode(cluster: FakeCluster) -> None:
     api = Api(cluster, dev=True)
     for zone in ("-", "exmaple.org"):
         path = f"/v1/zones/{zone}/rrsets/www.exmaple.org/A"
-        assert 404 == api.put(path, json={"rdatas": ["192.0.2.1"]}).status_code
+        assert api.put(path, json={"rdatas": ["192.0.2.1"]}).status_code == 404
 
 
 @pytest.mark.parametrize(
@@ -128,7 +130,7 @@ def test_refusals(api: Api, path: str, body: object, status: int, sentence: str)
     before = api.cluster.state.zones
     refused = api.put(path, json=body)
     assert status == refused.status_code
-    assert "application/problem+json" == refused.headers["content-type"]
+    assert refused.headers["content-type"] == "application/problem+json"
     assert sentence in refused.json()["detail"]
     assert before is api.cluster.state.zones
 
@@ -136,21 +138,21 @@ def test_refusals(api: Api, path: str, body: object, status: int, sentence: str)
 def test_errors_have_pointers(api: Api) -> None:
     """Every fault of a body is told at once, each with a JSON pointer."""
     refused = api.put(PATH, json={"rdatas": "x", "ttl": 1.5, "colour": "red"}).json()
-    assert ["/colour", "/rdatas", "/ttl"] == sorted(each["pointer"] for each in refused["errors"])
+    assert sorted(each["pointer"] for each in refused["errors"]) == ["/colour", "/rdatas", "/ttl"]
 
 
 def test_bad_json(api: Api) -> None:
     """Text that is not JSON is refused with its place."""
     refused = api.put(PATH, content=b'{"ttl": 5,\n "rdatas": [}')
-    assert (400, "bad_request") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
     assert "line 2, column 13" in refused.json()["detail"]
 
 
 def test_invalid_utf8(api: Api) -> None:
     """A body that is not UTF-8, a number without end and deep nesting are refused as well."""
     for body in (b"\xff\xfe\xfa", b'{"ttl": NaN}', b'{"ttl": ' + b"9" * 5000 + b"}"):
-        assert 400 == api.put(PATH, content=body).status_code
-    assert 413 == api.put(PATH, content=b"[" * 100_000).status_code
+        assert api.put(PATH, content=body).status_code == 400
+    assert api.put(PATH, content=b"[" * 100_000).status_code == 413
 
 
 def test_condition_is_checked_when_applied(api: Api) -> None:
@@ -159,19 +161,19 @@ def test_condition_is_checked_when_applied(api: Api) -> None:
     tag = api.get(PATH).headers["etag"]
     api.put(PATH, json={"rdatas": ["192.0.2.2"]})
     refused = api.put(PATH, json={"rdatas": ["192.0.2.3"]}, headers={"If-Match": tag})
-    assert (412, "precondition") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (412, "precondition")
     assert api.get(PATH).json() == refused.json()["present"]
-    assert ["192.0.2.2"] == api.get(PATH).json()["rdatas"]
+    assert api.get(PATH).json()["rdatas"] == ["192.0.2.2"]
 
 
 def test_create_only(api: Api) -> None:
     """If-None-Match: * writes only what does not exist."""
     only_new = {"If-None-Match": "*"}
-    assert 200 == api.put(PATH, json={"rdatas": ["192.0.2.1"]}, headers=only_new).status_code
-    assert 412 == api.put(PATH, json={"rdatas": ["192.0.2.2"]}, headers=only_new).status_code
+    assert api.put(PATH, json={"rdatas": ["192.0.2.1"]}, headers=only_new).status_code == 200
+    assert api.put(PATH, json={"rdatas": ["192.0.2.2"]}, headers=only_new).status_code == 412
     api.call("DELETE", PATH)
     gone = api.put(PATH, json={"rdatas": ["192.0.2.2"]}, headers={"If-Match": '"2"'})
-    assert (412, None) == (gone.status_code, gone.json()["present"])
+    assert (gone.status_code, gone.json()["present"]) == (412, None)
 
 
 def test_not_modified(api: Api) -> None:
@@ -180,22 +182,22 @@ def test_not_modified(api: Api) -> None:
     present = api.get(PATH).headers["etag"]
     for known in (present, f"W/{present}", f'"0", {present}', "*"):
         read = api.get(PATH, headers={"If-None-Match": known})
-        assert (304, b"") == (read.status_code, read.content)
+        assert (read.status_code, read.content) == (304, b"")
 
 
 def test_patch(api: Api) -> None:
     """PATCH adds and removes single records and keeps the rest, the ttl included."""
     api.put(PATH, json={"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 77})
     api.call("PATCH", PATH, json={"add": ["192.0.2.3"], "remove": ["192.0.2.1"]})
-    assert (["192.0.2.2", "192.0.2.3"], 77) == (api.get(PATH).json()["rdatas"], api.get(PATH).json()["ttl"])
-    assert 422 == api.call("PATCH", PATH, json={}).status_code
+    assert (api.get(PATH).json()["rdatas"], api.get(PATH).json()["ttl"]) == (["192.0.2.2", "192.0.2.3"], 77)
+    assert api.call("PATCH", PATH, json={}).status_code == 422
 
 
 def test_delete(api: Api) -> None:
     """A deleted RRset is gone; deleting it again changes nothing."""
     api.put(PATH, json={"rdatas": ["192.0.2.1"]})
     assert api.call("DELETE", PATH).json()["changed"]
-    assert 404 == api.get(PATH).status_code
+    assert api.get(PATH).status_code == 404
     assert not api.call("DELETE", PATH).json()["changed"]
 
 
@@ -205,16 +207,16 @@ def test_pages_in_canonical_order(api: Api) -> None:
         api.put(f"/v1/zones/example.org/rrsets/{name}.example.org/TXT", json={"rdatas": ['"x"']})
     path = "/v1/zones/example.org/rrsets?type=TXT&limit=2"
     first = api.get(path).json()
-    assert ["a.example.org.", "y.a.example.org."] == [each["name"] for each in first["items"]]
+    assert [each["name"] for each in first["items"]] == ["a.example.org.", "y.a.example.org."]
     api.call("DELETE", "/v1/zones/example.org/rrsets/y.a.example.org/TXT")
     api.put("/v1/zones/example.org/rrsets/aa.example.org/TXT", json={"rdatas": ['"x"']})
     rest = api.get(f"{path}&after={first['next']}").json()
-    assert ["aa.example.org.", "b.example.org."] == [each["name"] for each in rest["items"]]
+    assert [each["name"] for each in rest["items"]] == ["aa.example.org.", "b.example.org."]
     last = api.get(f"{path}&after={rest['next']}").json()
-    assert (["a.b.example.org.", "z.example.org."], None) == (
+    assert (
         [each["name"] for each in last["items"]],
         last["next"],
-    )
+    ) == (["a.b.example.org.", "z.example.org."], None)
 
 
 def test_filters(api: Api) -> None:
@@ -224,59 +226,59 @@ def test_filters(api: Api) -> None:
         found = api.get(f"/v1/zones/example.org/rrsets?{query}").json()
         return [each["name"] for each in found["items"]]
 
-    assert ["www.example.org."] * 2 == names("name=www.example.org")
-    assert ["www.example.org."] == names("name=w*&type=AAAA")
-    assert [] == names("name=nothing.example.org")
-    assert 400 == api.get("/v1/zones/example.org/rrsets?after=rubbish").status_code
+    assert names("name=www.example.org") == ["www.example.org."] * 2
+    assert names("name=w*&type=AAAA") == ["www.example.org."]
+    assert names("name=nothing.example.org") == []
+    assert api.get("/v1/zones/example.org/rrsets?after=rubbish").status_code == 400
 
 
 def test_managed_by(api: Api) -> None:
     """RRsets that follow from a service say which."""
-    assert "www.example.org" == api.get("/v1/zones/-/rrsets/www.example.org/A").json()["managed_by"]
+    assert api.get("/v1/zones/-/rrsets/www.example.org/A").json()["managed_by"] == "www.example.org"
 
 
 def test_escaped_names(api: Api) -> None:
     """A label may hold a slash, a dot and a blank; the path carries them percent-encoded."""
     path = "/v1/zones/example.org/rrsets/a%2Fb\\.c%20d.example.org/TXT"
-    assert 200 == api.put(path, json={"rdatas": ['"x"']}).status_code
-    assert "a/b\\.c\\032d.example.org." == api.get(path).json()["name"]
+    assert api.put(path, json={"rdatas": ['"x"']}).status_code == 200
+    assert api.get(path).json()["name"] == "a/b\\.c\\032d.example.org."
 
 
 def test_outcomes(api: Api) -> None:
     """No quorum says that nothing was changed; an unknown outcome says that repeating is safe."""
     api.cluster.refusal = NotCommitted("no-quorum", "1 of 3 nodes")
     refused = api.put(PATH, json={"rdatas": ["192.0.2.1"]})
-    assert (503, "no_quorum", "1") == (
+    assert (
         refused.status_code,
         refused.json()["code"],
         refused.headers["retry-after"],
-    )
+    ) == (503, "no_quorum", "1")
     assert "not changed" in refused.json()["detail"]
     api.cluster.refusal = Unknown("the leader changed")
     refused = api.put(PATH, json={"rdatas": ["192.0.2.1"]})
-    assert (503, "outcome_unknown") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (503, "outcome_unknown")
     api.cluster.refusal = NotCommitted("too-large", "the entry")
-    assert 413 == api.put(PATH, json={"rdatas": ["192.0.2.1"]}).status_code
+    assert api.put(PATH, json={"rdatas": ["192.0.2.1"]}).status_code == 413
 
 
 def test_actor_and_reason(api: Api) -> None:
     """A write carries who asked and why into the log."""
     api.put(PATH, json={"rdatas": ["192.0.2.1"]}, headers={"Qdns-Reason": "moving in — at last".encode()})
     entry = api.cluster.entries[-1]
-    assert ("local", "moving in — at last") == (entry.actor, entry.reason)
+    assert (entry.actor, entry.reason) == ("local", "moving in — at last")
 
 
 def test_min_index(api: Api) -> None:
     """A read can ask for an index and is refused when the node does not reach it in time."""
-    assert 200 == api.get("/v1/zones?min_index=1").status_code
+    assert api.get("/v1/zones?min_index=1").status_code == 200
     refused = api.get("/v1/zones?min_index=99")
-    assert (503, "not_ready") == (refused.status_code, refused.json()["code"])
-    assert 400 == api.get("/v1/zones?min_index=x").status_code
+    assert (refused.status_code, refused.json()["code"]) == (503, "not_ready")
+    assert api.get("/v1/zones?min_index=x").status_code == 400
 
 
 def test_leader_consistency(api: Api) -> None:
     """A read through the leader fails without quorum, while a local one goes on."""
-    assert 200 == api.get("/v1/zones?consistency=leader").status_code
+    assert api.get("/v1/zones?consistency=leader").status_code == 200
     api.cluster.refusal = NotCommitted("no-quorum", "1 of 3 nodes")
-    assert 503 == api.get("/v1/zones?consistency=leader").status_code
-    assert 200 == api.get("/v1/zones").status_code
+    assert api.get("/v1/zones?consistency=leader").status_code == 503
+    assert api.get("/v1/zones").status_code == 200

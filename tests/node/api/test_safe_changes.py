@@ -41,7 +41,7 @@ def test_hint_works(api: Api, method: str, path: str, options: dict[str, Any]) -
     assert f"without a healthy endpoint: {TWO} is down" in refused.text
     assert "or add ?allow_empty=true" in refused.text
     assert api.call(method, f"{path}?allow_empty=true", **options).is_success
-    assert (TWO,) == api.cluster.state.services[WWW].published
+    assert api.cluster.state.services[WWW].published == (TWO,)
 
 
 def test_batch_may_pass_through_an_empty_service(api: Api) -> None:
@@ -54,17 +54,18 @@ def test_dashboard_offers_to_apply_anyway(api: Api) -> None:
     fail_second(api.cluster)
     path = f"{SERVICE}/endpoints/{ONE}"
     refused = send(api, path, action="remove", reason="gone")
-    assert 409 == refused.status_code
+    assert refused.status_code == 409
     assert f"{TWO} is down" in refused.text
-    assert 303 == api.call("POST", path, data=hidden(refused)).status_code
-    assert ((TWO,), "gone") == (api.cluster.state.services[WWW].published, api.cluster.entries[-1].reason)
+    assert api.call("POST", path, data=hidden(refused)).status_code == 303
+    assert (api.cluster.state.services[WWW].published, api.cluster.entries[-1].reason) == ((TWO,), "gone")
 
 
 def test_dry_run_lists_automatic_hints(api: Api) -> None:
     api.put("/v1/zones/example.org/rrsets/www.example.org/HTTPS", json={"rdatas": ["1 . ipv4hint=auto"]})
     answers = api.put(f"{PATH}/endpoints/{ONE}/drain?dry_run=true").json()["answers"]
-    assert ["A", "HTTPS"] == [answer["type"] for answer in answers]
-    assert (True, False) == (ONE in answers[1]["before"][0], ONE in answers[1]["after"][0])
+    assert [answer["type"] for answer in answers] == ["A", "HTTPS"]
+    assert ONE in answers[1]["before"][0]
+    assert ONE not in answers[1]["after"][0]
 
 
 def test_client_of_one_zone_learns_nothing_of_another(api: Api) -> None:
@@ -95,7 +96,7 @@ def test_refusal_has_its_own_code_also_for_a_retry(api: Api) -> None:
         api.cluster.vote(address, address == "192.0.2.13")
     for _ in range(2):
         refused = api.call("POST", undo, json={}, headers={"Idempotency-Key": "k"})
-        assert (409, "worse_answer") == (refused.status_code, refused.json()["code"])
+        assert (refused.status_code, refused.json()["code"]) == (409, "worse_answer")
 
 
 def test_plan_of_a_customer_follows_what_an_administrator_defined(api: Api) -> None:
@@ -103,7 +104,7 @@ def test_plan_of_a_customer_follows_what_an_administrator_defined(api: Api) -> N
     api.put("/v1/zones/example.org/rrsets/example.org/ALIAS", json={"rdatas": ["pool.example.org."]})
     body = {"data": "192.0.2.1", "new_data": "192.0.2.2"}
     plan = api.call("POST", "/v1/records/plan", json=body, headers=customer(api)).json()
-    assert [("example.org", ["192.0.2.2"])] == [(answer["name"], answer["after"]) for answer in plan["answers"]]
+    assert [(answer["name"], answer["after"]) for answer in plan["answers"]] == [("example.org", ["192.0.2.2"])]
 
 
 def test_dry_run_lists_answers_that_follow_later(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -112,7 +113,7 @@ def test_dry_run_lists_answers_that_follow_later(api: Api, monkeypatch: pytest.M
         api.put(f"/v1/zones/example.org/rrsets/{name}/ALIAS", json={"rdatas": ["www.example.org."]})
     monkeypatch.setattr("node.state.apply.hosts.FOLLOW_STEPS_MAX", 2_000)
     response = api.put(f"{PATH}/endpoints/{ONE}/drain?dry_run=true")
-    assert {"www.example.org", *names} == {answer["name"] for answer in response.json()["answers"]}
+    assert {answer["name"] for answer in response.json()["answers"]} == {"www.example.org", *names}
     assert "Qdns-Warning" not in response.headers
 
 

@@ -50,6 +50,6 @@ def test_schemathesis(tmp_path: Path) -> None:
             env={**os.environ, "PYTHONPATH": str(ROOT)},
             timeout=LIMIT_S,
         )
-        assert 0 == done.returncode, done.stdout[-12_000:] + done.stderr[-2_000:]
+        assert done.returncode == 0, done.stdout[-12_000:] + done.stderr[-2_000:]
     finally:
         node.stop()

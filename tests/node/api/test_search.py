@@ -60,10 +60,8 @@ SPF, PTR = "example.org TXT", "80.2.0.192.in-addr.arpa PTR"
 )
 def test_search(filled: Api, query: str, expected: list[str]) -> None:
     found = filled.get("/v1/search", params={"q": query}).json()
-    assert (sorted(expected), False) == (
-        sorted(f"{each['name']} {each['type']}" for each in found["items"]),
-        found["more"],
-    )
+    assert sorted(f"{each['name']} {each['type']}" for each in found["items"]) == sorted(expected)
+    assert found["more"] is False
 
 
 def test_index_changes_no_result(filled: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,17 +90,18 @@ def test_index_changes_no_result(filled: Api, monkeypatch: pytest.MonkeyPatch) -
 
 def test_search_is_limited(filled: Api) -> None:
     found = filled.get("/v1/search?q=example.org&limit=2").json()
-    assert (2, True) == (len(found["items"]), found["more"])
+    assert len(found["items"]) == 2
+    assert found["more"] is True
     assert "Only the first 2 matches" in text(filled.get("/search?q=example.org&limit=2").text)
     for query in ("", "%20", "x" * 256):
-        assert 422 == filled.get(f"/v1/search?q={query}").status_code
+        assert filled.get(f"/v1/search?q={query}").status_code == 422
 
 
 def test_search_page_links_to_matches(filled: Api) -> None:
     page = filled.get("/search?q=192.0.2.0/24").text
     for link in ("/zones/example.org?q=mail.example.org&amp;type=A", "/services/www.example.org"):
         assert f'<a href="{link}">' in page
-        assert 200 == filled.get(link.replace("&amp;", "&")).status_code
+        assert filled.get(link.replace("&amp;", "&")).status_code == 200
     assert 'value="192.0.2.0/24"' in page
 
 
@@ -119,4 +118,4 @@ def test_search_field_shows_the_search_only(filled: Api) -> None:
     for path, expected in (("/", ""), ("/search?q=www", "www")):
         (field,) = re.findall(r'<input id="search"[^>]*>', filled.get(path).text)
         value = re.search(' value="(.*?)"', field)
-        assert expected == (value and value[1])
+        assert (value and value[1]) == expected

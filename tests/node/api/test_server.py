@@ -55,7 +55,7 @@ def test_start_and_stop(cluster: FakeCluster) -> None:
         await again.stop()
         return code
 
-    assert 200 == asyncio.run(go())
+    assert asyncio.run(go()) == 200
 
 
 def test_taken_address(cluster: FakeCluster) -> None:
@@ -66,7 +66,7 @@ def test_taken_address(cluster: FakeCluster) -> None:
             server = ApiServer(ApiSettings(listen=("127.0.0.1:0", listen)), cluster.context())
             with pytest.raises(ApiError, match=f"cannot listen on {listen}: .*{why}"):
                 asyncio.run(server.start())
-            assert () == server.addresses
+            assert server.addresses == ()
 
 
 def test_unix_socket(cluster: FakeCluster, tmp_path: Path) -> None:
@@ -79,14 +79,14 @@ def test_unix_socket(cluster: FakeCluster, tmp_path: Path) -> None:
     async def go() -> int:
         server = ApiServer(ApiSettings(listen=(f"unix:{path}",)), cluster.context())
         await server.start()
-        assert 0o660 == path.stat().st_mode & 0o777
+        assert path.stat().st_mode & 0o777 == 0o660
         transport = httpx.AsyncHTTPTransport(uds=str(path))
         async with httpx.AsyncClient(transport=transport, base_url="http://qdns") as client:
             code = (await client.get("/v1/status")).status_code
         await server.stop()
         return code
 
-    assert 200 == asyncio.run(go())
+    assert asyncio.run(go()) == 200
     assert not path.exists()
 
 
@@ -100,10 +100,10 @@ def test_deleted_unix_socket_is_created_again_without_a_leak(cluster: FakeCluste
             path.unlink()
             assert server.is_lost()
             await server.listen_again()
-        assert 1 == (await asyncio.to_thread(unix_sockets.read_text)).count(str(path))
+        assert (await asyncio.to_thread(unix_sockets.read_text)).count(str(path)) == 1
         transport = httpx.AsyncHTTPTransport(uds=str(path))
         async with httpx.AsyncClient(transport=transport, base_url="http://qdns") as client:
-            assert 200 == (await client.get("/v1/status")).status_code
+            assert (await client.get("/v1/status")).status_code == 200
         await server.stop()
 
     asyncio.run(go())
@@ -127,8 +127,8 @@ def test_body_limit(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         path = "/v1/zones/example.org/rrsets/a.example.org/TXT"
         refused = await client.put(path, content=b" " * 20_000)
-        assert (413, "too_large") == (refused.status_code, refused.json()["code"])
-        assert 200 == (await client.put(path, json={"rdatas": ['"x"']})).status_code
+        assert (refused.status_code, refused.json()["code"]) == (413, "too_large")
+        assert (await client.put(path, json={"rdatas": ['"x"']})).status_code == 200
 
     serve(cluster, work)
 
@@ -141,7 +141,7 @@ def test_header_limits(cluster: FakeCluster) -> None:
         assert b"431" in (await exchange(server.addresses[0], endless))[:20]
         assert b"431" in (await exchange(server.addresses[0], b"GET /" + b"a" * 100_000))[:20]
         assert b"400" in (await exchange(server.addresses[0], b"\x00\x01\x02 nonsense\r\n\r\n"))[:20]
-        assert 200 == (await client.get("/healthz")).status_code
+        assert (await client.get("/healthz")).status_code == 200
 
     serve(cluster, work)
 
@@ -152,7 +152,7 @@ def test_silent_clients(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -
 
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         assert b"408" in (await exchange(server.addresses[0], b"GET / HT"))[:20]
-        assert b"" == await exchange(server.addresses[0], b"")
+        assert await exchange(server.addresses[0], b"") == b""
         answered = await exchange(
             server.addresses[0], b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\nGET / HT"
         )
@@ -171,11 +171,11 @@ def test_too_many_connections(cluster: FakeCluster) -> None:
             client.stream("GET", "/v1/events", headers=accept) as second,
         ):
             lines = [each.aiter_lines() for each in (first, second)]
-            assert [{"retry": "2000"}] * 2 == [await next_block(each) for each in lines]
+            assert [await next_block(each) for each in lines] == [{"retry": "2000"}] * 2
             ask = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
             assert b"503" in (await exchange(server.addresses[0], ask))[:20]
             cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))
-            assert ["change"] * 2 == [(await next_block(each))["event"] for each in lines]
+            assert [(await next_block(each))["event"] for each in lines] == ["change"] * 2
 
     serve(cluster, work, replace(SETTINGS, connections_max=2))
 
@@ -195,15 +195,15 @@ def test_silent_unauthenticated_clients(cluster: FakeCluster, tmp_path: Path, se
                 await reader.readuntil(b"ok\n")
             strangers.append((reader, writer))
             await until(lambda count=number + 1: connections(server) == count)  # type: ignore[misc]
-        assert 200 == (await client.get("/healthz")).status_code
+        assert (await client.get("/healthz")).status_code == 200
         with contextlib.suppress(ConnectionError):
             await strangers[0][0].read()  # to its end
-        assert 3 == connections(server)
+        assert connections(server) == 3
         async with httpx.AsyncClient(
             transport=httpx.AsyncHTTPTransport(uds=path), base_url="http://x"
         ) as local:
-            assert 200 == (await local.get("/healthz")).status_code
-        assert 200 == (await client.get("/healthz")).status_code
+            assert (await local.get("/healthz")).status_code == 200
+        assert (await client.get("/healthz")).status_code == 200
         for _, writer in strangers:
             writer.close()
 
@@ -218,7 +218,7 @@ def test_blocking_query(cluster: FakeCluster) -> None:
         path = "/v1/services/www.example.org"
         known = (await client.get(path)).headers["qdns-index"]
         same = await client.get(f"{path}?index={known}&wait=50ms")
-        assert (200, known) == (same.status_code, same.headers["qdns-index"])
+        assert (same.status_code, same.headers["qdns-index"]) == (200, known)
         waiting = asyncio.create_task(client.get(f"{path}?index={known}&wait=10s"))
         await until(lambda: server._app is not None and server._app._waiting.used == 1)
         cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))
@@ -228,7 +228,7 @@ def test_blocking_query(cluster: FakeCluster) -> None:
         await until(lambda: server._app is not None and server._app._waiting.used == 1)
         cluster.vote("192.0.2.11", False)
         assert "down" in {each["verdict"] for each in (await waiting).json()["endpoints"]}
-        assert 400 == (await client.get(f"{path}?index={known}&wait=forever")).status_code
+        assert (await client.get(f"{path}?index={known}&wait=forever")).status_code == 400
 
     serve(cluster, work)
 
@@ -255,7 +255,7 @@ def test_stream_has_only_matching_events(cluster: FakeCluster, query: str) -> No
             cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))  # its last event is zone.changed
             cluster.do(DeleteEndpoint(WWW, "192.0.2.11"))
             kinds = [json.loads((await next_block(lines))["data"])["kind"] for _ in range(3)]
-            assert ["service.changed", "service.records_changed", "service.changed"] == kinds
+            assert kinds == ["service.changed", "service.records_changed", "service.changed"]
 
     serve(cluster, work)
 
@@ -267,19 +267,19 @@ def test_stream(cluster: FakeCluster) -> None:
         accept = {"Accept": "text/event-stream"}
         async with client.stream("GET", "/v1/events", headers=accept) as stream:
             lines = stream.aiter_lines()
-            assert {"retry": "2000"} == await next_block(lines)
+            assert await next_block(lines) == {"retry": "2000"}
             cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))
             first = await next_block(lines)
-            assert ("change", "service.changed") == (first["event"], json.loads(first["data"])["kind"])
+            assert (first["event"], json.loads(first["data"])["kind"]) == ("change", "service.changed")
             assert f"{cluster.state.index}.0" == first["id"]
-            assert "service.records_changed" == json.loads((await next_block(lines))["data"])["kind"]
+            assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
             last = await next_block(lines)
             assert (str(cluster.state.index), "zone.changed") == (last["id"], json.loads(last["data"])["kind"])
         again = accept | {"Last-Event-ID": first["id"]}
         async with client.stream("GET", "/v1/events", headers=again) as stream:
             lines = stream.aiter_lines()
             await next_block(lines)
-            assert "service.records_changed" == json.loads((await next_block(lines))["data"])["kind"]
+            assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
             assert last == await next_block(lines)
         cluster.do(DeleteEndpoint(WWW, "192.0.2.11"))
         resume = accept | {"Last-Event-ID": last["id"]}
@@ -319,11 +319,11 @@ def test_revoked_token_ends_stream_and_waits(cluster: FakeCluster, ends: str) ->
         accept = headers | {"Accept": "text/event-stream"}
         async with client.stream("GET", "/v1/events", headers=accept) as stream:
             lines = stream.aiter_lines()
-            assert {"retry": "2000"} == await next_block(lines)
+            assert await next_block(lines) == {"retry": "2000"}
             end()
-            assert [] == [line async for line in lines]
+            assert [line async for line in lines] == []
         refusal = 403 if ends == "made less" else 401
-        assert [refusal] == [(await waits[0]).status_code]
+        assert [(await waits[0]).status_code] == [refusal]
         assert "192.0.2.10" not in (await waits[1]).text
         assert (await waits[1]).status_code in (401, 403)
 
@@ -341,7 +341,7 @@ def test_stream_gap(cluster: FakeCluster) -> None:
         async with client.stream("GET", "/v1/events", headers=headers) as stream:
             lines = stream.aiter_lines()
             await next_block(lines)
-            assert {"event": "reset", "id": "1", "data": "{}"} == await next_block(lines)
+            assert await next_block(lines) == {"event": "reset", "id": "1", "data": "{}"}
 
     serve(cluster, work)
 
@@ -370,7 +370,7 @@ def test_stream_of_an_entry_with_many_events(cluster: FakeCluster) -> None:
             while not kinds or kinds[-1] != "zone.created":
                 block = await next_block(lines)
                 kinds += [json.loads(block["data"])["kind"]] if "data" in block else []
-        assert [*["vote.cast"] * count, "zone.created"] == kinds
+        assert kinds == [*["vote.cast"] * count, "zone.created"]
 
     serve(cluster, work)
 
@@ -382,13 +382,13 @@ def test_streams_are_bounded(cluster: FakeCluster) -> None:
         accept = {"Accept": "text/event-stream"}
         async with client.stream("GET", "/v1/events", headers=accept) as stream:
             await next_block(stream.aiter_lines())
-            assert 429 == (await client.get("/v1/events", headers=accept)).status_code
+            assert (await client.get("/v1/events", headers=accept)).status_code == 429
         deadline = asyncio.get_running_loop().time() + 5
         code = 429
         while code == 429 and asyncio.get_running_loop().time() < deadline:
             async with client.stream("GET", "/v1/events", headers=accept) as again:
                 code = again.status_code
-        assert 200 == code
+        assert code == 200
 
     serve(cluster, work, replace(SETTINGS, streams_max=1))
 
@@ -411,7 +411,7 @@ def test_stop_ends_streams_and_waits(cluster: FakeCluster) -> None:
                 await waiting
         return loop.time() - began
 
-    assert 3 > asyncio.run(go())
+    assert asyncio.run(go()) < 3
 
 
 def test_stop_breaks_download(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -423,7 +423,7 @@ def test_stop_breaks_download(cluster: FakeCluster, monkeypatch: pytest.MonkeyPa
         await server.start()
         url = f"http://{server.addresses[0]}/v1/zones/example.org/file"
         async with httpx.AsyncClient() as client, client.stream("GET", url) as stream:
-            assert 200 == stream.status_code
+            assert stream.status_code == 200
             stop = asyncio.create_task(server.stop())
             with pytest.raises(httpx.RemoteProtocolError):
                 await stream.aread()
@@ -451,7 +451,7 @@ def test_stop_during_write(cluster: FakeCluster, capfd: pytest.CaptureFixture[st
 
     proposed = asyncio.Event()
     answer = asyncio.run(go())
-    assert (503, "outcome_unknown") == (answer.status_code, answer.json()["code"])
+    assert (answer.status_code, answer.json()["code"]) == (503, "outcome_unknown")
     captured = capfd.readouterr()
     assert "Traceback" not in captured.err + captured.out
     assert "Cancel" not in captured.err
@@ -531,7 +531,7 @@ def test_reset_connection(cluster: FakeCluster) -> None:
             with socket.create_connection((host, int(port))) as attack:  # the loop cannot accept meanwhile
                 attack.sendall(head.encode() + body)
                 attack.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        assert 200 == (await client.get("/healthz")).status_code
+        assert (await client.get("/healthz")).status_code == 200
         assert from_text("evil.org") not in cluster.state.zones
 
     serve(cluster, work)
@@ -578,8 +578,8 @@ def test_zone_file_without_scope_is_not_read(cluster: FakeCluster) -> None:
         return line.split()[1]
 
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
-        assert b"403" == await status(server, "example.org")
-        assert [b"100"] * 2 == [await status(server, each) for each in ("example.net", "example.com")]
+        assert await status(server, "example.org") == b"403"
+        assert [await status(server, each) for each in ("example.net", "example.com")] == [b"100"] * 2
 
     serve(cluster, work, limit_s=5, tokens=(token,), trusted_loopback=False)
 
@@ -599,14 +599,14 @@ def test_memory_limit_of_bodies(cluster: FakeCluster) -> None:
         first = asyncio.create_task(client.put(path, content=slowly(go_on)))
         await until(lambda: server._app is not None and server._app._bodies.used > 200_000)
         busy = await client.put(path, content=b";" * 200_000)
-        assert (429, "too_many_at_once") == (busy.status_code, busy.json()["code"])
+        assert (busy.status_code, busy.json()["code"]) == (429, "too_many_at_once")
         short = "/v1/zones/example.org/rrsets/a.example.org/A"
-        assert 200 == (await client.put(short, json={"rdatas": ["192.0.2.1"]})).status_code
+        assert (await client.put(short, json={"rdatas": ["192.0.2.1"]})).status_code == 200
         go_on.set()
-        assert 200 == (await first).status_code
-        assert 200 == (await client.put(path, content=b"@ A 192.0.2.1 ;" + b"x" * 200_000)).status_code
+        assert (await first).status_code == 200
+        assert (await client.put(path, content=b"@ A 192.0.2.1 ;" + b"x" * 200_000)).status_code == 200
         assert server._app is not None
-        assert 0 == server._app._bodies.used
+        assert server._app._bodies.used == 0
 
     serve(cluster, work, settings)
 
@@ -668,8 +668,8 @@ def test_peers_rows(cluster: FakeCluster) -> None:
         return status["nodes"]
 
     rows = {row["name"]: row for row in asyncio.run(go())}
-    assert ["ns1", "ns2", "ns3", "ns4"] == list(rows)
-    assert ("ready", None) == (rows["ns2"]["state"], rows["ns2"]["error"])
-    assert ("connected", "unreachable") == (rows["ns3"]["state"], rows["ns4"]["state"])
+    assert list(rows) == ["ns1", "ns2", "ns3", "ns4"]
+    assert (rows["ns2"]["state"], rows["ns2"]["error"]) == ("ready", None)
+    assert (rows["ns3"]["state"], rows["ns4"]["state"]) == ("connected", "unreachable")
     assert "connection refused 127.0.0.1:1" in rows["ns4"]["error"]
     assert "no answer within" in rows["ns3"]["error"] or "timed out" in rows["ns3"]["error"]

@@ -87,11 +87,11 @@ IDS = [str(settings)[:100] for settings, _ in COMBINATIONS]
 def test_api(api: Api, settings: dict[str, Any], expected: list[str] | str) -> None:
     response = api.put(PATH, json=BASE | settings)
     if isinstance(expected, str):
-        assert (422, 404) == (response.status_code, api.get(PATH).status_code)
+        assert (response.status_code, api.get(PATH).status_code) == (422, 404)
         assert expected in response.text
         assert "hunter2" not in response.text
     else:
-        assert expected == api.get(PATH).json()["published"]
+        assert api.get(PATH).json()["published"] == expected
 
 
 def toml_value(value: Any) -> str:
@@ -124,22 +124,22 @@ def test_standby_endpoints_keep_their_order(api: Api) -> None:
     api.put(PATH, json=BASE | STANDBY)
     assert api.put(f"{PATH}/endpoints/{C}").json()["changed"]
     assert api.put(f"{PATH}/endpoints/{B}", json={"tags": ["rack7"]}).json()["changed"]
-    assert ([1, 2, 3], [A]) == (priorities(api), api.get(PATH).json()["published"])
+    assert (priorities(api), api.get(PATH).json()["published"]) == ([1, 2, 3], [A])
 
 
 def test_change_of_mode_adapts_priorities(api: Api) -> None:
     """The editor and the dashboard send the present priorities with the new mode."""
     api.put(PATH, json=BASE)
     api.put(PATH, json=BASE | second(priority=1) | STANDBY)
-    assert [1, 2] == priorities(api)
+    assert priorities(api) == [1, 2]
     api.put(PATH, json=BASE | second(priority=2))
-    assert [1, 1] == priorities(api)
+    assert priorities(api) == [1, 1]
 
 
 def test_records_become_standbys(api: Api) -> None:
     api.put("/v1/zones/example.org/rrsets/api.example.org/A", json={"rdatas": [A, B]})
     api.put(f"{PATH}?replace_records=true", json={"healthcheck": "icmp://{}"} | STANDBY)
-    assert [1, 2] == priorities(api)
+    assert priorities(api) == [1, 2]
 
 
 @pytest.mark.parametrize(
@@ -156,7 +156,8 @@ def test_records_become_standbys(api: Api) -> None:
 def test_refused_changes(api: Api, method: str, path: str, body: dict[str, Any], message: str) -> None:
     api.put(PATH, json=BASE)
     response = api.call(method, PATH + path, json=body)
-    assert (422, True) == (response.status_code, message in response.text)
+    assert response.status_code == 422
+    assert message in response.text
 
 
 def test_nearest_without_a_class_is_reported_everywhere(api: Api) -> None:
@@ -185,7 +186,7 @@ def test_status_names_settings_without_effect(api: Api, cluster: FakeCluster) ->
     assert ["no node has" in text for text in warnings()] == [True]
     member = replace(cluster.state.members[0], site="moon")
     cluster.state = replace(cluster.state, members=(member, *cluster.state.members[1:]))
-    assert [] == warnings()
+    assert warnings() == []
     api.put(PATH, json=BASE | STANDBY | {"endpoints": [A, B, {"address": C, "priority": 2}]})
     api.call("DELETE", f"{PATH}/endpoints/{C}")
     assert ["the same priority" in text for text in warnings()] == [True]
@@ -196,7 +197,8 @@ def test_fail_open_above_the_number_of_endpoints(api: Api) -> None:
     """A share whose percent sign was forgotten would keep every failed endpoint in DNS."""
     for _ in ("new service", "existing service"):
         refused = api.put(PATH, json=BASE | {"fail_open": 50})
-        assert (422, True) == (refused.status_code, 'write "50%" for a share' in refused.json()["detail"])
+        assert refused.status_code == 422
+        assert 'write "50%" for a share' in refused.json()["detail"]
         api.put(PATH, json=BASE).raise_for_status()
     table = '[[services]]\nfqdn = "www.example.com"\nhealthcheck = "tcp://{}:80"\nendpoints = ["192.0.2.1"]\n'
     for text in (f"{table}fail_open = 50", f"[health]\nfail_open = 50\n{table}"):
@@ -213,7 +215,7 @@ def test_change_of_fail_open_is_shown_as_written(api: Api) -> None:
     api.put(PATH, json=BASE)
     api.put(PATH, json=BASE | {"fail_open": 2})
     entry = api.get("/v1/audit").json()["items"][0]
-    assert ["fail_open 1 -> 2"] * 2 == [entry["events"][0]["text"], entry["changes"][0]["text"]]
+    assert [entry["events"][0]["text"], entry["changes"][0]["text"]] == ["fail_open 1 -> 2"] * 2
 
 
 def test_fail_open_as_a_number(api: Api) -> None:
@@ -221,4 +223,4 @@ def test_fail_open_as_a_number(api: Api) -> None:
         api.put(PATH, json=BASE | {"fail_open": written}).raise_for_status()
         assert read == api.get(PATH).json()["definition"]["fail_open"]
     for invalid in (-1, 257, 2**70, "101%", "2", True, 1.5):
-        assert 422 == api.put(PATH, json=BASE | {"fail_open": invalid}).status_code
+        assert api.put(PATH, json=BASE | {"fail_open": invalid}).status_code == 422

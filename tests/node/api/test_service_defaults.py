@@ -34,19 +34,19 @@ def test_api_takes_the_table_of_the_file(api: Api) -> None:
         endpoints = ["192.0.2.1", { address = "192.0.2.2", tags = "rack7" }]
     """
     (in_file,) = accepted(f"{MINIMAL}[[services]]{table}").services
-    assert 200 == api.put("/v1/services/www.example.com", json=tomli.loads(table)).status_code
+    assert api.put("/v1/services/www.example.com", json=tomli.loads(table)).status_code == 200
     assert in_file == stored(api, "www.example.com")
     shown = api.get("/v1/services/www.example.com").json()["definition"]
-    assert ("10s", "20%", "5m") == (shown["interval"], shown["fail_open"], shown["failback"])
+    assert (shown["interval"], shown["fail_open"], shown["failback"]) == ("10s", "20%", "5m")
 
 
 def test_seeded_defaults_apply_to_the_api_and_the_form() -> None:
     cluster = FakeCluster()
     cluster.do(accepted(MINIMAL + DEFAULTS).seed())
     api = Api(cluster)
-    assert 200 == api.put("/v1/services/new.example.com", json=PLAIN | {"fall": 4}).status_code
+    assert api.put("/v1/services/new.example.com", json=PLAIN | {"fall": 4}).status_code == 200
     service = stored(api, "new.example.com")
-    assert (30, 10_000, 4) == (service.ttl, service.interval_ms, service.fall)
+    assert (service.ttl, service.interval_ms, service.fall) == (30, 10_000, 4)
     assert service.flap_limit is not None
     assert 'placeholder="10s"' in api.get("/new-service").text
     api.put("/v1/services/new.example.com", json=PLAIN | {"flap_limit": False})
@@ -57,13 +57,13 @@ def test_apply_changes_the_defaults_and_undo_restores_them(api: Api) -> None:
     request = encode(DesiredState(service_defaults=accepted(MINIMAL + DEFAULTS).service_defaults))
     changes = api.call("POST", "/v1/plan", content=request).json()["changes"]
     (change,) = [change for change in changes if change["kind"] == "defaults"]
-    assert ("2s", "10s") == (change["before"]["interval"], change["after"]["interval"])
+    assert (change["before"]["interval"], change["after"]["interval"]) == ("2s", "10s")
     index = api.call("POST", "/v1/apply", content=request).json()["index"]
     assert not api.call("POST", "/v1/apply", content=request).json()["changed"]
     api.put(PATH, json=PLAIN)
-    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+    assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 200
     assert ServiceDefaults() == api.cluster.state.service_defaults
-    assert (30, 10_000) == (stored(api).ttl, stored(api).interval_ms)
+    assert (stored(api).ttl, stored(api).interval_ms) == (30, 10_000)
 
 
 def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
@@ -76,14 +76,14 @@ def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
     config = accepted(MINIMAL + SERVICE)
 
     reply = api.call("POST", "/v1/apply", content=_body(config, prune=False), headers=bearer("ci-secret"))
-    assert 200 == reply.status_code, reply.text
+    assert reply.status_code == 200, reply.text
     changes = {(change["change"], change["kind"]) for change in reply.json()["changes"]}
-    assert {("left", "defaults"), ("added", "service")} == changes
+    assert changes == {("left", "defaults"), ("added", "service")}
     assert seeded.service_defaults == cluster.state.service_defaults
 
     pruning = _body(config, prune=True)
-    assert 403 == api.call("POST", "/v1/apply", content=pruning, headers=bearer("ci-secret")).status_code
-    assert 200 == api.call("POST", "/v1/apply", content=pruning, headers=bearer("admin-secret")).status_code
+    assert api.call("POST", "/v1/apply", content=pruning, headers=bearer("ci-secret")).status_code == 403
+    assert api.call("POST", "/v1/apply", content=pruning, headers=bearer("admin-secret")).status_code == 200
     assert ServiceDefaults() == cluster.state.service_defaults
 
 
@@ -91,7 +91,7 @@ def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:
 def test_file_can_set_the_defaults_back(api: Api, written: str) -> None:
     api.cluster.do(SetServiceDefaults(ServiceDefaults(ttl=30, fall=5)))
     request = _body(accepted(MINIMAL + written), prune=False)
-    assert 200 == api.call("POST", "/v1/apply", content=request).status_code
+    assert api.call("POST", "/v1/apply", content=request).status_code == 200
     assert ServiceDefaults() == api.cluster.state.service_defaults
 
 

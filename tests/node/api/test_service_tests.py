@@ -77,16 +77,16 @@ def results(response: httpx.Response) -> dict[str, Any]:
 def test_each_node_probes_once_and_nothing_is_saved(cluster: FakeCluster) -> None:
     before = cluster.state
     response, requests = run_test(cluster, ADMIN)
-    assert {"ns1": ["up"], "ns2": ["up"], "ns3": []} == results(response)
+    assert results(response) == {"ns1": ["up"], "ns2": ["up"], "ns3": []}
     assert response.json()["nodes"][2]["error"]
-    assert ([b"/up"] * 2, before) == ([request.split()[1] for request in requests], cluster.state)
+    assert ([request.split()[1] for request in requests], cluster.state) == ([b"/up"] * 2, before)
 
 
 def test_each_node_applies_its_own_egress_policy_to_a_limited_client(cluster: FakeCluster) -> None:
     response, requests = run_test(cluster, SECRET)
-    assert (403, []) == (response.status_code, requests)
+    assert (response.status_code, requests) == (403, [])
     response, requests = run_test(cluster, SECRET, "127.0.0.0/8")
-    assert ({"ns1": ["up"], "ns2": ["untested"], "ns3": []}, 1) == (results(response), len(requests))
+    assert (results(response), len(requests)) == ({"ns1": ["up"], "ns2": ["untested"], "ns3": []}, 1)
 
 
 def test_each_address_of_a_host_name_is_probed(cluster: FakeCluster) -> None:
@@ -104,8 +104,9 @@ def test_each_address_of_a_host_name_is_probed(cluster: FakeCluster) -> None:
             return await client.post(PATH, json=draft, headers=bearer(ADMIN))
 
     probes = asyncio.run(main()).json()["nodes"][1]["probes"]
-    assert [("127.0.0.1", "in.example.org", "up"), ("127.0.0.2", "in.example.org", "down")] == [
-        (probe["address"], probe["host"], probe["result"]) for probe in probes
+    assert [(probe["address"], probe["host"], probe["result"]) for probe in probes] == [
+        ("127.0.0.1", "in.example.org", "up"),
+        ("127.0.0.2", "in.example.org", "down"),
     ]
 
 
@@ -126,14 +127,14 @@ def test_host_name_does_not_lead_a_limited_client_to_a_forbidden_address(cluster
             return [await client.post(PATH, json=draft, headers=bearer(secret)) for secret in (SECRET, ADMIN)]
 
     limited, admin = asyncio.run(main())
-    assert (["up"], 2) == (results(admin)["ns2"], len(requests))
+    assert (results(admin)["ns2"], len(requests)) == (["up"], 2)
     assert ["up"] not in results(limited).values()
 
 
 def test_token_of_the_nodes_cannot_define_a_probe(cluster: FakeCluster) -> None:
     api, headers = Api(cluster, tokens=TOKENS, node_token=NODE_TOKEN), bearer(NODE_TOKEN)
-    assert 403 == api.call("POST", PATH, json={}, headers=headers).status_code
-    assert 404 == api.get("/v1/trial?id=guess", headers=headers).status_code
+    assert api.call("POST", PATH, json={}, headers=headers).status_code == 403
+    assert api.get("/v1/trial?id=guess", headers=headers).status_code == 404
     assert "voting node" in api.get("/v1/trial-run?node=evil&id=1", headers=headers).json()["error"]
 
 
@@ -142,7 +143,7 @@ def test_log_names_who_asked(cluster: FakeCluster) -> None:
     with capture_logs() as lines:
         Api(cluster, tokens=TOKENS).call("POST", PATH, json=draft, headers=bearer(ADMIN))
     (line,) = (line for line in lines if line["event"] == "service.tested")
-    assert ("admin", ["192.0.2.1"], 22) == (line["actor"], line["targets"], line["port"])
+    assert (line["actor"], line["targets"], line["port"]) == ("admin", ["192.0.2.1"], 22)
 
 
 def test_limits_of_a_limited_client(cluster: FakeCluster) -> None:
@@ -152,9 +153,9 @@ def test_limits_of_a_limited_client(cluster: FakeCluster) -> None:
         draft = {"healthcheck": "tcp://{}:22", "endpoints": [f"192.0.2.{number}" for number in range(count)]}
         return api.call("POST", path, json=draft | more, headers=bearer(secret)).status_code
 
-    assert 403 == status(1, path="/v1/services/www.other.test/test", zone="other.test")
-    assert (403, 200) == (status(LIMITED_ENDPOINTS_MAX + 1), status(LIMITED_ENDPOINTS_MAX + 1, ADMIN))
-    assert [200] * TESTS_PER_MINUTE + [429] == [status(1) for _ in range(TESTS_PER_MINUTE + 1)]
+    assert status(1, path="/v1/services/www.other.test/test", zone="other.test") == 403
+    assert (status(LIMITED_ENDPOINTS_MAX + 1), status(LIMITED_ENDPOINTS_MAX + 1, ADMIN)) == (403, 200)
+    assert [status(1) for _ in range(TESTS_PER_MINUTE + 1)] == [200] * TESTS_PER_MINUTE + [429]
 
 
 def test_session_confirms_a_test_that_sends_credentials(cluster: FakeCluster) -> None:
@@ -164,9 +165,11 @@ def test_session_confirms_a_test_that_sends_credentials(cluster: FakeCluster) ->
     form = fields(api.get("/new-service", headers=headers), action="test", fqdn="new.example.org", kind="https")
     form |= {"address_0": "192.0.2.7", "credentials": "shop"}
     asked = api.call("POST", "/new-service", data=form, headers=headers)
-    assert ('name="confirmation"' in asked.text, "Test results" in asked.text) == (True, False)
+    assert 'name="confirmation"' in asked.text
+    assert "Test results" not in asked.text
     tested = api.call("POST", "/new-service", data=form | {"confirmation": ADMIN}, headers=headers)
-    assert ("Test results" in tested.text, 'value="192.0.2.7"' in tested.text) == (True, True)
+    assert "Test results" in tested.text
+    assert 'value="192.0.2.7"' in tested.text
 
 
 def test_overview_shows_the_results(cluster: FakeCluster) -> None:

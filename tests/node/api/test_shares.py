@@ -80,12 +80,12 @@ def test_share_and_reserve(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 
         await occupy("ann/one")
         own = await refuse("ann/two")
-        assert (429, "1") == (own.status_code, own.headers["Retry-After"])
+        assert (own.status_code, own.headers["Retry-After"]) == (429, "1")
         assert "ann/* has reached its limit" in own.text
         await occupy("bob")
         await occupy("cyd")
         full = await refuse("dan")
-        assert (503, "1") == (full.status_code, full.headers["Retry-After"])
+        assert (full.status_code, full.headers["Retry-After"]) == (503, "1")
         assert "the rest is for administrators" in full.text
         await occupy("ops")
         assert not any(task.done() for task in running)
@@ -103,11 +103,11 @@ def test_write_that_cannot_wait_changes_nothing(cluster: FakeCluster) -> None:
         await until(lambda: server._app is not None and server._app._waiting.used == 1)
         body, headers = {"rdatas": ["192.0.2.1"]}, {"X-API-Key": "qdns_bob"}
         refused = await client.put(f"{RRSET}?wait=all", json=body, headers=headers)
-        assert (429, "too_many_at_once", index) == (
+        assert (
             refused.status_code,
             refused.json()["code"],
             cluster.state.index,
-        )
+        ) == (429, "too_many_at_once", index)
         waiting.cancel()
 
     serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)
@@ -124,7 +124,7 @@ def test_strangers_take_no_place_of_waiting_requests(cluster: FakeCluster) -> No
         )
         assert b" 100 " in await reader.readline()  # the node waits for the body
         assert server._app is not None
-        assert 0 == server._app._waiting.used
+        assert server._app._waiting.used == 0
         writer.close()
 
     serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)

@@ -34,13 +34,13 @@ def test_lists_show_no_generated_records(signed: Api) -> None:
     ):
         text = signed.get(path).text
         assert "192.0.2.1" in text, path
-        assert [] == [each for each in GENERATED if each in text], path
+        assert [each for each in GENERATED if each in text] == [], path
     assert signed.get(f"{PATH}/rrsets/@/DNSKEY").status_code == 404
     children = signed.get("/v2/keys/helix/org/example").json()["node"]["nodes"]
-    assert [] == [each["key"] for each in children if len(each["key"]) > 40]
+    assert [each["key"] for each in children if len(each["key"]) > 40] == []
     file = signed.get(f"{PATH}/file").text
     same = signed.put(f"{PATH}/file?dry_run=true", content=file).json()
-    assert (0, 0, 0) == (same["rrsets_added"], same["rrsets_changed"], same["rrsets_removed"])
+    assert (same["rrsets_added"], same["rrsets_changed"], same["rrsets_removed"]) == (0, 0, 0)
 
 
 def test_etcd_watches_ignore_signatures(signed: Api) -> None:
@@ -49,7 +49,7 @@ def test_etcd_watches_ignore_signatures(signed: Api) -> None:
     signed.cluster.do(ChangeZone(ZONE, (PutRRset(rrset("a.b", "A", "192.0.2.2")),)))
     path = "/v2/keys/helix/org/example"
     change = signed.get(f"{path}?wait=true&recursive=true&waitIndex={index}").json()
-    assert ("set", "192.0.2.2") == (change["action"], change["node"]["value"])
+    assert (change["action"], change["node"]["value"]) == ("set", "192.0.2.2")
 
 
 def test_a_file_of_another_signer_keeps_the_signatures(signed: Api) -> None:
@@ -77,7 +77,8 @@ def test_generated_records_cannot_be_written(signed: Api, type_: str) -> None:
         "NSEC3PARAM": "1 0 0 -",
     }
     refused = signed.put(f"{PATH}/rrsets/a/{type_}", json={"rdatas": [texts[type_]]})
-    assert (422, True) == (refused.status_code, "the cluster creates these records itself" in refused.text)
+    assert refused.status_code == 422
+    assert "the cluster creates these records itself" in refused.text
 
 
 def test_a_second_dnskey_is_allowed(signed: Api) -> None:
@@ -86,9 +87,9 @@ def test_a_second_dnskey_is_allowed(signed: Api) -> None:
     assert signed.put(f"{PATH}/rrsets/@/DNSKEY", json={"rdatas": [text]}).is_success
     (shown,) = signed.get(f"{PATH}/rrsets/@/DNSKEY").json()["rdatas"]
     assert "".join(text.split()) == "".join(shown.split())
-    assert 2 == len(signed.cluster.state.zones[ZONE].get(ZONE, DNSKEY).rdatas)  # type: ignore[union-attr]
+    assert len(signed.cluster.state.zones[ZONE].get(ZONE, DNSKEY).rdatas) == 2  # type: ignore[union-attr]
     assert signed.call("DELETE", f"{PATH}/rrsets/@/DNSKEY").is_success
-    assert 1 == len(signed.cluster.state.zones[ZONE].get(ZONE, DNSKEY).rdatas)  # type: ignore[union-attr]
+    assert len(signed.cluster.state.zones[ZONE].get(ZONE, DNSKEY).rdatas) == 1  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize(("ttl", "is_warned"), [(60, True), (3600, False)])

@@ -29,7 +29,7 @@ WRITES = [
 def test_writes_without_quorum(api: Api, method: str, path: str, options: dict[str, Any]) -> None:
     """A node that is cut off says 503, never "not found" from what it last heard."""
     api.cluster.refusal = NotCommitted("no-leader", "an election is in progress")
-    assert 503 == api.call(method, path, **options).status_code
+    assert api.call(method, path, **options).status_code == 503
 
 
 @pytest.mark.parametrize(("method", "path", "options"), WRITES)

@@ -33,15 +33,15 @@ def _early(api: Api) -> Api:
 )
 def test_not_found_is_not_ready(early: Api, path: str) -> None:
     """What is not found may be in the part of the log that is not read yet: 503, and 404 once it is."""
-    assert 503 == early.get(path).status_code
+    assert early.get(path).status_code == 503
     early.cluster.replica = replace(early.cluster.replica, ready=True)
-    assert 404 == early.get(path).status_code
+    assert early.get(path).status_code == 404
 
 
 def test_known_objects_are_shown(early: Api) -> None:
     """A node without leader answers from what it applied last."""
-    assert 200 == early.get("/v1/zones/example.org").status_code
-    assert 200 == early.get("/v1/services/www.example.org").status_code
+    assert early.get("/v1/zones/example.org").status_code == 200
+    assert early.get("/v1/services/www.example.org").status_code == 200
 
 
 @pytest.mark.parametrize("path", ["/v1/zones", "/v1/services", "/v1/events", "/v2/keys/helix/"])
@@ -49,7 +49,7 @@ def test_empty_state(early: Api, path: str) -> None:
     """Before anything was read back, a list is no list of nothing."""
     early.cluster.state = State()
     refused = early.get(path)
-    assert 503 == refused.status_code
+    assert refused.status_code == 503
     assert "not caught up" in refused.text
 
 
@@ -57,16 +57,16 @@ def test_write_before_start(early: Api) -> None:
     """Nothing is changed, and the client is told to come again or go elsewhere."""
     early.cluster.state = State()
     refused = early.put(MISSING, json={"rdatas": ["192.0.2.1"]})
-    assert (503, "not_ready") == (refused.status_code, refused.json()["code"])
-    assert "1" == refused.headers["Retry-After"]
+    assert (refused.status_code, refused.json()["code"]) == (503, "not_ready")
+    assert refused.headers["Retry-After"] == "1"
 
 
 def test_status_and_linearizable_reads(early: Api) -> None:
     """Status says how far the node is, and a read behind a barrier knows all that there is."""
     status = early.get("/v1/status?scope=local")
-    assert (200, "starting") == (status.status_code, status.json()["state"])
-    assert 404 == early.get(f"{MISSING}?consistency=leader").status_code
-    assert 404 == early.get("/v1/nothing").status_code
+    assert (status.status_code, status.json()["state"]) == (200, "starting")
+    assert early.get(f"{MISSING}?consistency=leader").status_code == 404
+    assert early.get("/v1/nothing").status_code == 404
 
 
 ADMINISTRATOR = TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",)))
@@ -110,9 +110,9 @@ def test_no_admin_without_token(
     """What is not read yet may hold the first token: till then this machine's clients read, the socket does all."""
     before = early.cluster.state
     refused = early.call(method, path, json=given, headers=headers)
-    assert (503, "not_ready", before) == (refused.status_code, refused.json()["code"], early.cluster.state)
+    assert (refused.status_code, refused.json()["code"], early.cluster.state) == (503, "not_ready", before)
     early.client_address = "unix:root"
-    assert 200 == early.call(method, path, json=given).status_code
+    assert early.call(method, path, json=given).status_code == 200
 
 
 BEHIND = [
@@ -137,8 +137,8 @@ def test_revoked_token_on_node_that_was_away(
     refused = away.api.call(method, path, json=given, headers=bearer(SECRET))
     assert (401, TOKEN.delete("ci")) == (refused.status_code, cluster.entries[-1].command)
     cluster.replica = replace(cluster.replica, **replica)
-    assert 200 == away.api.call(method, path, json=given, headers=bearer(ADMIN)).status_code
-    assert "admin" == cluster.entries[-1].actor
+    assert away.api.call(method, path, json=given, headers=bearer(ADMIN)).status_code == 200
+    assert cluster.entries[-1].actor == "admin"
 
 
 @pytest.mark.parametrize("replica", BEHIND[1:])
@@ -146,24 +146,24 @@ def test_new_token_closes_loopback(cluster: FakeCluster, replica: dict[str, Any]
     """Without a token nothing comes into the log of a cluster that has one by now, and all may where it has none."""
     away = Behind(cluster, ADMINISTRATOR, **replica)
     refused = away.api.call("POST", "/v1/batch", json=BATCH)
-    assert (401, ADMINISTRATOR) == (refused.status_code, cluster.entries[-1].command)
+    assert (refused.status_code, cluster.entries[-1].command) == (401, ADMINISTRATOR)
     cluster.do(TOKEN.delete("admin"))
     cluster.replica = replace(cluster.replica, **replica)
-    assert 200 == away.api.call("POST", "/v1/batch", json=BATCH).status_code
+    assert away.api.call("POST", "/v1/batch", json=BATCH).status_code == 200
 
 
 def test_no_write_without_read_index(cluster: FakeCluster) -> None:
     """A node that cannot ask says why, and who comes over the socket needs no asking."""
     away = Behind(cluster, stale_s=2.0)
     cluster.refusal = NotCommitted("no-quorum", "no majority")
-    assert 503 == away.api.put(RECORD, json=BODY).status_code
+    assert away.api.put(RECORD, json=BODY).status_code == 503
     cluster.refusal = None
-    assert 1 == away.barriers
+    assert away.barriers == 1
     away.api.client_address = "unix:root"
-    assert (200, 1) == (away.api.put(RECORD, json=BODY).status_code, away.barriers)
+    assert (away.api.put(RECORD, json=BODY).status_code, away.barriers) == (200, 1)
     cluster.replica = replace(cluster.replica, stale_s=0.0)
     away.api.client_address = "127.0.0.1"
-    assert (200, 1) == (away.api.put(RECORD, json=BODY).status_code, away.barriers)
+    assert (away.api.put(RECORD, json=BODY).status_code, away.barriers) == (200, 1)
 
 
 def test_local_client_of_a_node_without_a_leader_only_reads(cluster: FakeCluster) -> None:

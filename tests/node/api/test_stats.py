@@ -77,9 +77,9 @@ def test_nodes_are_added_up_and_silent_ones_named(make_api: MakeApi, store: Stor
         "by=type&since_s=2592000": {"A": 38},
     }.items():
         reply = api.get(f"/v1/stats?{query}").json()
-        assert expected == {row["key"]: row["queries"] for row in reply["items"]}
+        assert {row["key"]: row["queries"] for row in reply["items"]} == expected
         assert sum(expected.values()) == reply["queries"]
-        assert [{"node": "ns3", "reason": "refused by 10.0.0.9"}] == reply["missing"]
+        assert reply["missing"] == [{"node": "ns3", "reason": "refused by 10.0.0.9"}]
 
 
 def test_reads_beyond_the_limit_are_refused(
@@ -99,7 +99,7 @@ def test_reads_beyond_the_limit_are_refused(
         return await reads
 
     errors = [report.error for report in asyncio.run(read_at_once())]
-    assert [""] * 16 + ["it is busy with other requests for statistics"] * 4 == errors
+    assert errors == [""] * 16 + ["it is busy with other requests for statistics"] * 4
 
 
 def test_follower_gets_each_query_once(make_api: MakeApi, store: Store) -> None:
@@ -125,17 +125,18 @@ def test_client_of_one_zone_sees_only_its_traffic(make_api: MakeApi, store: Stor
     tokens = (Token("team", hashlib.sha256(b"qdns_team").hexdigest(), ("read zone=example.org",)),)
     api, headers = make_api("ns3", tokens=tokens), {"Authorization": "Bearer qdns_team"}
     response = api.get(path, headers=headers)
-    assert 200 == response.status_code
+    assert response.status_code == 200
     assert "192.0.2.0/24" in response.text or "example.org" in response.text
     assert not [word for word in ("example.net", "203.0.113", "10.0.0.9") if word in response.text]
-    assert 403 == api.get('/v1/stats/node?question={"now_s":1}', headers=headers).status_code
+    assert api.get('/v1/stats/node?question={"now_s":1}', headers=headers).status_code == 403
 
 
 def test_page_escapes_names(make_api: MakeApi, store: Store) -> None:
     add_traffic(store)
     for path in ("/traffic", "/traffic?name=*"):
         page = make_api(silent="ns3").get(path).text
-        assert ("<script>alert" in page, "&lt;script&gt;alert" in page) == (False, True)
+        assert "<script>alert" not in page
+        assert "&lt;script&gt;alert" in page
         assert "Queries to ns3 are missing." in text(page)
 
 
@@ -165,17 +166,17 @@ def test_new_owner_of_a_zone_sees_no_traffic_of_the_former(
 
     create_zone(cluster, "team.example")
     query("former.team.example")
-    assert (3, {"former.team.example"}, {"former.team.example"}) == shown()
+    assert shown() == (3, {"former.team.example"}, {"former.team.example"})
     cluster.now_ms += 5_000
     cluster.do(DeleteZone(from_text("team.example")))
     create_zone(cluster, "team.example")
     assert (0, set(), set()) == shown()
     cluster.now_ms += 1000 * max(600, span_s // 30)
     query("own.team.example")
-    assert (3, {"own.team.example"}, {"own.team.example"}) == shown()
+    assert shown() == (3, {"own.team.example"}, {"own.team.example"})
 
 
 @pytest.mark.parametrize("query", ["since_s=0", "since_s=2592001", "by=name-client", "rcode=x"])
 def test_bad_parameter_is_refused(make_api: MakeApi, store: Store, query: str) -> None:
     add_traffic(store)
-    assert 400 == make_api().get(f"/v1/stats?{query}").status_code
+    assert make_api().get(f"/v1/stats?{query}").status_code == 400

@@ -58,8 +58,8 @@ def test_once_a_day(used: FakeCluster) -> None:
     used.now_ms += DAY_MS
     seen(used, CI, Identity("admin", ("admin",), is_from_log=True))
     assert RecordTokenUses(TODAY + 1, ("admin", "ci")) == notes(used)[-1]
-    assert "ns1" == used.entries[-1].actor
-    assert 2 == len(notes(used))
+    assert used.entries[-1].actor == "ns1"
+    assert len(notes(used)) == 2
 
 
 @pytest.mark.parametrize(
@@ -73,14 +73,14 @@ def test_once_a_day(used: FakeCluster) -> None:
 def test_other_identities(used: FakeCluster, identity: Identity) -> None:
     """A token of the node's file under the same name, who needs none, and what is gone leave nothing in the log."""
     seen(used, identity)
-    assert [] == notes(used)
+    assert notes(used) == []
 
 
 def test_not_before_ready(used: FakeCluster) -> None:
     """While a node has not caught up, nothing is proposed."""
     used.replica = replace(used.replica, ready=False)
     seen(used, CI)
-    assert [] == notes(used)
+    assert notes(used) == []
 
 
 def test_retry(used: FakeCluster) -> None:
@@ -92,7 +92,7 @@ def test_retry(used: FakeCluster) -> None:
         return Unknown("no leader")
 
     seen(used, CI, turns=50, cluster__propose=propose)
-    assert 1 == len(tries)
+    assert len(tries) == 1
 
 
 def test_recorded_by_other_node(used: FakeCluster) -> None:
@@ -110,7 +110,7 @@ def test_recorded_by_other_node(used: FakeCluster) -> None:
         await uses._task
 
     asyncio.run(go())
-    assert 1 == len(notes(used))
+    assert len(notes(used)) == 1
 
 
 def test_leader_corrects_future_day(used: FakeCluster) -> None:
@@ -128,12 +128,12 @@ def test_leader_corrects_future_day(used: FakeCluster) -> None:
                 used.do(RecordTokenUses(TODAY + 300, ("ci",)))
 
     asyncio.run(see("ns2"))
-    assert TODAY + 300 == used.state.tokens["ci"].used_day
+    assert used.state.tokens["ci"].used_day == TODAY + 300
     asyncio.run(see("ns2", "ns1", "ns1", "ns1"))
     ours = [each for each in notes(used) if each.corrects]
     assert [RecordTokenUses(TODAY, ("ci",), corrects=True)] == ours
     used.do(ours[0])
-    assert TODAY == used.state.tokens["ci"].used_day
+    assert used.state.tokens["ci"].used_day == TODAY
 
 
 def test_shown_by_api_and_page(used: FakeCluster) -> None:
@@ -141,15 +141,15 @@ def test_shown_by_api_and_page(used: FakeCluster) -> None:
     api = Api(used)
 
     async def work(client: Any) -> None:
-        assert 200 == (await client.get("/v1/status", headers=bearer(SECRET))).status_code
-        assert 403 == (await client.get("/v1/tokens", headers=bearer(SECRET))).status_code
-        assert 401 == (await client.get("/v1/tokens", headers=bearer("qdns_wrong"))).status_code
+        assert (await client.get("/v1/status", headers=bearer(SECRET))).status_code == 200
+        assert (await client.get("/v1/tokens", headers=bearer(SECRET))).status_code == 403
+        assert (await client.get("/v1/tokens", headers=bearer("qdns_wrong"))).status_code == 401
         await until(lambda: bool(notes(used)))
 
     api.run(work)
     assert [RecordTokenUses(TODAY, ("ci",))] == notes(used)
     rows = api.get("/v1/tokens", headers=bearer(ADMIN)).json()["items"]
-    assert [("admin", None), ("ci", "2023-11-14")] == [(row["name"], row["last_used_on"]) for row in rows]
+    assert [(row["name"], row["last_used_on"]) for row in rows] == [("admin", None), ("ci", "2023-11-14")]
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={ADMIN}"})
     assert "ci Viewer All zones 0s ago 2023-11-14 Never" in text(page.text)
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={SECRET}"})

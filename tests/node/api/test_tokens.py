@@ -21,26 +21,27 @@ def _kept(cluster: FakeCluster) -> Api:
 def test_lifecycle(kept: Api) -> None:
     """A token lets in from the answer on and no more once it is taken back; no answer and no event has its hash."""
     made = kept.put("/v1/tokens/ci", json=body("records:write zone=example.org"), headers=bearer(ADMIN))
-    assert 200 == made.status_code
+    assert made.status_code == 200
     listed = kept.get("/v1/tokens", headers=bearer(ADMIN))
-    assert [("admin", ""), ("ci", "admin")] == [
-        (each["name"], each["created_by"]) for each in listed.json()["items"]
+    assert [(each["name"], each["created_by"]) for each in listed.json()["items"]] == [
+        ("admin", ""),
+        ("ci", "admin"),
     ]
     events = kept.get("/v1/events", headers=bearer(ADMIN))
     told = events.json()["items"][-1]
-    assert ("token.created", "ci", "admin") == (told["kind"], told["subject"], told["actor"])
+    assert (told["kind"], told["subject"], told["actor"]) == ("token.created", "ci", "admin")
     assert digest_of(SECRET) not in listed.text + events.text
-    assert 200 == kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code
-    assert 401 == kept.get("/v1/events", headers=bearer(SECRET)).status_code
-    assert 404 == kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code
+    assert kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code == 200
+    assert kept.get("/v1/events", headers=bearer(SECRET)).status_code == 401
+    assert kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code == 404
 
 
 def test_expiry(kept: Api) -> None:
     """A token is worth nothing from its end on, by the clock of the node that is asked."""
     kept.put("/v1/tokens/ci", json=body("read", expires_in_s=60), headers=bearer(ADMIN))
-    assert 200 == kept.get("/v1/status", headers=bearer(SECRET)).status_code
+    assert kept.get("/v1/status", headers=bearer(SECRET)).status_code == 200
     kept.cluster.now_ms += 60_000
-    assert 401 == kept.get("/v1/status", headers=bearer(SECRET)).status_code
+    assert kept.get("/v1/status", headers=bearer(SECRET)).status_code == 401
     shown = kept.get("/v1/tokens/ci", headers=bearer(ADMIN)).json()
     assert shown["expired"]
 
@@ -50,22 +51,22 @@ def test_requires_admin(kept: Api) -> None:
     kept.put("/v1/tokens/ci", json=body("write"), headers=bearer(ADMIN))
     for method, path in (("GET", "/v1/tokens"), ("PUT", "/v1/tokens/x"), ("DELETE", "/v1/tokens/admin")):
         refused = kept.call(method, path, json=body("admin"), headers=bearer(SECRET))
-        assert (403, "the token ci lacks the scope admin") == (refused.status_code, refused.json()["detail"])
-        assert "ask an administrator to do this" == refused.json()["hint"]
+        assert (refused.status_code, refused.json()["detail"]) == (403, "the token ci lacks the scope admin")
+        assert refused.json()["hint"] == "ask an administrator to do this"
 
 
 def test_first_token_is_admin(api: Api) -> None:
     """On loopback the first token must be one that can make others; over the socket any can come first."""
-    assert 409 == api.put("/v1/tokens/ci", json=body("read")).status_code
-    assert 409 == api.put("/v1/tokens/ci", json=body("admin", expires_in_s=60)).status_code
-    assert 200 == api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).status_code
-    assert 401 == api.get("/v1/status").status_code
+    assert api.put("/v1/tokens/ci", json=body("read")).status_code == 409
+    assert api.put("/v1/tokens/ci", json=body("admin", expires_in_s=60)).status_code == 409
+    assert api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).status_code == 200
+    assert api.get("/v1/status").status_code == 401
     api.cluster.do(TOKEN.put(ApiToken("other", b"\x00" * 32, ("read",)), force=True))
     refused = api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN))
-    assert (409, "conflict") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (409, "conflict")
     api.client_address = "unix:root"
-    assert 200 == api.call("DELETE", "/v1/tokens/admin").status_code
-    assert 200 == api.put("/v1/tokens/ci", json=body("read")).status_code
+    assert api.call("DELETE", "/v1/tokens/admin").status_code == 200
+    assert api.put("/v1/tokens/ci", json=body("read")).status_code == 200
 
 
 @pytest.mark.parametrize("less", [body("read", secret=ADMIN), body("admin", secret=ADMIN, expires_in_s=60)])
@@ -75,22 +76,22 @@ def test_last_admin_token_stays(kept: Api, less: dict[str, Any], others: int) ->
     for _ in range(others):
         kept.put("/v1/tokens/ci", json=body("read"), headers=bearer(ADMIN))
     refused = kept.put("/v1/tokens/admin", json=less, headers=bearer(ADMIN))
-    assert (409, "conflict") == (refused.status_code, refused.json()["code"])
+    assert (refused.status_code, refused.json()["code"]) == (409, "conflict")
     again = body("admin", secret=ADMIN)
-    assert 200 == kept.put("/v1/tokens/admin", json=again, headers=bearer(ADMIN)).status_code
+    assert kept.put("/v1/tokens/admin", json=again, headers=bearer(ADMIN)).status_code == 200
     kept.put("/v1/tokens/second", json=body("admin", secret="second"), headers=bearer(ADMIN))
-    assert 200 == kept.put("/v1/tokens/admin", json=less, headers=bearer(ADMIN)).status_code
+    assert kept.put("/v1/tokens/admin", json=less, headers=bearer(ADMIN)).status_code == 200
     kept.client_address = "unix:root"
-    assert 200 == kept.put("/v1/tokens/second", json=body("read", secret="second")).status_code
+    assert kept.put("/v1/tokens/second", json=body("read", secret="second")).status_code == 200
 
 
 def test_loopback_after_last_token(kept: Api) -> None:
     """With the last token gone this machine's clients are let in as before the first."""
-    assert 401 == kept.get("/v1/status").status_code
-    assert 200 == kept.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN)).status_code
-    assert 200 == kept.get("/v1/status").status_code
+    assert kept.get("/v1/status").status_code == 401
+    assert kept.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN)).status_code == 200
+    assert kept.get("/v1/status").status_code == 200
     kept.client_address = "192.0.2.9"
-    assert 403 == kept.get("/v1/status").status_code
+    assert kept.get("/v1/status").status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -123,10 +124,10 @@ def test_invalid_tokens(kept: Api, name: str, given: dict[str, Any], said: str) 
 def test_names_in_configuration(cluster: FakeCluster) -> None:
     """A token of the configuration file is listed beside the others, and its name stands for it alone."""
     api = Api(cluster, tokens=(Token("ci", digest_of(SECRET), ("admin",)),))
-    assert 409 == api.put("/v1/tokens/ci", json=body("read", secret="x"), headers=bearer(SECRET)).status_code
-    assert 200 == api.put("/v1/tokens/b", json=body("read", secret="x"), headers=bearer(SECRET)).status_code
+    assert api.put("/v1/tokens/ci", json=body("read", secret="x"), headers=bearer(SECRET)).status_code == 409
+    assert api.put("/v1/tokens/b", json=body("read", secret="x"), headers=bearer(SECRET)).status_code == 200
     listed = api.get("/v1/tokens", headers=bearer(SECRET)).json()["items"]
-    assert [("b", "cluster"), ("ci", "file")] == [(each["name"], each["source"]) for each in listed]
+    assert [(each["name"], each["source"]) for each in listed] == [("b", "cluster"), ("ci", "file")]
 
 
 def test_same_name_in_file_and_cluster(cluster: FakeCluster) -> None:
@@ -137,10 +138,10 @@ def test_same_name_in_file_and_cluster(cluster: FakeCluster) -> None:
     def list_sources() -> list[str]:
         return [row["source"] for row in api.get("/v1/tokens", headers=bearer(SECRET)).json()["items"]]
 
-    assert ["cluster", "file"] == list_sources()
-    assert 200 == api.call("DELETE", "/v1/tokens/ci", headers=bearer(SECRET)).status_code
-    assert 404 == api.call("DELETE", "/v1/tokens/ci", headers=bearer(SECRET)).status_code
-    assert ["file"] == list_sources()
+    assert list_sources() == ["cluster", "file"]
+    assert api.call("DELETE", "/v1/tokens/ci", headers=bearer(SECRET)).status_code == 200
+    assert api.call("DELETE", "/v1/tokens/ci", headers=bearer(SECRET)).status_code == 404
+    assert list_sources() == ["file"]
 
 
 RECORD = "/v1/zones/example.org/rrsets/{}/{}"
@@ -222,18 +223,18 @@ def test_a_refusal_names_the_scope(kept: Api) -> None:
         RECORD.format("www.example.org", "MX"), json={"rdatas": ["1 a.test."]}, headers=bearer(SECRET)
     )
     scope = "records:write zone=example.org name=www.example.org type=MX"
-    assert f"the token ci lacks the scope {scope}" == refused.json()["detail"]
-    assert "an administrator can grant it" == refused.json()["hint"]
+    assert refused.json()["detail"] == f"the token ci lacks the scope {scope}"
+    assert refused.json()["hint"] == "an administrator can grant it"
     kept.put("/v1/tokens/ci", json=body(scope), headers=bearer(ADMIN))
     again = kept.put(
         RECORD.format("www.example.org", "MX"), json={"rdatas": ["1 a.test."]}, headers=bearer(SECRET)
     )
-    assert 200 == again.status_code
+    assert again.status_code == 200
 
 
 def test_failed_condition_shows_token(kept: Api) -> None:
     """A write that another one overtook is refused with the token as it is now."""
     again = {"If-None-Match": "*", **bearer(ADMIN)}
-    assert 200 == kept.put("/v1/tokens/ci", json=body("read"), headers=again).status_code
+    assert kept.put("/v1/tokens/ci", json=body("read"), headers=again).status_code == 200
     refused = kept.put("/v1/tokens/ci", json=body("write"), headers=again)
-    assert (412, ["read"]) == (refused.status_code, refused.json()["present"]["scopes"])
+    assert (refused.status_code, refused.json()["present"]["scopes"]) == (412, ["read"])

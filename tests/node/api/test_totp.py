@@ -46,25 +46,25 @@ class Alice:
         """Log in at a new node, which knows only what is in the log."""
         node = Api(self.cluster)
         asked = log_in(node)
-        assert (401, None) == (asked.status_code, asked.headers.get("set-cookie"))
+        assert (asked.status_code, asked.headers.get("set-cookie")) == (401, None)
         return node.call("POST", "/login", data={"ticket": hidden_value(asked, "ticket"), "code": code})
 
     def is_valid(self, session: str) -> bool:
-        return 200 == self.api.get("/v1/status", headers=bearer(session)).status_code
+        return self.api.get("/v1/status", headers=bearer(session)).status_code == 200
 
 
 @pytest.fixture(name="alice")
 def _alice(cluster: FakeCluster) -> Alice:
     alice = Alice(cluster)
-    assert 303 == alice.turn_on(alice.code()).status_code
+    assert alice.turn_on(alice.code()).status_code == 303
     return alice
 
 
 def test_codes_of_rfc_6238() -> None:
     secret, at_ms = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ", 1_111_111_109_000
     steps = [find_step(secret, "081 804", at_ms + offset * STEP_MS) for offset in range(-2, 3)]
-    assert [None, 0x23523EC, 0x23523EC, 0x23523EC, None] == steps
-    assert [None, None] == [find_step(secret, code, at_ms) for code in ("", "08180é")]
+    assert steps == [None, 0x23523EC, 0x23523EC, 0x23523EC, None]
+    assert [find_step(secret, code, at_ms) for code in ("", "08180é")] == [None, None]
 
 
 def test_setup_needs_code_and_password(cluster: FakeCluster) -> None:
@@ -73,17 +73,17 @@ def test_setup_needs_code_and_password(cluster: FakeCluster) -> None:
     wrong = alice.turn_on("wrong")
     assert "wrong code" in wrong.text
     assert alice.secret in wrong.text
-    assert 403 == alice.turn_on(alice.code(), confirmation="").status_code
+    assert alice.turn_on(alice.code(), confirmation="").status_code == 403
     assert cluster.state.users["alice"].totp is None
-    assert 303 == alice.turn_on(alice.code()).status_code
-    assert [True, False] == [alice.is_valid(alice.session), alice.is_valid(other_session)]
+    assert alice.turn_on(alice.code()).status_code == 303
+    assert [alice.is_valid(alice.session), alice.is_valid(other_session)] == [True, False]
     assert alice.secret not in repr((cluster.entries, cluster.state.users["alice"]))
 
 
 def test_code_works_once(alice: Alice) -> None:
     assert "already been used" in alice.log_in(alice.code()).text
     code = alice.next_code()
-    assert [303, 401] == [alice.log_in(code).status_code for _ in range(2)]
+    assert [alice.log_in(code).status_code for _ in range(2)] == [303, 401]
     # A node that is behind does not know that, and proposes it.
     again = TryTotpCode("alice", alice.cluster.now_ms // STEP_MS, alice.cluster.state.users["alice"].index)
     assert isinstance(alice.cluster.do(again), Refused)
@@ -91,8 +91,8 @@ def test_code_works_once(alice: Alice) -> None:
 
 def test_wrong_codes_lock_all_nodes(alice: Alice) -> None:
     code = alice.next_code()
-    assert {401} == {alice.log_in("wrong").status_code for _ in range(WRONG_CODES_MAX)}
-    assert 429 == alice.log_in(code).status_code
+    assert {alice.log_in("wrong").status_code for _ in range(WRONG_CODES_MAX)} == {401}
+    assert alice.log_in(code).status_code == 429
     index = alice.cluster.state.users["alice"].index
     assert isinstance(alice.cluster.do(TryTotpCode("alice", alice.cluster.now_ms // STEP_MS, index)), Refused)
     waits_s = []
@@ -100,9 +100,9 @@ def test_wrong_codes_lock_all_nodes(alice: Alice) -> None:
         alice.cluster.now_ms += LOCK_MS_MAX
         alice.cluster.do(TryTotpCode("alice", None, index))
         waits_s.append(int(alice.log_in(alice.code()).headers["retry-after"]))
-    assert [60, 120, 240, 480, 960, 1920, 3600, 3600] == waits_s
+    assert waits_s == [60, 120, 240, 480, 960, 1920, 3600, 3600]
     alice.cluster.now_ms += LOCK_MS_MAX
-    assert 303 == alice.log_in(alice.code()).status_code
+    assert alice.log_in(alice.code()).status_code == 303
 
 
 @pytest.mark.parametrize("cause", ["time", "password", "forged"])
@@ -115,7 +115,8 @@ def test_ticket_ends(alice: Alice, cause: str) -> None:
     else:
         ticket = alice.pending
     refused = alice.api.call("POST", "/login", data={"ticket": ticket, "code": alice.next_code()})
-    assert (401, True) == (refused.status_code, "has expired" in refused.text)
+    assert refused.status_code == 401
+    assert "has expired" in refused.text
 
 
 @pytest.mark.parametrize(
@@ -125,29 +126,30 @@ def test_forms_need_code(alice: Alice, fields: dict[str, str]) -> None:
     before = alice.cluster.state.users["alice"].spec
     for code in ("", "wrong", alice.code()):
         refused = send(alice.api, alice.session, confirmation_code=code, **fields)
-        assert (403, True) == (refused.status_code, 'name="confirmation_code"' in refused.text)
+        assert refused.status_code == 403
+        assert 'name="confirmation_code"' in refused.text
     assert before == alice.cluster.state.users["alice"].spec
-    assert 303 == send(alice.api, alice.session, confirmation_code=alice.next_code(), **fields).status_code
+    assert send(alice.api, alice.session, confirmation_code=alice.next_code(), **fields).status_code == 303
     assert before != alice.cluster.state.users["alice"].spec
 
 
 def test_api_needs_code(alice: Alice) -> None:
     headers = {**bearer(alice.session), "Qdns-Confirmation": PASSWORD}
-    assert 403 == alice.api.put("/v1/users/alice", json={"reset_totp": True}, headers=headers).status_code
+    assert alice.api.put("/v1/users/alice", json={"reset_totp": True}, headers=headers).status_code == 403
     headers["Qdns-Confirmation-Code"] = alice.next_code()
     statuses = [
         alice.api.put(f"/v1/users/{name}", json={"scopes": ["read"]}, headers=headers).is_success
         for name in ("bob", "carol")
     ]
-    assert [True, False] == statuses
+    assert statuses == [True, False]
 
 
 def test_administrator_resets(alice: Alice) -> None:
     alice.api.put("/v1/users/alice", json={"scopes": ["read"]}, headers=bearer(ADMIN))
-    assert 401 == log_in(alice.api).status_code
+    assert log_in(alice.api).status_code == 401
     alice.api.put("/v1/users/alice", json={"reset_totp": True}, headers=bearer(ADMIN))
     assert not alice.is_valid(alice.session)
-    assert 303 == log_in(alice.api).status_code
+    assert log_in(alice.api).status_code == 303
 
 
 def test_secret_of_another_user_lets_nobody_in(alice: Alice) -> None:
@@ -156,4 +158,4 @@ def test_secret_of_another_user_lets_nobody_in(alice: Alice) -> None:
     )
     ticket = hidden_value(log_in(alice.api, "bob"), "ticket")
     refused = alice.api.call("POST", "/login", data={"ticket": ticket, "code": alice.next_code()})
-    assert (409, None) == (refused.status_code, refused.headers.get("set-cookie"))
+    assert (refused.status_code, refused.headers.get("set-cookie")) == (409, None)

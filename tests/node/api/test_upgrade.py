@@ -59,21 +59,21 @@ def test_next_step(nodes: tuple[dict[str, Any], ...], step: str, next_node: str 
 def test_different_digests_stop_the_upgrade_before_the_nodes_report_them() -> None:
     old = OLD | {"applied_index": 7, "state_digest": "aaaa"}
     status = upgrade_status(1, rows(old, NEW | {"applied_index": 7, "state_digest": "bbbb"}, old))
-    assert "wait" == status.step
+    assert status.step == "wait"
     assert "the data of the nodes differs" in status.text
 
 
 def test_only_absent_replica_does_not_block() -> None:
     replica = {"member_role": "replica"}
     blocking = nodes_blocking_upgrade(2, rows(NEW, OLD, AWAY, OLD | replica, AWAY | replica))
-    assert ("ns2 (version 1.9.0)", "ns3 (does not answer)", "ns4 (version 1.9.0)") == blocking
+    assert blocking == ("ns2 (version 1.9.0)", "ns3 (does not answer)", "ns4 (version 1.9.0)")
 
 
 def test_finish_is_refused_while_a_voter_is_away() -> None:
     cluster = FakeCluster()
     cluster.do(SEED)
     answer = Api(cluster, reads_format=2).call("POST", "/v1/upgrade/finish")
-    assert (409, 1) == (answer.status_code, cluster.state.format)
+    assert (answer.status_code, cluster.state.format) == (409, 1)
     assert "ns2 (does not answer)" in answer.json()["detail"]
 
 
@@ -83,21 +83,21 @@ def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.do(msgspec.structs.replace(SEED, members=(Member("ns1"),), services=()))
     api = Api(cluster, reads_format=2)
     refusal = api.call("PUT", "/v1/zones/new.org", json={"nameservers": ["ns1.example.net"]})
-    assert (409, "qdns upgrade status") == (refusal.status_code, refusal.json()["hint"])
+    assert (refusal.status_code, refusal.json()["hint"]) == (409, "qdns upgrade status")
     status = api.get("/v1/status").json()
     (note,) = (problem for problem in status["problems"] if problem["code"] == "upgrade_unfinished")
-    assert ("note", ["qdns", "upgrade", "finish"]) == (note["severity"], note["next"])
+    assert (note["severity"], note["next"]) == ("note", ["qdns", "upgrade", "finish"])
     assert "finish the upgrade when" in text(api.get("/nodes").text)
 
     assert api.call("POST", "/v1/upgrade/finish?dry_run=true").json()["changed"]
-    assert 1 == cluster.state.format
+    assert cluster.state.format == 1
     answers = [api.call("POST", "/v1/upgrade/finish") for _ in range(2)]
-    assert [True, False] == [answer.json()["changed"] for answer in answers]
-    assert ["none", None] == [answer.headers.get("Qdns-Undo") for answer in answers]
-    assert (2, "none") == (cluster.state.format, api.get("/v1/upgrade").json()["step"])
+    assert [answer.json()["changed"] for answer in answers] == [True, False]
+    assert [answer.headers.get("Qdns-Undo") for answer in answers] == ["none", None]
+    assert (cluster.state.format, api.get("/v1/upgrade").json()["step"]) == (2, "none")
     requests = [entry.request for entry in cluster.state.audit.entries.values()]
-    assert [{"format": "2"}] == [
-        request.data for request in requests if request.kind == "cluster.format_raised"
+    assert [request.data for request in requests if request.kind == "cluster.format_raised"] == [
+        {"format": "2"}
     ]
     assert "An upgrade is in progress" not in api.get("/nodes").text
 

@@ -33,13 +33,13 @@ def _users(cluster: FakeCluster) -> Api:
 def test_sessions_act_as_their_user(users: Api) -> None:
     secret = session_of(users)
     written = users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(secret))
-    assert (200, "alice") == (written.status_code, users.cluster.entries[-1].actor)
+    assert (written.status_code, users.cluster.entries[-1].actor) == (200, "alice")
     users.cluster.do(PutUser("alice", ("read",)))
     refused = users.put(RECORD, json={"rdatas": ["192.0.2.2"]}, headers=bearer(secret))
-    assert 403 == refused.status_code
+    assert refused.status_code == 403
     assert refused.json()["detail"].startswith("the user alice lacks the scope records:write")
     users.cluster.now_ms += 12 * 3_600_000
-    assert 401 == users.get("/v1/status", headers=bearer(secret)).status_code
+    assert users.get("/v1/status", headers=bearer(secret)).status_code == 401
 
 
 def test_cookie_behind_tls_proxy(users: Api) -> None:
@@ -53,10 +53,10 @@ def test_cookie_behind_tls_proxy(users: Api) -> None:
 
 def test_log_out_revokes_session(users: Api) -> None:
     first, second = session_of(users), session_of(users)
-    assert 303 == users.call("POST", "/logout", headers={"Cookie": f"qdns_token={first}"}).status_code
-    assert [401, 200] == [users.get("/v1/status", headers=bearer(each)).status_code for each in (first, second)]
+    assert users.call("POST", "/logout", headers={"Cookie": f"qdns_token={first}"}).status_code == 303
+    assert [users.get("/v1/status", headers=bearer(each)).status_code for each in (first, second)] == [401, 200]
     users.call("DELETE", "/v1/users/alice/sessions", headers=bearer(ADMIN))
-    assert 401 == users.get("/v1/status", headers=bearer(second)).status_code
+    assert users.get("/v1/status", headers=bearer(second)).status_code == 401
 
 
 def test_wrong_passwords_lock_out_only_their_address(users: Api) -> None:
@@ -80,24 +80,25 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
         send(users, secret, "/settings/tokens", **each, scopes="read zone=example.org").status_code
         for each in (create, revoke) * (ATTEMPTS_MAX // 2)
     ]
-    assert [200, 303] * (ATTEMPTS_MAX // 2) == statuses
-    assert 429 == send(users, secret, "/settings/tokens", **create, scopes="read zone=example.org").status_code
+    assert statuses == [200, 303] * (ATTEMPTS_MAX // 2)
+    assert send(users, secret, "/settings/tokens", **create, scopes="read zone=example.org").status_code == 429
 
 
 def test_own_tokens(users: Api) -> None:
     """A token has at most the rights of the user, and creates no others; its secret is shown once."""
     secret = session_of(users)
     refused = send(users, secret, "/settings/tokens", own="on", name="ci", scopes="records:write", days="30")
-    assert (403, True) == (refused.status_code, "alice lacks the scope records:write" in refused.text)
+    assert refused.status_code == 403
+    assert "alice lacks the scope records:write" in refused.text
     created = send(
         users, secret, "/settings/tokens", own="on", name="ci", scopes="acme zone=example.org", days="30"
     )
     token = re.search(r"qdns_alice/ci_\w+", created.text)
     assert token is not None, created.text
-    assert 403 == users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(token[0])).status_code
+    assert users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(token[0])).status_code == 403
     acme = RECORD.replace("a.example.org/A", "_acme-challenge.example.org/TXT")
-    assert 200 == users.put(acme, json={"rdatas": ["x"]}, headers=bearer(token[0])).status_code
-    assert "alice/ci" == users.cluster.entries[-1].actor
+    assert users.put(acme, json={"rdatas": ["x"]}, headers=bearer(token[0])).status_code == 200
+    assert users.cluster.entries[-1].actor == "alice/ci"
     identity = find_identity(users.context, token[0])
     assert identity is not None
     with pytest.raises(Problem, match="only alice can"):
@@ -105,18 +106,19 @@ def test_own_tokens(users: Api) -> None:
             identity, AddUserToken("alice", ApiToken("more", bytes(32), ("read",))), users.cluster.state
         )
     assert "alice/ci" in users.get("/v1/tokens", headers=bearer(ADMIN)).text
-    assert 200 == users.call("DELETE", "/v1/tokens/alice%2Fci", headers=bearer(ADMIN)).status_code
-    assert 401 == users.get("/v1/status", headers=bearer(token[0])).status_code
+    assert users.call("DELETE", "/v1/tokens/alice%2Fci", headers=bearer(ADMIN)).status_code == 200
+    assert users.get("/v1/status", headers=bearer(token[0])).status_code == 401
 
 
 def test_password_change_needs_present_password(users: Api) -> None:
     secret, new = session_of(users), "another long password"
     refused = send(users, secret, action="password", confirmation="wrong", password=new)
-    assert (403, True) == (refused.status_code, "is not the password" in refused.text)
+    assert refused.status_code == 403
+    assert "is not the password" in refused.text
     assert new not in refused.text
-    assert 303 == send(users, secret, action="password", password=new).status_code
-    assert 401 == users.get("/v1/status", headers=bearer(secret)).status_code
-    assert [401, 303] == [log_in(users, password=each).status_code for each in (PASSWORD, new)]
+    assert send(users, secret, action="password", password=new).status_code == 303
+    assert users.get("/v1/status", headers=bearer(secret)).status_code == 401
+    assert [log_in(users, password=each).status_code for each in (PASSWORD, new)] == [401, 303]
 
 
 @pytest.mark.parametrize(
@@ -131,9 +133,9 @@ def test_password_change_needs_present_password(users: Api) -> None:
     ],
 )
 def test_users_do_not_manage_others(users: Api, fields: Mapping[str, str]) -> None:
-    assert 403 == send(users, session_of(users), **fields).status_code
+    assert send(users, session_of(users), **fields).status_code == 403
     own = {"path": "/settings/users", "action": "put-user", "user": "alice", "scopes": "admin"}
-    assert 403 == send(users, session_of(users), **own).status_code
+    assert send(users, session_of(users), **own).status_code == 403
 
 
 @pytest.mark.parametrize(
@@ -160,21 +162,22 @@ def test_user_form(users: Api) -> None:
     assert 'value="gone.example" checked' in shown.text
     form = {"action": "put-user", "user": "bob", "index": str(index), "role": "read", "where": "some"}
     refused = send(users, secret, "/settings/users", **form)
-    assert (422, True) == (refused.status_code, "select 1 to 16 zones" in refused.text)
+    assert refused.status_code == 422
+    assert "select 1 to 16 zones" in refused.text
     assert 'value="read" checked' in refused.text
     form |= {"zones": "example.org", "reset_totp": "on"}
-    assert [303, 412] == [send(users, secret, "/settings/users", **form).status_code for _ in range(2)]
+    assert [send(users, secret, "/settings/users", **form).status_code for _ in range(2)] == [303, 412]
     bob = users.cluster.state.users["bob"]
-    assert (("read zone=example.org",), None) == (bob.scopes, bob.totp)
+    assert (bob.scopes, bob.totp) == (("read zone=example.org",), None)
 
 
 def test_token_form_offers_only_own_rights(users: Api) -> None:
     headers = bearer(session_of(users))
     shown = users.get("/settings/tokens?add=1", headers=headers).text
-    assert ["read", "records:write", "acme", "custom"] == re.findall(r'name="role" value="([^"]+)"', shown)
+    assert re.findall(r'name="role" value="([^"]+)"', shown) == ["read", "records:write", "acme", "custom"]
     assert "All zones" not in shown
     for path in ("/settings/tokens?edit=admin", "/settings/users"):
-        assert 403 == users.get(path, headers=headers).status_code
+        assert users.get(path, headers=headers).status_code == 403
 
 
 def test_api(users: Api) -> None:
@@ -183,12 +186,13 @@ def test_api(users: Api) -> None:
     def call(method: str, path: str, **options: Any) -> httpx.Response:
         return users.call(method, f"/v1/users{path}", headers=bearer(ADMIN), **options)
 
-    assert 422 == call("PUT", "/bob", json={"scopes": ["read"], "password_hash": "secret"}).status_code
-    assert 200 == call("PUT", "/bob", json={"scopes": ["read"], "password_hash": password_hash()}).status_code
-    assert 200 == call("PUT", "/bob", json={"scopes": ["write"]}).status_code
+    assert call("PUT", "/bob", json={"scopes": ["read"], "password_hash": "secret"}).status_code == 422
+    assert call("PUT", "/bob", json={"scopes": ["read"], "password_hash": password_hash()}).status_code == 200
+    assert call("PUT", "/bob", json={"scopes": ["write"]}).status_code == 200
     shown = call("GET", "/bob")
-    assert (["write"], True) == (shown.json()["scopes"], shown.json()["password"])
+    assert shown.json()["scopes"] == ["write"]
+    assert shown.json()["password"] is True
     events = users.get("/v1/events", headers=bearer(ADMIN))
     assert password_hash()[-20:] not in call("GET", "").text + shown.text + events.text
-    assert 200 == call("DELETE", "/bob").status_code
-    assert 401 == log_in(users, "bob").status_code
+    assert call("DELETE", "/bob").status_code == 200
+    assert log_in(users, "bob").status_code == 401

@@ -146,7 +146,7 @@ def with_secondary(cluster: FakeCluster, *also_notify: str, key: SharedKey | Non
 def add_alias(cluster: FakeCluster) -> None:
     """Let the other zone follow the service."""
     path = "/v1/zones/example.net/rrsets/example.net/ALIAS"
-    assert 200 == Api(cluster).put(path, json={"rdatas": ["www.example.org."]}).status_code
+    assert Api(cluster).put(path, json={"rdatas": ["www.example.org."]}).status_code == 200
 
 
 # --- nodes ----------------------------------------------------------------------------------------
@@ -163,9 +163,11 @@ def cut_off(cluster: FakeCluster, answers: Answers, *dns_addresses: str) -> None
 def test_wait_for_all_nodes(api: Api, answers: Answers) -> None:
     answers["ns3"].insert(0, PeerAnswer(error="timed out"))
     status, body = write(api)
-    assert (200, True, ["ns1", "ns2", "ns3"]) == (status, body["changed"], body["confirmed"]["nodes"])
+    assert status == 200
+    assert body["changed"] is True
+    assert body["confirmed"]["nodes"] == ["ns1", "ns2", "ns3"]
     assert "unconfirmed" not in body
-    assert 1 == len(answers["ns3"])
+    assert len(answers["ns3"]) == 1
 
 
 def test_unconfirmed_nodes(cluster: FakeCluster, answers: Answers) -> None:
@@ -176,8 +178,9 @@ def test_unconfirmed_nodes(cluster: FakeCluster, answers: Answers) -> None:
         return False
 
     status, body = write(Api(cluster, cluster__wait_applied=wait_applied))
-    assert (202, True) == (status, body["changed"])
-    assert {"ns1": "its DNS answers are behind", "ns3": "timed out 127.0.0.3:7380"} == body["unconfirmed"]
+    assert status == 202
+    assert body["changed"] is True
+    assert body["unconfirmed"] == {"ns1": "its DNS answers are behind", "ns3": "timed out 127.0.0.3:7380"}
 
 
 @pytest.mark.usefixtures("patience")
@@ -185,13 +188,13 @@ def test_unconfirmed_nodes(cluster: FakeCluster, answers: Answers) -> None:
 def test_node_without_main_process(api: Api, answers: Answers, server: SerialServer, host: str) -> None:
     cut_off(api.cluster, answers, server.address.replace("127.0.0.1", host))
     status, body = write(api)
-    assert 202 == status
+    assert status == 202
     assert f"with serial {server.serials['example.org']} of example.org" in body["unconfirmed"]["ns3"]
     server.transfer()
     assert "ns3" in write(api)[1]["confirmed"]["nodes"]
     server.close()
     status, body = write(api, body={"rdatas": ["192.0.2.2"]})
-    assert (200, ["ns1", "ns2"]) == (status, body["confirmed"]["nodes"])
+    assert (status, body["confirmed"]["nodes"]) == (200, ["ns1", "ns2"])
 
 
 def test_serial_says_nothing_about_weights(api: Api, answers: Answers, server: SerialServer) -> None:
@@ -200,7 +203,7 @@ def test_serial_says_nothing_about_weights(api: Api, answers: Answers, server: S
     cut_off(api.cluster, answers, server.address)
     status, body = write(api, "/v1/services/www.example.org/endpoints/192.0.2.10", {"weight": 5})
     assert server.serials["example.org"] == api.cluster.state.zones[ZONE].serial
-    assert 202 == status
+    assert status == 202
     assert "may be outdated" in body["unconfirmed"]["ns3"]
 
 
@@ -245,14 +248,14 @@ def test_api_address_that_leads_to_another_node(api: Api, answers: Answers, serv
     cut_off(api.cluster, answers, server.address)
     answers |= {"ns2": [PeerAnswer({"name": "ns1"})], "ns3": [PeerAnswer({"name": "ns1"})]}
     unconfirmed = write(api)[1]["unconfirmed"]
-    assert "its API address leads to ns1" == unconfirmed["ns2"]
+    assert unconfirmed["ns2"] == "its API address leads to ns1"
     assert "still answers DNS queries" in unconfirmed["ns3"]
 
 
 def test_refusals_do_not_wait(api: Api) -> None:
     """A write can have ``wait=all`` only."""
-    assert 400 == api.put(f"{PATH}?wait=5s", json=BODY).status_code
-    assert 422 == api.put(f"{PATH}?wait=all", json={"rdatas": ["x"], "ttl": 60}).status_code
+    assert api.put(f"{PATH}?wait=5s", json=BODY).status_code == 400
+    assert api.put(f"{PATH}?wait=all", json={"rdatas": ["x"], "ttl": 60}).status_code == 422
 
 
 @pytest.mark.parametrize("connected", [False, True])
@@ -260,7 +263,7 @@ def test_replica_without_addresses(api: Api, connected: bool) -> None:
     members = (RaftMember("ns4", "127.0.0.4:7300", "replica"),)
     learners = (Peer("ns4", connected=connected),)
     api.cluster.replica = replace(api.cluster.replica, learners=learners, members=members)
-    assert ["ns4"] == list(write(api)[1]["unconfirmed"])
+    assert list(write(api)[1]["unconfirmed"]) == ["ns4"]
 
 
 # --- secondaries ----------------------------------------------------------------------------------
@@ -272,13 +275,15 @@ def test_secondary_that_is_behind(cluster: FakeCluster, server: SerialServer) ->
     expected = {
         f"secondary {server.address}": f"it has serial {serial} of example.org; the cluster has {serial + 1}"
     }
-    assert expected == write(api)[1]["unconfirmed"]
+    assert write(api)[1]["unconfirmed"] == expected
     status, body = write(api)  # a script tries again
-    assert (202, False, expected) == (status, body["changed"], body["unconfirmed"])
-    assert expected == api.get("/v1/confirmation").json()["unconfirmed"]
-    assert {} == api.get("/v1/confirmation?zones=example.net").json()["unconfirmed"]
+    assert status == 202
+    assert body["changed"] is False
+    assert body["unconfirmed"] == expected
+    assert api.get("/v1/confirmation").json()["unconfirmed"] == expected
+    assert api.get("/v1/confirmation?zones=example.net").json()["unconfirmed"] == {}
     server.serials["example.org"] += 100
-    assert 202 == write(api)[0]
+    assert write(api)[0] == 202
 
 
 @pytest.mark.usefixtures("patience")
@@ -291,8 +296,8 @@ def test_secondary_catches_up(cluster: FakeCluster, server: SerialServer) -> Non
 def test_silent_secondary(cluster: FakeCluster, server: SerialServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secondary_monitor, "ANSWER_S", 0.02)
     server.is_silent = True
-    assert ["it does not answer"] == [
-        *write(with_secondary(cluster, server.address))[1]["unconfirmed"].values()
+    assert [*write(with_secondary(cluster, server.address))[1]["unconfirmed"].values()] == [
+        "it does not answer"
     ]
 
 
@@ -321,7 +326,7 @@ def test_alias_of_a_tenant_does_not_delay_the_node(cluster: FakeCluster, server:
 def test_secondary_that_limits_its_rate(cluster: FakeCluster, server: SerialServer) -> None:
     """Its truncated response does not mean that it lacks the zone."""
     server.is_truncating = True
-    assert 202 == write(with_secondary(cluster, server.address))[0]
+    assert write(with_secondary(cluster, server.address))[0] == 202
 
 
 def test_secondary_that_rejects_our_key(cluster: FakeCluster, server: SerialServer) -> None:
@@ -335,10 +340,10 @@ def test_secondary_without_the_zone(cluster: FakeCluster, server: SerialServer) 
     """Only a catalog says that it must have the zone."""
     server.serials = {}
     status, body = write(with_secondary(cluster, server.address))
-    assert (200, []) == (status, body["confirmed"]["secondaries"])
+    assert (status, body["confirmed"]["secondaries"]) == (200, [])
     catalog = {"zones": ["*"], "secondaries": [server.address]}
-    assert 200 == Api(cluster).put("/v1/catalogs/catalog.invalid", json=catalog).status_code
-    assert ["it does not serve example.org"] == [*write(with_secondary(cluster))[1]["unconfirmed"].values()]
+    assert Api(cluster).put("/v1/catalogs/catalog.invalid", json=catalog).status_code == 200
+    assert [*write(with_secondary(cluster))[1]["unconfirmed"].values()] == ["it does not serve example.org"]
 
 
 @pytest.mark.parametrize("is_withdrawn", [False, True])
@@ -358,7 +363,7 @@ def test_zone_that_follows_through_a_pushed_zone(cluster: FakeCluster, server: S
     add_target(cluster)
     api = with_secondary(cluster, server.address)
     middle = {"zone": "pushed.test", "healthcheck": "none", "endpoints": [{"address": "www.example.org"}]}
-    assert 200 == api.put("/v1/services/www.pushed.test", json=middle).status_code
+    assert api.put("/v1/services/www.pushed.test", json=middle).status_code == 200
     api.put("/v1/zones/example.net/rrsets/example.net/ALIAS", json={"rdatas": ["www.pushed.test."]})
     server.transfer()
     del server.serials["example.org"]
@@ -370,7 +375,7 @@ def test_queued_changes(api: Api) -> None:
     add_alias(api.cluster)
     api.cluster.state = msgspec.structs.replace(api.cluster.state, stale_publishers=Map({OTHER: 1}))
     confirmation = api.get("/v1/confirmation?zones=example.org").json()
-    assert [] == confirmation["confirmed"]["nodes"]
+    assert confirmation["confirmed"]["nodes"] == []
     assert "yet to follow" in confirmation["unconfirmed"]["ns1"]
 
 
@@ -388,7 +393,7 @@ def test_goal_includes_queued_changes(api: Api) -> None:
         return (await request).json()
 
     confirmation = api.run(ask)
-    assert (index + 1, {}) == (confirmation["index"], confirmation["unconfirmed"])
+    assert (confirmation["index"], confirmation["unconfirmed"]) == (index + 1, {})
 
 
 # --- push targets ---------------------------------------------------------------------------------
@@ -405,12 +410,12 @@ def deliver(cluster: FakeCluster, *failures: RecordFailure) -> None:
 
 def test_push_target(api: Api) -> None:
     add_target(api.cluster)
-    assert {"push target knot": "it is behind"} == write(api)[1]["unconfirmed"]
-    assert ["knot"] == api.get("/v1/confirmation?zones=example.net").json()["confirmed"]["push_targets"]
+    assert write(api)[1]["unconfirmed"] == {"push target knot": "it is behind"}
+    assert api.get("/v1/confirmation?zones=example.net").json()["confirmed"]["push_targets"] == ["knot"]
     deliver(api.cluster, RecordFailure(ZONE, WWW, A, "refused"))
     assert "www.example.org. A: refused" in write(api)[1]["unconfirmed"]["push target knot"]
     deliver(api.cluster, RecordFailure(OTHER, OTHER, A, "refused"))
-    assert ["knot"] == write(api)[1]["confirmed"]["push_targets"]
+    assert write(api)[1]["confirmed"]["push_targets"] == ["knot"]
 
 
 @pytest.mark.usefixtures("patience")
@@ -418,7 +423,7 @@ def test_paused_push_target(api: Api) -> None:
     add_target(api.cluster)
     api.cluster.do(ControlPush("knot", "pause"))
     status, body = write(api)
-    assert 202 == status
+    assert status == 202
     assert body["unconfirmed"]["push target knot"].startswith("it is paused")
 
 
@@ -431,15 +436,15 @@ def test_write_that_starts_a_push(api: Api, action: str) -> None:
         cluster.do(ControlPush("knot", "pause"))
         api.put(PATH, json=BODY)
     body = api.call("POST", f"/v1/push/knot/{action}?wait=all").json()
-    assert {"push target knot": "it is behind"} == body["unconfirmed"]
-    assert 200 == api.call("POST", "/v1/push/knot/pause?wait=all").status_code
+    assert body["unconfirmed"] == {"push target knot": "it is behind"}
+    assert api.call("POST", "/v1/push/knot/pause?wait=all").status_code == 200
 
 
 def test_new_push_target(api: Api) -> None:
     _, body = write(
         api, "/v1/push/far", {"type": "rfc2136", "server": "127.0.0.1:5301", "zones": ["example.org"]}
     )
-    assert {"push target far": "it is behind"} == body["unconfirmed"]
+    assert body["unconfirmed"] == {"push target far": "it is behind"}
 
 
 # --- limited clients ------------------------------------------------------------------------------
@@ -451,9 +456,9 @@ def test_limited_client_learns_nothing_of_others(cluster: FakeCluster, server: S
     deliver(cluster, RecordFailure(OTHER, OTHER, 0, "refused", "knot refuses example.net"))
     api = with_secondary(cluster, server.address, tokens=TOKENS)
     _, body = write(api, DRAIN, {}, headers=TENANT)
-    assert {"push target #1", "secondary #1"} == set(body["unconfirmed"])
+    assert set(body["unconfirmed"]) == {"push target #1", "secondary #1"}
     assert not [word for word in ("example.net", "knot", "127.0.0.1") if word in str(body)]
     server.serials["example.org"] = cluster.state.zones[ZONE].serial  # the other zone stays behind
-    assert ["#1"] == api.get("/v1/confirmation", headers=TENANT).json()["confirmed"]["secondaries"]
+    assert api.get("/v1/confirmation", headers=TENANT).json()["confirmed"]["secondaries"] == ["#1"]
     for zone in ("example.net", "example.com"):
-        assert 404 == api.get(f"/v1/confirmation?zones={zone}", headers=TENANT).status_code
+        assert api.get(f"/v1/confirmation?zones={zone}", headers=TENANT).status_code == 404

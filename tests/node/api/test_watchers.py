@@ -82,10 +82,10 @@ def test_other_zones_wake_nobody(
         waiting = asyncio.create_task(client.get(url, headers={"X-API-Key": f"qdns_{name}"}))
         await until(lambda: calls["wait"] == 1)
         change(cluster, OTHER)
-        assert 0 == calls["mark"]
+        assert calls["mark"] == 0
         change(cluster)
         response = await waiting
-        assert 200 == response.status_code
+        assert response.status_code == 200
         assert str(cluster.state.index) == response.headers.get(
             "Qdns-Index", response.headers.get("X-Etcd-Index")
         )
@@ -116,9 +116,9 @@ def test_change_without_an_event_of_the_zone_wakes(
         )
         await until(lambda: calls["wait"] == 1)
         cluster.do(command)
-        assert 1 == calls["mark"]
+        assert calls["mark"] == 1
         after = await waiting
-        assert 200 == after.status_code
+        assert after.status_code == 200
         assert before.json() != after.json()
 
     serve(cluster, work, tokens=TOKENS)
@@ -134,7 +134,7 @@ def test_future_index_wakes_nobody(cluster: FakeCluster, monkeypatch: pytest.Mon
         await until(lambda: calls["wait"] == 1)
         for _ in range(5):
             change(cluster)
-        assert 0 == calls["mark"]
+        assert calls["mark"] == 0
         change(cluster)
         assert (str(index + 1), 2) == ((await waiting).headers["Qdns-Index"], calls["_handle"])
 
@@ -152,10 +152,10 @@ def test_sleeping_stream_has_no_gap(cluster: FakeCluster, monkeypatch: pytest.Mo
             await until(lambda: calls["wait"] == 1)
             for _ in range(30):
                 change(cluster, OTHER)
-            assert 0 == calls["mark"]
+            assert calls["mark"] == 0
             change(cluster)
             kinds = (line async for line in stream.aiter_lines() if line.startswith("event:"))
-            assert "event: change" == await anext(kinds)
+            assert await anext(kinds) == "event: change"
 
     serve(cluster, work, tokens=TOKENS)
 
@@ -196,4 +196,4 @@ def test_client_with_many_watches_delays_only_itself(
         await asyncio.wait_for(asyncio.gather(*tasks), 30)
 
     asyncio.run(run())
-    assert {"greedy": 5, "modest": 4} == wakes
+    assert wakes == {"greedy": 5, "modest": 4}

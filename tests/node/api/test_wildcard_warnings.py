@@ -21,7 +21,7 @@ def _api(cluster: FakeCluster) -> Api:
 def write(api: Api, path: str, body: Any) -> bool:
     """Return whether the write warns of the wildcard."""
     response = api.put(path, json=body)
-    assert 200 == response.status_code, response.text
+    assert response.status_code == 200, response.text
     return TEXT in response.headers.get("Qdns-Warning", "")
 
 
@@ -52,11 +52,11 @@ def test_warning_until_the_name_has_another_record(api: Api, name: str, is_signe
     assert not put_service(api, name)
     assert put_record(api, "*")
     assert put_service(api, name, ttl=7)
-    assert ([fqdn], []) == (checked(api), reported(api))
+    assert (checked(api), reported(api)) == ([fqdn], [])
     api.cluster.vote("192.0.2.1", False, fqdn=from_text(fqdn))
-    assert ([fqdn], [fqdn]) == (checked(api), reported(api))
+    assert (checked(api), reported(api)) == ([fqdn], [fqdn])
     put_record(api, name, "TXT", '"keep"')
-    assert ([], []) == (checked(api), reported(api))
+    assert (checked(api), reported(api)) == ([], [])
 
 
 def test_no_warning_where_the_wildcard_cannot_answer(api: Api) -> None:
@@ -66,7 +66,7 @@ def test_no_warning_where_the_wildcard_cannot_answer(api: Api) -> None:
     assert not put_service(api, "shop.eu")
     put_record(api, "below.parent")
     assert not put_service(api, "parent")
-    assert [] == checked(api)
+    assert checked(api) == []
 
 
 def test_drain_and_alias(api: Api) -> None:
@@ -97,6 +97,6 @@ def test_secondaries_cache_empty_answers_for_too_long(api: Api) -> None:
     assert remedy not in warning("open", when_down="auto")
     assert remedy in warning("dual", when_down="auto", endpoints=["192.0.2.1", "2001:db8::1"])
     assert "resolvers cache" not in warning("slow", ttl=3600)
-    assert [] == notes()
+    assert notes() == []
     api.cluster.vote("192.0.2.1", False, fqdn=from_text("dual.example.org"))
-    assert ["example.org"] == notes()
+    assert notes() == ["example.org"]

@@ -78,11 +78,11 @@ def test_bounds() -> None:
         second = asyncio.create_task(turns.run(slow.work, Holder("a")))
         await eventually(slow.begun.is_set, 20)
         code, detail = await refusal(turns, "a")
-        assert "too_many_at_once" == code
-        assert "a has reached its limit of 2 requests of this test on this node" == detail
+        assert code == "too_many_at_once"
+        assert detail == "a has reached its limit of 2 requests of this test on this node"
         others = [asyncio.create_task(turns.run(slow.work, Holder(client))) for client in "bbccdd"]
         await asyncio.sleep(0)
-        assert "busy" == (await refusal(turns, "e"))[0]
+        assert (await refusal(turns, "e"))[0] == "busy"
         slow.gate.set()
         await asyncio.gather(first, second, *others)
         await turns.run(Response, Holder("a"))
@@ -96,13 +96,13 @@ def test_disconnected_client_frees_slot() -> None:
     async def act(turns: WorkerPool, slow: Slow) -> None:
         left = asyncio.Event()
         asked = await crowd(turns, slow, left.wait)
-        assert "busy" == (await refusal(turns, "e"))[0]
+        assert (await refusal(turns, "e"))[0] == "busy"
         left.set()
         told = await asyncio.gather(*asked, return_exceptions=True)
-        assert ["stopped"] * 8 == [each.code for each in told]
+        assert [each.code for each in told] == ["stopped"] * 8
         assert await asyncio.to_thread(slow.ended.wait, 20)
         assert not slow.gate.is_set()
-        assert 200 == (await turns.run(Response, Holder("c"))).status_code
+        assert (await turns.run(Response, Holder("c"))).status_code == 200
 
     with_turns(act)
 
@@ -114,9 +114,9 @@ def test_close() -> None:
         asked = await crowd(turns, slow)
         turns.close()
         told = await asyncio.gather(*asked, return_exceptions=True)
-        assert ["stopped"] * 8 == [each.code for each in told]
+        assert [each.code for each in told] == ["stopped"] * 8
         assert slow.ended.is_set()
-        assert ["stopped"] * 2 == [(await refusal(turns, client))[0] for client in "ac"]
+        assert [(await refusal(turns, client))[0] for client in "ac"] == ["stopped"] * 2
 
     with_turns(act)
 
@@ -142,16 +142,16 @@ def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
         first = [asyncio.create_task(client.get(past)) for _ in range(26)]
         await eventually(lambda: len(asked) == 26 and begun.is_set(), 20)
         for path in ("/v1/zones", "/v1/events", "/metrics", "/v1/explain?name=www.example.org"):
-            assert 200 == (await client.get(path)).status_code
+            assert (await client.get(path)).status_code == 200
         for path in (past, "/v1/audit/1/undo"):
             refused = await client.get(path)
-            assert (429, "too_many_at_once", "1") == (
+            assert (
                 refused.status_code,
                 refused.json()["code"],
                 refused.headers["retry-after"],
-            )
+            ) == (429, "too_many_at_once", "1")
         gate.set()
-        assert [200] * 26 == [each.status_code for each in await asyncio.gather(*first)]
+        assert [each.status_code for each in await asyncio.gather(*first)] == [200] * 26
 
     api.run(ask)
 
@@ -164,5 +164,5 @@ def test_etcd_key_limit(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     real = reads._leaf
     monkeypatch.setattr(reads, "_leaf", lambda key, *rest: (made.append(key), real(key, *rest))[1])
     monkeypatch.setattr(reads, "NODES_MAX", 15)
-    assert 400 == api.get("/v2/keys/helix/org/example?recursive=true").status_code
+    assert api.get("/v2/keys/helix/org/example?recursive=true").status_code == 400
     assert not [each for each in made if "/n" in each]

@@ -179,14 +179,15 @@ def test_own_zone_with_history_and_undo(api: Api) -> None:
     for target in api.cluster.state.targets:  # undo keeps a name that a target may have had
         api.cluster.do(TARGET.delete(target))
     written = api.put("/v1/services/new.example.org", json=CHECK, headers=OWN).json()["index"]
-    assert [written] == [each["index"] for each in api.get("/v1/audit", headers=OWN).json()["items"]]
-    assert 200 == api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code
+    assert [each["index"] for each in api.get("/v1/audit", headers=OWN).json()["items"]] == [written]
+    assert api.call("POST", f"/v1/audit/{written}/undo", json={}, headers=OWN).status_code == 200
     assert "a.example.org" in api.get("/v1/events/3", headers=OWN).text
     for path in ("/", "/services/www.example.org", "/activity", "/search?q=www", "/v1/status"):
         page = api.get(path, headers=OWN, follow_redirects=True)
-        assert (200, True) == (page.status_code, "example.org" in page.text)
+        assert page.status_code == 200
+        assert "example.org" in page.text
         for link in set(re.findall(r'<a href="(/[^"]*)"', page.text)):
-            assert 200 == api.get(link, headers=OWN, follow_redirects=True).status_code, link
+            assert api.get(link, headers=OWN, follow_redirects=True).status_code == 200, link
 
 
 def test_records_of_classes_need_the_scope_of_their_name(api: Api) -> None:
@@ -202,7 +203,7 @@ def test_only_clients_that_may_change_a_service_compare_it(api: Api) -> None:
     for zone, status in (("example.org", 200), ("rival.test", 403)):
         grant(api.cluster, "read zone=example.org", f"services:write zone={zone}")
         response = api.call("POST", "/v1/services/www.example.org/compare", json=CHECK, headers=OWN)
-        assert (status, status == 200) == (response.status_code, "192.0.2.11" in response.text)
+        assert (response.status_code, "192.0.2.11" in response.text) == (status, status == 200)
 
 
 def test_a_template_must_be_readable(api: Api) -> None:
@@ -216,8 +217,8 @@ def test_services_of_other_zones_stay(api: Api, more: tuple[str, ...]) -> None:
     check = {"url": "http://{}:80", "headers": {"X": "password"}}
     grant(api.cluster, "write")
     assert (
-        200
-        == api.put("/v1/services/www.rival.test", json=CHECK | {"healthcheck": check}, headers=OWN).status_code
+        api.put("/v1/services/www.rival.test", json=CHECK | {"healthcheck": check}, headers=OWN).status_code
+        == 200
     )
     grant(api.cluster, "write zone=example.org", *more)
     before = api.cluster.state.services
@@ -227,19 +228,21 @@ def test_services_of_other_zones_stay(api: Api, more: tuple[str, ...]) -> None:
         assert api.put(f"/v1/services/www.rival.test/{action}", json={}, headers=OWN).status_code in (403, 404)
     assert before is api.cluster.state.services
     assert "password" not in api.get("/v1/services", headers=OWN).text
-    assert 403 == api.call("POST", "/v1/notify/ops/test", headers=OWN).status_code
+    assert api.call("POST", "/v1/notify/ops/test", headers=OWN).status_code == 403
 
 
 def test_users_cannot_make_tokens_that_read_more() -> None:
     own = ("records:write zone=example.org name=a.example.org",)
-    assert [True, False, False] == [
-        covers(own, f"read{each}") for each in (" zone=example.org", " zone=org", "")
+    assert [covers(own, f"read{each}") for each in (" zone=example.org", " zone=org", "")] == [
+        True,
+        False,
+        False,
     ]
 
 
 def test_watches_skip_other_zones(api: Api) -> None:
     watched = api.get("/v2/keys/helix?wait=true&recursive=true&waitIndex=2", headers=OWN)
-    assert "/helix/org/example/a/A" == watched.json()["node"]["key"]
+    assert watched.json()["node"]["key"] == "/helix/org/example/a/A"
 
 
 @pytest.mark.parametrize("scope", ["read", "read zone=example.org"])
@@ -278,7 +281,8 @@ def test_views_follow_the_events(cluster: FakeCluster, monkeypatch: pytest.Monke
 def test_networks_of_classes_stay_hidden(api: Api) -> None:
     for path in ("/settings/classes?address=203.0.113.9", "/v1/explain?name=a.example.org&from=203.0.113.9"):
         text = api.get(path, headers=OWN).text
-        assert ("the class office" in text, "203.0.113.0" in text) == (True, False)
+        assert "the class office" in text
+        assert "203.0.113.0" not in text
 
 
 def test_only_administrators_delete_secondary_zones(api: Api) -> None:
@@ -294,7 +298,7 @@ def test_undo_of_a_zone_in_a_catalog(api: Api) -> None:
     api.cluster.do(PutZone(from_text("new.test"), SETTINGS))
     grant(api.cluster, "write zone=new.test")
     index = api.call("DELETE", "/v1/zones/new.test", headers=OWN).json()["index"]
-    assert 200 == api.call("POST", f"/v1/audit/{index}/undo", json={}, headers=OWN).status_code
+    assert api.call("POST", f"/v1/audit/{index}/undo", json={}, headers=OWN).status_code == 200
     assert not MARKS.search(api.get("/v1/audit", headers=OWN).text)
 
 
@@ -303,7 +307,7 @@ def test_a_forbidden_large_change_stages_nothing(api: Api) -> None:
     names = (from_text(f"a{number}", ZONE) for number in range(ENTRY_RRSETS_MAX + 1))
     zone = PutZone(ZONE, SETTINGS, tuple(make_rrset(name, A, 60, [bytes(4)]) for name in names))
     desired = encode(DesiredState((zone,), (foreign_service("new", ZONE).service,)))
-    assert 403 == api.call("POST", "/v1/apply", content=desired, headers=OWN).status_code
+    assert api.call("POST", "/v1/apply", content=desired, headers=OWN).status_code == 403
     assert not api.cluster.state.imports
 
 
@@ -320,7 +324,7 @@ def test_new_zone_does_not_show_the_addresses_of_the_nodes(api: Api) -> None:
     refused = api.put("/v1/zones/new.example", json={}, headers=OWN)
     assert "enter at least one name server" in refused.json()["detail"]
     created = api.put("/v1/zones/new.example", json={"nameservers": ["ns1.example.net"]}, headers=OWN)
-    assert 200 == created.status_code
+    assert created.status_code == 200
 
 
 def test_view_has_the_leases_of_its_zones(cluster: FakeCluster) -> None:

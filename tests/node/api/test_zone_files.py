@@ -35,19 +35,19 @@ def test_import(api: Api) -> None:
     api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset("gone", "A", "192.0.2.1")),)))
     serial = api.cluster.state.zones[ZONE].serial
     answer = put(api, TEXT)
-    assert 200 == answer.status_code, answer.text
+    assert answer.status_code == 200, answer.text
     body = answer.json()
     counts = [body[f"rrsets_{what}"] for what in ("added", "changed", "removed")]
-    assert (serial + 1, True, [4, 2, 1]) == (body["serial"], body["changed"], counts)
+    assert body["serial"] == serial + 1
+    assert body["changed"] is True
+    assert counts == [4, 2, 1]
     assert "+ mail 300 IN A 192.0.2.25 ; rack 4" in body["diff"]
     assert "- gone 60 IN A 192.0.2.1" in body["diff"]
     zone = api.cluster.state.zones[ZONE]
     old = zone.get(from_text("old.example.org"), A)
     assert old is not None
-    assert (True, "192.0.2.10") == (
-        old.disabled,
-        api.get("/v1/services/www.example.org").json()["published"][0],
-    )
+    assert old.disabled is True
+    assert api.get("/v1/services/www.example.org").json()["published"][0] == "192.0.2.10"
     assert zone.get(from_text("www.example.org"), A) is not None
 
 
@@ -56,9 +56,10 @@ def test_repeated_import(api: Api) -> None:
     put(api, TEXT)
     zone = api.cluster.state.zones[ZONE]
     again = put(api, TEXT).json()
-    assert ([], False) == (again["diff"], again["changed"])
+    assert again["diff"] == []
+    assert again["changed"] is False
     exported = api.get(FILE)
-    assert "text/dns" == exported.headers["content-type"].partition(";")[0]
+    assert exported.headers["content-type"].partition(";")[0] == "text/dns"
     assert "mail 300 IN A 192.0.2.25 ; rack 4\n" in exported.text
     assert "; qdns-disabled: old 300 IN A 192.0.2.9\n" in exported.text
     put(api, exported.text)
@@ -70,10 +71,11 @@ def test_dry_run(api: Api) -> None:
     """What would change is told with findings, and nothing is proposed."""
     count = len(api.cluster.entries)
     body = put(api, f"{TEXT}x CNAME gone\n", "dry_run=true").json()
-    assert (False, api.cluster.state.zones[ZONE].serial) == (body["is_new"], body["base_serial"])
-    assert ["warning: example.org. NS: there is only one name server (RFC 1034 section 4.1) (line 3)"] == body[
-        "findings"
-    ][:1]
+    assert body["is_new"] is False
+    assert body["base_serial"] == api.cluster.state.zones[ZONE].serial
+    assert body["findings"][:1] == [
+        "warning: example.org. NS: there is only one name server (RFC 1034 section 4.1) (line 3)"
+    ]
     assert "warning: x.example.org. CNAME: gone.example.org. does not exist (line 8)" in body["findings"]
     assert count == len(api.cluster.entries)
 
@@ -81,38 +83,42 @@ def test_dry_run(api: Api) -> None:
 def test_new_zone(api: Api) -> None:
     """A zone that does not exist is made with the file's serial, servers and times."""
     answer = put(api, TEXT.replace(" 1 3600", " 2026 3600"), path="/v1/zones/example.net/file")
-    assert (200, 2026, True) == (answer.status_code, answer.json()["serial"], answer.json()["is_new"])
+    assert answer.status_code == 200
+    assert answer.json()["serial"] == 2026
+    assert answer.json()["is_new"] is True
     row = api.get("/v1/zones/example.net").json()
-    assert (["ns1.example.net."], "host.example.net.", 300) == (
+    assert (
         row["nameservers"],
         row["contact"],
         row["default_ttl"],
-    )
+    ) == (["ns1.example.net."], "host.example.net.", 300)
     refused = put(api, "a A 192.0.2.1\n", path="/v1/zones/example.com/file")
-    assert (422, True) == (refused.status_code, "has no NS records" in refused.json()["detail"])
+    assert refused.status_code == 422
+    assert "has no NS records" in refused.json()["detail"]
 
 
 def test_errors_have_lines(api: Api) -> None:
     """All bad lines at once, each with its number; a file cannot name other files of this node."""
     before = api.cluster.state.zones
     refused = put(api, "a A 192.0.2.300\nb MX x\n$INCLUDE /etc/passwd\n")
-    assert 422 == refused.status_code
-    assert [
+    assert refused.status_code == 422
+    assert refused.json()["errors"] == [
         {"pointer": "line 1", "message": "192.0.2.300 is not an IPv4 address"},
         {"pointer": "line 2", "message": "'x' is not a record of type MX: expecting an integer"},
         {"pointer": "line 3", "message": "$INCLUDE is not allowed here"},
-    ] == refused.json()["errors"]
+    ]
     assert before is api.cluster.state.zones
     assert "the file contains no records" in put(api, "; nothing\n").json()["detail"]
-    assert 400 == put(api, TEXT, "dry_run=maybe").status_code
+    assert put(api, TEXT, "dry_run=maybe").status_code == 400
 
 
 def test_if_serial(api: Api) -> None:
     """An import bound to a serial is refused when the zone has moved on."""
     serial = api.cluster.state.zones[ZONE].serial
     refused = put(api, TEXT, f"if_serial={serial + 7}")
-    assert (412, True) == (refused.status_code, f"not {serial + 7}" in refused.json()["detail"])
-    assert 200 == put(api, TEXT, f"if_serial={serial}").status_code
+    assert refused.status_code == 412
+    assert f"not {serial + 7}" in refused.json()["detail"]
+    assert put(api, TEXT, f"if_serial={serial}").status_code == 200
 
 
 def test_signed_zone(api: Api) -> None:
@@ -121,16 +127,16 @@ def test_signed_zone(api: Api) -> None:
     sign = "@ RRSIG SOA 13 2 300 20300101000000 20200101000000 1 @ {}\nx HTTPS 1 {}\n"
     put(api, TEXT.replace(" 1 3600", " 50 3600") + sign.format("AAAA", "Svc"), path=path)
     old = put(api, TEXT + sign.format("BBBB", "Svc"), path=path)
-    assert (422, True) == (old.status_code, "serial 1 is not newer than 50, and its signature" in old.text)
+    assert old.status_code == 422
+    assert "serial 1 is not newer than 50, and its signature" in old.text
     new = put(api, TEXT.replace(" 1 3600", " 70 3600") + sign.format("BBBB", "svc"), path=path).json()
-    assert (70, 2) == (new["serial"], new["rrsets_changed"])
+    assert (new["serial"], new["rrsets_changed"]) == (70, 2)
     refused = api.put("/v1/zones/example.net/rrsets/a.example.net/A", json={"rdatas": ["192.0.2.1"]})
-    assert (409, True) == (refused.status_code, "is signed elsewhere" in refused.json()["detail"])
+    assert refused.status_code == 409
+    assert "is signed elsewhere" in refused.json()["detail"]
     tenant = put(api, TEXT.replace(" 1 3600", " 90 3600") + sign.format("BBBB", "svc"))
-    assert (409, True) == (
-        tenant.status_code,
-        "the service www.example.org. changes its records" in tenant.text,
-    )
+    assert tenant.status_code == 409
+    assert "the service www.example.org. changes its records" in tenant.text
     plain = put(api, TEXT, "dry_run=true", path=path).json()
     assert "warning: the zone is signed now and the file is not" in plain["findings"][0]
 
@@ -154,11 +160,11 @@ def test_large_import(api: Api, is_new: bool, monkeypatch: pytest.MonkeyPatch) -
     path = "/v1/zones/example.net/file" if is_new else FILE
     text = TEXT + "".join(f"h{number} A 192.0.2.{number}\n" for number in range(40))
     answer = put(api, text, path=path)
-    assert 200 == answer.status_code, answer.text
-    assert 5 == len(staged(api))
-    assert 0 == len(api.cluster.state.imports)
-    assert 200 == put(api, text, path=path).status_code
-    assert 5 == len(staged(api))
+    assert answer.status_code == 200, answer.text
+    assert len(staged(api)) == 5
+    assert len(api.cluster.state.imports) == 0
+    assert put(api, text, path=path).status_code == 200
+    assert len(staged(api)) == 5
 
 
 def test_concurrent_change(api: Api) -> None:
@@ -175,11 +181,12 @@ def test_serial_policy_keep(api: Api) -> None:
     """With the policy keep another content needs a newer serial, which becomes the zone's."""
     api.cluster.do(PutZone(ZONE, SETTINGS, serial_policy="keep"))
     refused = put(api, TEXT)
-    assert (422, True) == (refused.status_code, "is not newer than" in refused.json()["detail"])
-    assert 2026112501 == put(api, TEXT.replace(" 1 3600", " 2026112501 3600")).json()["serial"]
+    assert refused.status_code == 422
+    assert "is not newer than" in refused.json()["detail"]
+    assert put(api, TEXT.replace(" 1 3600", " 2026112501 3600")).json()["serial"] == 2026112501
     body = {"nameservers": ["ns1.example.org"], "contact": "host.example.org", "serial_policy": "date"}
     assert api.put("/v1/zones/example.org", json=body).is_success
-    assert "date" == api.get("/v1/zones/example.org").json()["serial_policy"]
+    assert api.get("/v1/zones/example.org").json()["serial_policy"] == "date"
 
 
 def test_check(api: Api) -> None:
@@ -192,7 +199,7 @@ def test_check(api: Api) -> None:
         "type": "CNAME",
         "text": "gone.example.org. does not exist",
     } in items
-    assert 404 == api.get("/v1/zones/example.com/check").status_code
+    assert api.get("/v1/zones/example.com/check").status_code == 404
 
 
 @pytest.mark.parametrize(

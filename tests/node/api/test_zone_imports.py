@@ -31,12 +31,12 @@ def put(api: Api, query: str = "", **files: object) -> httpx.Response:
 def test_zones_appear_together(api: Api) -> None:
     before = api.cluster.state
     answer = put(api, example_org=TEXT, example_net=TEXT, example_com=TEXT)
-    assert 200 == answer.status_code, answer.text
+    assert answer.status_code == 200, answer.text
     row = answer.json()
-    assert [False, True, True] == [each["is_new"] for each in row["zones"]]
+    assert [each["is_new"] for each in row["zones"]] == [False, True, True]
     assert "+ mail 300 IN A 192.0.2.25 ; rack 4" in row["zones"][0]["diff"]
     commands = [entry.command for entry in api.cluster.entries[-2:]]
-    assert [3, 3] == [len(each.steps) for each in commands if isinstance(each, BatchCommand)]
+    assert [len(each.steps) for each in commands if isinstance(each, BatchCommand)] == [3, 3]
     assert row["index"] == before.index + 2
     assert {ZONE, NET, from_text("example.com")} == set(api.cluster.state.zones)
     assert not api.cluster.state.imports
@@ -47,19 +47,21 @@ def test_one_refused_zone_stops_all(api: Api) -> None:
     """A dry run reports every zone, so that a client can leave some out."""
     files = {"example_net": TEXT, "example_com": "a A 192.0.2.1\n"}
     row = put(api, "dry_run=true", **files).json()
-    assert ["example.net"] == [each["zone"] for each in row["zones"]]
+    assert [each["zone"] for each in row["zones"]] == ["example.net"]
     assert "has no NS records" in row["refused"]["example.com"]
     refused = put(api, **files)
-    assert (422, True) == (refused.status_code, "example.com: " in refused.json()["detail"])
+    assert refused.status_code == 422
+    assert "example.com: " in refused.json()["detail"]
     hidden = put(api, example_net=TEXT, www_example_org=TEXT)
-    assert (409, True) == (hidden.status_code, "belongs to the zone example.org" in hidden.json()["detail"])
+    assert hidden.status_code == 409
+    assert "belongs to the zone example.org" in hidden.json()["detail"]
     assert NET not in api.cluster.state.zones
 
 
 def test_dry_run_names_each_zone_that_the_state_refuses(api: Api) -> None:
     files = {"example_net": TEXT, "www_example_org": TEXT, "example_com": f"{TEXT}*.a NS ns1\n"}
     row = put(api, "dry_run=true", **files).json()
-    assert ["example.net"] == [zone["zone"] for zone in row["zones"]]
+    assert [zone["zone"] for zone in row["zones"]] == ["example.net"]
     assert "belongs to the zone example.org" in row["refused"]["www.example.org"]
     assert "a wildcard cannot delegate" in row["refused"]["example.com"]
 
@@ -68,14 +70,15 @@ def test_changed_zone_is_refused(api: Api) -> None:
     serial = api.cluster.state.zones[ZONE].serial
     api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset("x", "A", "192.0.2.1")),)))
     for row in ({"file": TEXT, "if_serial": serial}, {"file": TEXT, "if_serial": None}):
-        assert 412 == put(api, example_org=row).status_code
+        assert put(api, example_org=row).status_code == 412
     assert api.cluster.state.zones[ZONE].get(from_text("x.example.org"), A) is not None
 
 
 def test_invalid_lines(api: Api) -> None:
     for content in (b"{", b'{"zone": "example.net"}', b'{"zone": "example.net", "file": "", "x": 1}'):
         answer = api.put("/v1/zone-files", content=content)
-        assert (400, True) == (answer.status_code, "line 1: " in answer.json()["detail"])
+        assert answer.status_code == 400
+        assert "line 1: " in answer.json()["detail"]
     assert "is listed twice" in put(api, example_net=TEXT, EXAMPLE_NET=TEXT).json()["detail"]
 
 
@@ -129,21 +132,23 @@ def test_tenant_gains_no_rights(api: Api, scopes: list[str], fields: dict[str, o
 
 def test_service_of_a_tenant_is_limited(api: Api) -> None:
     answer = put_as_tenant(api, BOTH_SCOPES, services=[service_table()])
-    assert 200 == answer.status_code, answer.text
+    assert answer.status_code == 200, answer.text
     assert api.cluster.state.services[from_text("app.example.net")].has_limited_check
 
 
 def test_lines_have_limits(api: Api) -> None:
     nested = b'{"zone": "example.net", "file": "", "services": [{"a": ' + b"[" * 50_000 + b"]" * 50_000 + b"}]}"
-    assert 400 == api.put("/v1/zone-files", content=nested).status_code
+    assert api.put("/v1/zone-files", content=nested).status_code == 400
     for key in ("services", "classes"):
         answer = put(api, example_net={"file": TEXT, key: [{}] * 10_001})
-        assert (400, True) == (answer.status_code, "length <=" in answer.text), answer.text
+        assert answer.status_code == 400, answer.text
+        assert "length <=" in answer.text, answer.text
 
 
 def test_services_count_for_the_quota(api: Api) -> None:
     tables = [service_table(f"app{number}.example.net") for number in range(3)]
     assert api.put("/v1/quotas/zones/example.net", json={"services": 2}).is_success
     answer = put_as_tenant(api, BOTH_SCOPES, services=tables)
-    assert (403, True) == (answer.status_code, "quota" in answer.text), answer.text
+    assert answer.status_code == 403, answer.text
+    assert "quota" in answer.text, answer.text
     assert NET not in api.cluster.state.zones

@@ -129,7 +129,7 @@ def test_old_backup_of_a_rollover_is_valid_at_once(api: Api, parent_ds: set[byte
     api.cluster.now_ms += 90 * 86_400_000
     versions = []
     api.cluster.subscribe(lambda state, _: versions.append(state.zones.get(ZONE)))
-    assert [] == restore(api, saved)["problems"]
+    assert restore(api, saved)["problems"] == []
     (zone,) = filter(None, versions)
     assert check_zone(before.iter_rrsets(), ZONE) == check_zone(
         zone.iter_rrsets(), ZONE, now_s=api.cluster.now_ms // 1000
@@ -164,8 +164,8 @@ def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent
     assert all(word in text for word, text in zip(("class vpn", "knot", "its DS"), problems, strict=True))
     again = back_up(api)
     assert (saved.leases, saved.metadata, "keep") == (again.leases, again.metadata, again.serial_policy)
-    assert ["office"] == [row.class_name for row in again.class_rrsets]
-    assert ("192.0.2.10",) == again.services[0].published
+    assert [row.class_name for row in again.class_rrsets] == ["office"]
+    assert again.services[0].published == ("192.0.2.10",)
     assert is_newer(api.cluster.state.zones[ZONE].serial, 2_000_000_001)
 
 
@@ -186,7 +186,7 @@ def test_zones_above_and_below_are_linked(api: Api) -> None:
     delete(api)
     do(api, PutZone(below, SETTINGS))
     api.cluster.now_ms += 2 * 86_400_000
-    assert [] == restore(api, saved)["problems"]
+    assert restore(api, saved)["problems"] == []
     assert api.cluster.state.zones[above].get(ZONE, DS) is not None
     assert api.cluster.state.zones[ZONE].get(below, NS) is not None
 
@@ -235,8 +235,8 @@ def test_lost_wait_for_a_manual_failback_is_reported(api: Api) -> None:
     saved = back_up(api)
     assert "192.0.2.10" not in saved.services[0].published
     delete(api)
-    assert ["www.example.org/192.0.2.10 no longer waits for a manual failback"] == restore(api, saved)[
-        "problems"
+    assert restore(api, saved)["problems"] == [
+        "www.example.org/192.0.2.10 no longer waits for a manual failback"
     ]
 
 
@@ -247,9 +247,9 @@ def test_wait_for_a_manual_failback_stays(api: Api, votes: tuple[bool, ...]) -> 
         api.cluster.vote("192.0.2.10", is_up)
     saved = back_up(api)
     delete(api)
-    assert [] == restore(api, saved)["problems"]
+    assert restore(api, saved)["problems"] == []
     api.cluster.vote("192.0.2.10", True)
-    assert ("2001:db8::12",) == api.cluster.state.services[WWW].published
+    assert api.cluster.state.services[WWW].published == ("2001:db8::12",)
 
 
 TIMED_HOLDS = [{"failback": Failback("after", 300_000)}, {"flap_limit": FlapLimit(2, hold_ms=300_000)}]
@@ -280,7 +280,7 @@ def test_timed_hold_stays_unless_it_has_ended(
 ) -> None:
     saved = delete_with_hold(api, "2001:db8::12", settings)
     api.cluster.now_ms += age_ms
-    assert [] == restore(api, saved)["problems"]
+    assert restore(api, saved)["problems"] == []
     api.cluster.vote("192.0.2.10", True)
     run_schedule(api)
     assert is_held == ("192.0.2.10" not in api.cluster.state.services[WWW].published)
@@ -325,7 +325,7 @@ def test_flapping_host_name_with_heartbeats_keeps_its_hold(api: Api) -> None:
     delete(api)
     restore(api, saved)
     for stored in (saved.services[0], api.cluster.state.services[WWW]):
-        assert {host: "flapping"} == {key: row.hold.kind for key, row in stored.endpoints if row.hold}
+        assert {key: row.hold.kind for key, row in stored.endpoints if row.hold} == {host: "flapping"}
 
 
 @pytest.mark.parametrize("settings", [*TIMED_HOLDS, {"failback": Failback("manual")}])
@@ -362,9 +362,9 @@ def test_endpoints_that_were_never_up_wait(api: Api, is_voted_down: bool) -> Non
     saved = back_up(api)
     delete(api)
     assert "192.0.2.20" in restore(api, saved)["problems"][0]
-    assert ("192.0.2.10",) == api.cluster.state.services[WWW].published
+    assert api.cluster.state.services[WWW].published == ("192.0.2.10",)
     api.cluster.vote("192.0.2.20", True)
-    assert ("192.0.2.10", "192.0.2.20") == api.cluster.state.services[WWW].published
+    assert api.cluster.state.services[WWW].published == ("192.0.2.10", "192.0.2.20")
 
 
 @pytest.mark.parametrize("resolves_at_once", [False, True])
@@ -393,7 +393,7 @@ def test_external_hosts_keep_drains_and_limits(
     do(api, *(ReportAddresses(name, (AddressReport(WWW, host, addresses),)) for name, _site in SITES))
     for address in addresses:
         api.cluster.vote(address, True)
-    assert (host, "2001:db8::12") == api.cluster.state.services[WWW].published
+    assert api.cluster.state.services[WWW].published == (host, "2001:db8::12")
     assert api.cluster.state.services[WWW].hosts[fallback].is_limited
 
 
@@ -430,7 +430,7 @@ def test_former_key_stays_until_the_leader_can_see_its_ds(api: Api) -> None:
     restore(api, saved)
     do(api, KeepSignatures(ZONE, now_s, api.cluster.state.signing[ZONE].index))
     do(api, NoteDs(ZONE, now_s, (keys[0].tag,), 3600))
-    assert "replace-ds" == api.cluster.state.signing[ZONE].step
+    assert api.cluster.state.signing[ZONE].step == "replace-ds"
 
 
 @pytest.mark.parametrize("has_keys", [False, True])
@@ -454,4 +454,4 @@ def test_stolen_session_restores_no_key_or_privileged_probe(
             content=msgspec.msgpack.encode(saved),
             headers=headers | confirmation,
         )
-        assert expected == (response.status_code, probe.call_count)
+        assert (response.status_code, probe.call_count) == expected

@@ -25,7 +25,7 @@ def _api(api: Api) -> Api:
     settings = {"nameservers": ["ns1.hoster.example", "ns2.customer.template"], "default_ttl": 7200}
     api.put(TEMPLATE, json=settings)
     for (name, type_), data in RECORDS.items():
-        assert 200 == api.put(f"{TEMPLATE}/rrsets/{name}/{type_}", json={"rdatas": [data]}).status_code
+        assert api.put(f"{TEMPLATE}/rrsets/{name}/{type_}", json={"rdatas": [data]}).status_code == 200
     return api
 
 
@@ -35,16 +35,16 @@ def records(api: Api, zone: str) -> dict[tuple[str, str], tuple[int, list[str]]]
 
 
 def test_zone_from_template(api: Api) -> None:
-    assert 200 == api.put(NAME, json={"template": "customer.template", "negative_ttl": 30}).status_code
-    assert {
+    assert api.put(NAME, json={"template": "customer.template", "negative_ttl": 30}).status_code == 200
+    assert records(api, "new.example") == {
         ("new.example.", "NS"): (7200, ["ns1.hoster.example.", "ns2.new.example."]),
         ("new.example.", "MX"): (7200, ["10 mail.new.example."]),
         ("new.example.", "TXT"): (7200, ['"v=spf1 include:_spf.hoster.example -all"']),
         ("_dmarc.new.example.", "TXT"): (7200, ['"v=DMARC1; p=none; rua=mailto:dmarc@new.example"']),
         ("mail.new.example.", "CNAME"): (7200, ["new.example.mail.hoster.example."]),
-    } == records(api, "new.example")
+    }
     row = api.get(NAME).json()
-    assert ("hostmaster.new.example.", 7200, 30) == (row["contact"], row["default_ttl"], row["negative_ttl"])
+    assert (row["contact"], row["default_ttl"], row["negative_ttl"]) == ("hostmaster.new.example.", 7200, 30)
 
 
 def test_leased_records_are_not_copied(api: Api) -> None:
@@ -54,7 +54,7 @@ def test_leased_records_are_not_copied(api: Api) -> None:
     api.put(f"{TEMPLATE}/rrsets/_acme-challenge.customer.template/TXT", json={"rdatas": ["x"], "lease_s": 60})
     api.put(NAME, json={"template": "customer.template"})
     copied = records(api, "new.example")
-    assert ["192.0.2.1"] == copied["new.example.", "A"][1]
+    assert copied["new.example.", "A"][1] == ["192.0.2.1"]
     assert ("_acme-challenge.new.example.", "TXT") not in copied
 
 
@@ -64,9 +64,9 @@ def test_changed_name_servers_of_a_template(api: Api) -> None:
     soa = "ns4.hoster.example. admin.customer.template. 99 3600 600 604800 30"
     for type_, rdatas in (("NS", servers), ("SOA", [soa])):
         path = f"{TEMPLATE}/rrsets/customer.template/{type_}"
-        assert 200 == api.put(path, json={"rdatas": rdatas}).status_code
-    assert 200 == api.put(NAME, json={"template": "customer.template"}).status_code
-    assert (7200, servers) == records(api, "new.example")[("new.example.", "NS")]
+        assert api.put(path, json={"rdatas": rdatas}).status_code == 200
+    assert api.put(NAME, json={"template": "customer.template"}).status_code == 200
+    assert records(api, "new.example")[("new.example.", "NS")] == (7200, servers)
     for path, contact in ((TEMPLATE, "admin.customer.template."), (NAME, "admin.new.example.")):
         row = api.get(path).json()
         assert (servers[::-1], contact, 30) == (row["nameservers"], row["contact"], row["negative_ttl"])
@@ -81,7 +81,7 @@ def test_new_zone_in_the_browser(api: Api) -> None:
     assert created.headers["location"].startswith(f"/zones/new.example/delegation?done={index + 1}")
     assert "10 mail.new.example" in text(api.get("/zones/new.example").text)
     service = api.get("/v1/services/www.new.example").json()
-    assert ["192.0.2.80"] == [each["address"] for each in service["endpoints"]]
+    assert [each["address"] for each in service["endpoints"]] == ["192.0.2.80"]
 
 
 @pytest.mark.parametrize(
@@ -97,7 +97,8 @@ def test_new_zone_in_the_browser(api: Api) -> None:
 )
 def test_bad_input(api: Api, path: str, body: dict[str, Any], status: int, sentence: str) -> None:
     refused = api.put(path, json=body)
-    assert (status, True) == (refused.status_code, sentence in refused.json()["detail"]), refused.text
+    assert refused.status_code == status, refused.text
+    assert sentence in refused.json()["detail"], refused.text
 
 
 def test_long_template(api: Api) -> None:
@@ -105,7 +106,8 @@ def test_long_template(api: Api) -> None:
     addresses = [f"192.0.{number >> 8}.{number & 255}" for number in range(301)]
     api.put(f"{TEMPLATE}/rrsets/www.customer.template/A", json={"rdatas": addresses})
     refused = api.put(NAME, json={"template": "customer.template"})
-    assert (422, True) == (refused.status_code, "more than 300 records" in refused.json()["detail"])
+    assert refused.status_code == 422
+    assert "more than 300 records" in refused.json()["detail"]
 
 
 def test_links_to_a_name_with_a_slash(api: Api) -> None:
@@ -114,7 +116,7 @@ def test_links_to_a_name_with_a_slash(api: Api) -> None:
     links = re.findall('href="(/zones/0[^"]*)"', api.get("/zones").text + api.get("/search?q=0/25").text)
     assert len(links) > 2
     for link in (created.headers["location"], *links):
-        assert 200 == api.get(link.replace("&amp;", "&")).status_code, link
+        assert api.get(link.replace("&amp;", "&")).status_code == 200, link
 
 
 def set_nodes(api: Api, *addresses: str) -> None:
@@ -124,24 +126,24 @@ def set_nodes(api: Api, *addresses: str) -> None:
 
 def test_nodes_are_the_default_name_servers(api: Api) -> None:
     set_nodes(api, "192.0.2.1:7300", "[2001:db8::2]:7300", "dns.example.net:7300")
-    assert [
+    assert api.put(NAME, json={}).json()["delegation"]["nameservers"] == [
         {"name": "dns.example.net", "glue": None},
         {"name": "ns1.new.example", "glue": ["192.0.2.1"]},
         {"name": "ns2.new.example", "glue": ["2001:db8::2"]},
-    ] == api.put(NAME, json={}).json()["delegation"]["nameservers"]
-    assert ["2001:db8::2"] == api.get(f"{NAME}/rrsets/ns2.new.example/AAAA").json()["rdatas"]
+    ]
+    assert api.get(f"{NAME}/rrsets/ns2.new.example/AAAA").json()["rdatas"] == ["2001:db8::2"]
 
 
 @pytest.mark.parametrize("host", ["ns1", "ns1.new.example"])
 def test_node_without_a_usable_address(api: Api, host: str) -> None:
     set_nodes(api, f"{host}:7300")
     assert f"the node NS1 has the host name {host}" in api.put(NAME, json={}).json()["detail"]
-    assert 404 == api.get(NAME).status_code
+    assert api.get(NAME).status_code == 404
 
 
 def test_form_creates_a_signed_zone_in_one_entry(api: Api) -> None:
     index = api.cluster.state.index
     send(api, "/new-zone", name="new.example", sign="on", check="http://{}:80/", endpoints="192.0.2.80")
     assert index + 1 == api.cluster.state.index
-    assert "signed" == api.get(f"{NAME}/dnssec").json()["step"]
-    assert ["127.0.0.1"] == api.get(f"{NAME}/rrsets/ns1.new.example/A").json()["rdatas"]
+    assert api.get(f"{NAME}/dnssec").json()["step"] == "signed"
+    assert api.get(f"{NAME}/rrsets/ns1.new.example/A").json()["rdatas"] == ["127.0.0.1"]

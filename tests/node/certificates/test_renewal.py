@@ -70,7 +70,7 @@ def test_renewals_over_years_keep_two_months_left() -> None:
             )
         assert day(number - 121) < certificate.not_valid_before_utc < day(number)
         assert day(number + 60) <= certificate.not_valid_after_utc <= day(number + 90)
-    assert 32 == renewals
+    assert renewals == 32
 
 
 @pytest.mark.parametrize("clock_days", [-15_000, -100, 70, 5_000])
@@ -117,7 +117,7 @@ def test_replica_gets_only_its_own_hosts() -> None:
     request = request_of(pair, ("ns1", "192.0.2.1", "bank.example"))
     present = proven_certificate(CA, REPLICA, pair.certificate, request, frozenset())
     renewed = parse(renew_for_replica(CA, present, "r1", STATE, ClusterTime(NOW, is_confirmed=True)))
-    assert {"192.0.2.9", "r1.example.net", "extra.example.net"} == set(hosts_in(renewed))
+    assert set(hosts_in(renewed)) == {"192.0.2.9", "r1.example.net", "extra.example.net"}
     assert ("replica", present.public_key()) == (role_in(renewed), renewed.public_key())
 
 
@@ -160,14 +160,14 @@ def renew_voter(folder: Path, ca: KeyPair, api: KeyPair) -> x509.Certificate:
 def test_voter_follows_its_addresses_and_keeps_its_key(tmp_path: Path) -> None:
     api = issue_server_certificate(CA, "ns1", ["192.0.2.9"], days=90)
     renewed = renew_voter(tmp_path, CA, api)
-    assert {"ns1", "new.example.net", "192.0.2.1"} == set(hosts_in(renewed))
+    assert set(hosts_in(renewed)) == {"ns1", "new.example.net", "192.0.2.1"}
     assert parse(api.certificate).public_key() == renewed.public_key()
     assert api.key == (tmp_path / "api.key").read_bytes()
 
 
 def test_voter_adds_its_role(tmp_path: Path) -> None:
     api = issue_server_certificate(CA, "ns1", ["ns1", "new.example.net", "192.0.2.1"], days=90)
-    assert "voter" == role_in(renew_voter(tmp_path, CA, api))
+    assert role_in(renew_voter(tmp_path, CA, api)) == "voter"
 
 
 def test_certificate_of_another_ca_stays(tmp_path: Path) -> None:

@@ -28,8 +28,9 @@ def test_an_alias_is_a_record(run_commands: RunCommands) -> None:
     )
     assert "example.org. 30 ALIAS lb.example.org." in written.out
     assert "example.org. 30 ALIAS lb.example.org. now 198.51.100.1" in " ".join(get.out.split())
-    assert 1 == listed.out.count("198.51.100.1")
-    assert ("ALIAS" in find.out, "service" in find.out) == (True, False)
+    assert listed.out.count("198.51.100.1") == 1
+    assert "ALIAS" in find.out
+    assert "service" not in find.out
     assert "example.org ALIAS" in audit.out
     assert "lb.example.org" not in services.out + status.out
     assert "is an ALIAS record" in show.err
@@ -47,9 +48,9 @@ def test_replace(run_commands: RunCommands) -> None:
         "class set office 10.0.0.0/8",
         f"{SET_ALIAS} --class office",
     )
-    assert [True, True, False, True, True, True, False, True, False] == [result.code == 0 for result in results]
+    assert [result.code == 0 for result in results] == [True, True, False, True, True, True, False, True, False]
     assert "--replace" in results[2].err
-    assert ["NS", "SOA", "AAAA"] == [line.split()[2] for line in results[5].out.splitlines()[1:]]
+    assert [line.split()[2] for line in results[5].out.splitlines()[1:]] == ["NS", "SOA", "AAAA"]
     assert "the same for all clients" in results[8].err
 
 
@@ -57,7 +58,7 @@ def test_a_service_replaces_an_alias(run_commands: RunCommands) -> None:
     *_, created, show = run_commands(
         LB, SET_ALIAS, "service create example.org --replace --check http://{}/", "service show example.org"
     )
-    assert 0 == created.code, created.err
+    assert created.code == 0, created.err
     assert "lb.example.org" in show.out
 
 
@@ -66,7 +67,8 @@ def test_zone_files(run_commands: RunCommands) -> None:
         LB, SET_ALIAS, "zone export example.org plain.zone", "zone export example.org flat.zone --flatten"
     )
     plain, flat = Path("plain.zone").read_text(), Path("flat.zone").read_text()
-    assert ("@ 30 IN ALIAS lb\n" in plain, "@ 30 IN A " in plain) == (True, False)
+    assert "@ 30 IN ALIAS lb\n" in plain
+    assert "@ 30 IN A " not in plain
     assert "; qdns-disabled: @ 30 IN ALIAS lb\n@ 30 IN A 198.51.100.1\n" in flat
     Path("number.zone").write_text(
         plain.replace("ALIAS lb", r"TYPE65401 \# 16 026c62076578616d706c65036f726700")
@@ -81,9 +83,10 @@ def test_zone_files(run_commands: RunCommands) -> None:
         "record get example.org ALIAS",
         "zone check ./plain.zone",
     )
-    assert (0, False) == (same.code, "ALIAS" in same.out)
+    assert same.code == 0
+    assert "ALIAS" not in same.out
     assert "cannot have an ALIAS beside A" in both.err
-    assert [0, 0, 0] == [flattened.code, static.code, back.code]
+    assert [flattened.code, static.code, back.code] == [0, 0, 0]
     assert "now 198.51.100.1" in alias.out
     assert "ALIAS" not in checked.out
 
@@ -93,7 +96,7 @@ def test_compare_asks_for_the_addresses() -> None:
     client = SimpleNamespace(download=lambda _path, write, **_: write(file))
     closed_port = ("127.0.0.1", free_port())
     questions, *_ = _questions(SimpleNamespace(client=client), closed_port, "example.org", None)
-    assert {A, AAAA} == {type_ for _, type_ in questions} & {A, AAAA, ALIAS}
+    assert {type_ for _, type_ in questions} & {A, AAAA, ALIAS} == {A, AAAA}
 
 
 @pytest.mark.parametrize("zone", ["example.org", "new.example"])
@@ -105,7 +108,7 @@ def test_plan_warns_of_a_target_without_its_final_dot(run_commands: RunCommands,
     relative, absolute = run_commands("plan -f relative.toml", "plan -f absolute.toml")
     text = f"relative.toml:4: lb.cloud.example.{zone}. is probably lb.cloud.example. without its final dot"
     assert text in relative.err
-    assert (12, 12, "") == (relative.code, absolute.code, absolute.err)
+    assert (relative.code, absolute.code, absolute.err) == (12, 12, "")
 
 
 def test_export_says_that_services_become_static(run_commands: RunCommands) -> None:
@@ -118,4 +121,6 @@ def test_export_says_that_services_become_static(run_commands: RunCommands) -> N
     )
     assert "warning: the file has only the current records of 1 service," in with_service.err
     assert "\n; Services are written as their present records" in with_service.out
-    assert (0, "", False) == (without.code, without.err, "; Services" in without.out)
+    assert without.code == 0
+    assert without.err == ""
+    assert "; Services" not in without.out

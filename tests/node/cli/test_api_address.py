@@ -28,17 +28,17 @@ def urls(environ: dict[str, str] | None = None, flag: str | None = None) -> tupl
 
 
 def test_order_of_flag_environment_and_file() -> None:
-    assert ("http://127.0.0.1:7380",) == urls()
+    assert urls() == ("http://127.0.0.1:7380",)
     Path("cluster.toml").write_text(TWO)
-    assert ("http://192.0.2.1:7380", "https://ns2.example:7380") == urls()
-    assert ("http://a:1", "https://b:2") == urls({"QDNS_API": "a:1, https://b:2/"})
-    assert ("http://c:3",) == urls({"QDNS_API": "a:1"}, "c:3")
+    assert urls() == ("http://192.0.2.1:7380", "https://ns2.example:7380")
+    assert urls({"QDNS_API": "a:1, https://b:2/"}) == ("http://a:1", "https://b:2")
+    assert urls({"QDNS_API": "a:1"}, "c:3") == ("http://c:3",)
 
 
 def test_local_node_is_first() -> None:
     Path("cluster.toml").write_text(TWO)
-    assert "https://ns2.example:7380" == urls({"LOCAL_NODE": "ns2"})[0]
-    assert "https://ns2.example:7380" == urls({"LOCAL_NODE": "192.0.2.2:7300"})[0]
+    assert urls({"LOCAL_NODE": "ns2"})[0] == "https://ns2.example:7380"
+    assert urls({"LOCAL_NODE": "192.0.2.2:7300"})[0] == "https://ns2.example:7380"
 
 
 @pytest.mark.parametrize(
@@ -60,18 +60,20 @@ def test_unix_socket_is_preferred(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     default_socket, node_socket = tmp_path / "usual.sock", tmp_path / "ns1.sock"
     monkeypatch.setattr(api_address, "SOCKET", default_socket)
     Path("cluster.toml").write_text(TWO + '[api]\nsocket = "{node}.sock"\ntls = { ca = "ca.pem" }\n')
-    assert "https://192.0.2.1:7380" == urls()[0]
+    assert urls()[0] == "https://192.0.2.1:7380"
     with socket.socket(socket.AF_UNIX) as first, socket.socket(socket.AF_UNIX) as second:
         first.bind(str(default_socket))
         second.bind(str(node_socket))
-        assert [f"unix:{default_socket}", f"unix:{node_socket}"] == [
-            api_address.shown(each) for each in urls()[:2]
+        assert [api_address.shown(each) for each in urls()[:2]] == [
+            f"unix:{default_socket}",
+            f"unix:{node_socket}",
         ]
         from_file = api_address.api_urls(None, Path("cluster.toml"), {})
-        assert [f"unix:{node_socket}", "https://192.0.2.1:7380"] == [
-            api_address.shown(each) for each in from_file[:2]
+        assert [api_address.shown(each) for each in from_file[:2]] == [
+            f"unix:{node_socket}",
+            "https://192.0.2.1:7380",
         ]
-    assert ("http+unix://%2Fx%2Fy.sock",) == urls(flag="unix:/x/y.sock")
+    assert urls(flag="unix:/x/y.sock") == ("http+unix://%2Fx%2Fy.sock",)
 
 
 def test_ca_of_configuration_is_for_its_nodes_only() -> None:
@@ -83,24 +85,24 @@ def test_ca_of_configuration_is_for_its_nodes_only() -> None:
     def ca_for(url: str, api: str | None = None, flag: Path | None = None, **environ: str) -> str | None:
         return api_address.ca_path(flag, api, (url,), None, environ)
 
-    assert ("ca.pem", None) == (ca_for(node_socket), ca_for("http://192.0.2.1:7380"))
+    assert (ca_for(node_socket), ca_for("http://192.0.2.1:7380")) == ("ca.pem", None)
     with_conf = {"CONF": "cluster.toml"}
-    assert ("ca.pem", None) == (
+    assert (
         ca_for(node_socket, node_socket, **with_conf),
         ca_for(other, other, **with_conf),
-    )
-    assert ("ca.pem", None) == (
+    ) == ("ca.pem", None)
+    assert (
         ca_for(node_socket, QDNS_API=node_socket, **with_conf),
         ca_for(other, QDNS_API=other, **with_conf),
-    )
-    assert "ca.pem" == api_address.ca_path(None, node_socket, (node_socket,), Path("cluster.toml"), {})
-    assert (None, None) == (
+    ) == ("ca.pem", None)
+    assert api_address.ca_path(None, node_socket, (node_socket,), Path("cluster.toml"), {}) == "ca.pem"
+    assert (
         ca_for(node_socket, node_socket),
         ca_for(node_socket, QDNS_API=node_socket),
-    )  # it only happens to lie here
+    ) == (None, None)  # it only happens to lie here
     assert None is api_address.ca_path(None, "x", (node_socket, other), Path("cluster.toml"), {})
-    assert "other.pem" == ca_for(other, other, QDNS_CA="other.pem")
-    assert "other.pem" == ca_for(node_socket, flag=Path("other.pem"), QDNS_CA="ca.pem")
+    assert ca_for(other, other, QDNS_CA="other.pem") == "other.pem"
+    assert ca_for(node_socket, flag=Path("other.pem"), QDNS_CA="ca.pem") == "other.pem"
     Path("cluster.toml").write_text("[broken")
     assert None is ca_for(node_socket, node_socket, **with_conf)
     with pytest.raises(Failure, match=r"cannot read the CA certificates no\.pem: No such file"):
@@ -110,7 +112,7 @@ def test_ca_of_configuration_is_for_its_nodes_only() -> None:
 def test_nodes_of_rrdnsd_file() -> None:
     Path("rrdnsd.json").write_text('{"nodes": ["192.0.2.1:3333", "192.0.2.2:3333"], "nodes_protocol": "https"}')
     expected = ("https://192.0.2.1:3333", "https://192.0.2.2:3333")
-    assert expected == urls({"CONF": "rrdnsd.json"})
+    assert urls({"CONF": "rrdnsd.json"}) == expected
 
 
 def test_token_from_environment_or_file(qdns: Qdns, serve: Serve) -> None:
@@ -118,12 +120,12 @@ def test_token_from_environment_or_file(qdns: Qdns, serve: Serve) -> None:
     node = serve("healthy")
     Path("token").write_text("qdns_a_b\n")
     qdns("status", "--token-file", "token")
-    assert "Bearer qdns_a_b" == node.requests[-1].headers["authorization"]
+    assert node.requests[-1].headers["authorization"] == "Bearer qdns_a_b"
     qdns("status")
     assert "authorization" not in node.requests[-1].headers
-    assert "qdns_c" == api_address.token(None, {"QDNS_TOKEN": "qdns_c", "QDNS_TOKEN_FILE": "token"})
-    assert "qdns_a_b" == api_address.token(None, {"QDNS_TOKEN_FILE": "token"})
-    assert "qdns_a_b" == api_address.token(Path("token"), {"QDNS_TOKEN": "qdns_c"})
+    assert api_address.token(None, {"QDNS_TOKEN": "qdns_c", "QDNS_TOKEN_FILE": "token"}) == "qdns_c"
+    assert api_address.token(None, {"QDNS_TOKEN_FILE": "token"}) == "qdns_a_b"
+    assert api_address.token(Path("token"), {"QDNS_TOKEN": "qdns_c"}) == "qdns_a_b"
 
 
 def test_file_in_the_current_directory_does_not_get_the_token(
@@ -135,18 +137,20 @@ def test_file_in_the_current_directory_does_not_get_the_token(
     Path("token").write_text("qdns_a_b\n")
     monkeypatch.setenv("QDNS_TOKEN_FILE", "token")
     refused = qdns("status")
-    assert (2, True, []) == (refused.code, "-c cluster.toml" in refused.err, stranger.requests)
-    assert 0 == qdns("status", "-c", "cluster.toml").code
-    assert "Bearer qdns_a_b" == stranger.requests[-1].headers["authorization"]
+    assert refused.code == 2
+    assert "-c cluster.toml" in refused.err
+    assert stranger.requests == []
+    assert qdns("status", "-c", "cluster.toml").code == 0
+    assert stranger.requests[-1].headers["authorization"] == "Bearer qdns_a_b"
     monkeypatch.setattr(api_address, "SEARCH", (Path("cluster.toml"), Path("cluster.toml").absolute()))
-    assert 0 == qdns("status").code  # as in /etc/quorumdns
+    assert qdns("status").code == 0  # as in /etc/quorumdns
 
 
 def test_token_works_with_qdns_dev_beside_the_example_file() -> None:
     """The README runs its commands in the folder of that file."""
     Path("cluster.toml").write_text((ROOT / "cluster.toml").read_text())
-    assert 1 < len(Session(environ={}).client.urls)
-    assert (api_address.DEFAULT_URL,) == Session(environ={"QDNS_TOKEN": "qdns_a_b"}).client.urls
+    assert len(Session(environ={}).client.urls) > 1
+    assert Session(environ={"QDNS_TOKEN": "qdns_a_b"}).client.urls == (api_address.DEFAULT_URL,)
 
 
 def test_address_from_a_response_does_not_get_the_token(serve: Serve) -> None:
@@ -173,5 +177,5 @@ def test_netrc_and_proxies_are_ignored(
     (tmp_path / ".netrc").write_text("machine 127.0.0.1 login a password b\n")
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
-    assert 0 == qdns("status").code
+    assert qdns("status").code == 0
     assert "authorization" not in node.requests[-1].headers

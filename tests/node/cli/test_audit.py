@@ -21,14 +21,14 @@ def test_list_and_undo(run_commands: RunCommands, cluster: FakeCluster) -> None:
         f"undo {index + 2} {index + 1} --yes",
         f"undo {index + 1} --yes",
     )
-    assert [0, 0, 0, 12, 0, 0] == [each.code for each in (created, deleted, listed, dry_run, undone, again)]
+    assert [each.code for each in (created, deleted, listed, dry_run, undone, again)] == [0, 0, 0, 12, 0, 0]
     first, second = listed.out.split("\n  ")[1:3]
     assert 'local   "CHG-7"' in listed.out
-    assert "+ record mail.example.org A   60 192.0.2.25" == first.split("\n")[0]
+    assert first.split("\n")[0] == "+ record mail.example.org A   60 192.0.2.25"
     assert second.startswith("- service www.example.org")
     assert "+ service www.example.org" in dry_run.out
     assert "- record mail.example.org A" in undone.out
-    assert "no changes\n" == again.out
+    assert again.out == "no changes\n"
 
 
 def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -38,7 +38,8 @@ def test_later_changes_prevent_undo(run_commands: RunCommands, cluster: FakeClus
         "record set mail.example.org A 192.0.2.26",
         f"undo {index + 1} --yes",
     )
-    assert (7, True) == (refused.code, "! record mail.example.org A   it has been changed since" in refused.err)
+    assert refused.code == 7
+    assert "! record mail.example.org A   it has been changed since" in refused.err
 
 
 def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,7 +51,7 @@ def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPa
         "event audit --actor bob",
         "event audit --until 1970-01-01T00:00:00Z",
     )
-    assert "" == newest.err
+    assert newest.err == ""
     total, *summaries = exported.err.splitlines()
     assert total.startswith("note: the audit log has dropped ")
     assert any(" of local, " in line and "zone.changed" in line for line in summaries)
@@ -62,7 +63,7 @@ def test_export(run_commands: RunCommands) -> None:
     _, exported = run_commands(
         "record set a.example.org A 192.0.2.1 --reason CHG-7", "event audit --all -o csv"
     )
-    assert "CHG-7" == list(csv.DictReader(io.StringIO(exported.out)))[-1]["why"]
+    assert list(csv.DictReader(io.StringIO(exported.out)))[-1]["why"] == "CHG-7"
 
 
 def test_undo_offers_the_own_last_change(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -70,9 +71,9 @@ def test_undo_offers_the_own_last_change(run_commands: RunCommands, cluster: Fak
     assert "no change of yours" in nothing.err
     cluster.do(PutZone(from_text("example.net"), SETTINGS), actor="bob")
     unconfirmed, undone, listed = run_commands("undo", "undo -y", "records -o name")
-    assert (2, 0) == (unconfirmed.code, undone.code)
+    assert (unconfirmed.code, undone.code) == (2, 0)
     assert "local added an A record at b.example.org" in unconfirmed.out
-    assert [True, False, True] == [name in listed.out for name in ("a.example", "b.example", "example.net")]
+    assert [name in listed.out for name in ("a.example", "b.example", "example.net")] == [True, False, True]
 
 
 def test_a_plural_takes_the_verbs_of_its_group(run_commands: RunCommands, cluster: FakeCluster) -> None:

@@ -25,33 +25,33 @@ def normalized(text: str) -> str:
 def test_backup(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     node = serve(backup(small_backup()))
     result = qdns("backup", "create", "prod.qdns")
-    assert (0, "") == (result.code, result.err)
+    assert (result.code, result.err) == (0, "")
     require_golden("backup", normalized(result.out))
     path = tmp_path / "prod.qdns"
     assert small_backup() == path.read_bytes()
-    assert 0o600 == path.stat().st_mode & 0o777
-    assert "/v1/backup?consistency=leader" == node.requests[-1].target
-    assert [path] == list(tmp_path.iterdir())
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert node.requests[-1].target == "/v1/backup?consistency=leader"
+    assert list(tmp_path.iterdir()) == [path]
 
 
 def test_stale(qdns: Qdns, serve: Serve) -> None:
     node = serve(backup(small_backup()))
-    assert 0 == qdns("backup", "create", "--stale", "prod.qdns").code
-    assert "/v1/backup" == node.requests[-1].target
+    assert qdns("backup", "create", "--stale", "prod.qdns").code == 0
+    assert node.requests[-1].target == "/v1/backup"
 
 
 def test_only_a_current_backup_replaces_another(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     serve(backup(small_backup()))
     path = tmp_path / "prod.qdns"
     path.write_bytes(b"the old one")
-    assert (7, b"the old one") == (qdns("backup", "create", "--stale", "prod.qdns").code, path.read_bytes())
+    assert (qdns("backup", "create", "--stale", "prod.qdns").code, path.read_bytes()) == (7, b"the old one")
     assert (0, small_backup()) == (qdns("backup", "create", "prod.qdns").code, path.read_bytes())
 
 
 def test_check(qdns: Qdns, tmp_path: Path) -> None:
     (tmp_path / "prod.qdns").write_bytes(small_backup())
     result = qdns("backup", "verify", "prod.qdns", "-o", "json")
-    assert 0 == result.code
+    assert result.code == 0
     require_golden("backup_check_json", normalized(result.out))
 
 
@@ -60,7 +60,7 @@ def test_standard_output(serve: Serve, capfdbinary: pytest.CaptureFixture[bytes]
     from node.cli.main import main
 
     serve(backup(small_backup()))
-    assert 0 == main(["backup", "create", "-"])
+    assert main(["backup", "create", "-"]) == 0
     captured = capfdbinary.readouterr()
     assert small_backup() == captured.out
     assert b"verified" in captured.err
@@ -83,11 +83,11 @@ def test_invalid_backup_does_not_replace_old_one(
     path.write_bytes(b"the old one")
     serve(backup(data))
     result = qdns("backup", "create", "prod.qdns")
-    assert 4 == result.code
+    assert result.code == 4
     assert "the node sent an invalid backup" in result.err
     assert reason in result.err
-    assert b"the old one" == path.read_bytes()
-    assert [path] == list(tmp_path.iterdir())
+    assert path.read_bytes() == b"the old one"
+    assert list(tmp_path.iterdir()) == [path]
 
 
 def test_errors_of_node(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
@@ -99,20 +99,20 @@ def test_errors_of_node(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     ):
         node = serve({"GET /v1/backup": {"body": body, "status": status}})
         assert code == qdns("backup", "create", "--api", node.url, "prod.qdns").code
-    assert [] == list(tmp_path.iterdir())
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_next_node_after_unreachable_one(qdns: Qdns, serve: Serve, free_url: str) -> None:
     node = serve(backup(small_backup()))
-    assert 0 == qdns("backup", "create", "--api", f"{free_url},{node.url}", "prod.qdns").code
+    assert qdns("backup", "create", "--api", f"{free_url},{node.url}", "prod.qdns").code == 0
 
 
 def test_node_option(qdns: Qdns, serve: Serve) -> None:
     second = serve(backup(small_backup()))
     nodes = [{"name": "ns2", "member_role": "voter", "api": second.url}]
     first = serve({"GET /v1/status": {"body": complete(ClusterStatus, nodes=nodes, node="ns1")}})
-    assert 0 == qdns("backup", "create", "--api", first.url, "--node", "ns2", "prod.qdns").code
-    assert 6 == qdns("backup", "create", "--api", first.url, "--node", "ns9", "prod.qdns").code
+    assert qdns("backup", "create", "--api", first.url, "--node", "ns2", "prod.qdns").code == 0
+    assert qdns("backup", "create", "--api", first.url, "--node", "ns9", "prod.qdns").code == 6
 
 
 def test_full_disk(qdns: Qdns, serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,25 +123,25 @@ def test_full_disk(qdns: Qdns, serve: Serve, tmp_path: Path, monkeypatch: pytest
 
     monkeypatch.setattr(os, "fsync", full)
     result = qdns("backup", "create", "prod.qdns")
-    assert 2 == result.code
+    assert result.code == 2
     assert "no space left on device" in result.err
-    assert [] == list(tmp_path.iterdir())
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_invalid_paths(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     serve(backup(small_backup()))
     assert "is a directory" in qdns("backup", "create", str(tmp_path)).err
     assert "no such file or directory" in qdns("backup", "create", "nowhere/prod.qdns").err
-    assert 6 == qdns("backup", "verify", "nothing").code
-    assert 2 == qdns("backup", "verify", str(tmp_path)).code
-    assert 2 == qdns("backup", "verify", "--stale", "x").code
+    assert qdns("backup", "verify", "nothing").code == 6
+    assert qdns("backup", "verify", str(tmp_path)).code == 2
+    assert qdns("backup", "verify", "--stale", "x").code == 2
 
 
 @pytest.mark.parametrize("damage", [lambda data: data[:-9], lambda data: data.replace(b"ns2", b"ns8")])
 def test_check_of_damaged_file(qdns: Qdns, tmp_path: Path, damage: Any) -> None:
     (tmp_path / "prod.qdns").write_bytes(damage(small_backup()))
     result = qdns("backup", "verify", "prod.qdns")
-    assert 2 == result.code
+    assert result.code == 2
     assert "prod.qdns is not a valid backup: it is" in result.err
 
 
@@ -158,5 +158,5 @@ def test_exit_codes_of_a_zone_restore(run_commands: RunCommands, monkeypatch: py
         ),
         *(delete, "push delete knot -y", restore),
     )
-    assert [0, 0, 0, 12, 0, 0, 0, 10] == [result.code for result in results], results
+    assert [result.code for result in results] == [0, 0, 0, 12, 0, 0, 0, 10], results
     assert "! the zone is no longer pushed to knot" in results[-1].out

@@ -14,8 +14,8 @@ def test_create_move_and_delete(run_commands: RunCommands) -> None:
         "catalog delete two.invalid --yes --force",
         "zone check one.invalid",
     )
-    assert [""] * 5 == [each.err for each in (*made, deleted)]
+    assert [each.err for each in (*made, deleted)] == [""] * 5
     assert "members      shop.example\n" in shown.out
     assert "shop.*=shops" in shown.out
     assert "--force" in kept.err
-    assert "one.invalid  ok\n" == checked.out
+    assert checked.out == "one.invalid  ok\n"

@@ -37,21 +37,21 @@ def _voter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_revoke_names_the_steps_that_work(capsys: pytest.CaptureFixture[str]) -> None:
-    assert ExitCode.CONFLICT == main(["cert", "revoke", "ns1"])
+    assert main(["cert", "revoke", "ns1"]) == ExitCode.CONFLICT
     assert "qdns node delete ns1" in capsys.readouterr().err
 
 
 def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:
     old_key = Path("tls/ca.key").read_bytes()
-    assert 0 == main(["cert", "new-ca"])
+    assert main(["cert", "new-ca"]) == 0
     new_key = Path("tls/new-ca.key").read_bytes()
-    assert ExitCode.CONFLICT == main(["cert", "new-ca"])
+    assert main(["cert", "new-ca"]) == ExitCode.CONFLICT
     assert (old_key, new_key) == (Path("tls/ca.key").read_bytes(), Path("tls/new-ca.key").read_bytes())
 
 
 def test_renewal_on_the_node_itself_needs_no_copy(capsys: pytest.CaptureFixture[str]) -> None:
     Path("cluster.toml").write_text(f'{CONFIG}node = "ns1"\n')
-    assert 0 == main(["cert", "renew", "ns1"])
+    assert main(["cert", "renew", "ns1"]) == 0
     printed = capsys.readouterr().out
     assert "nothing to copy" in printed
     assert "by itself" in printed
@@ -72,7 +72,7 @@ def _service_id(open_folder: Path, monkeypatch: pytest.MonkeyPatch) -> int:
 
 def test_new_key_belongs_to_the_owner_of_the_folder(service_id: int) -> None:
     old_key = Path("tls/ns1.key").read_bytes()
-    assert 0 == main(["cert", "renew", "ns1"])
+    assert main(["cert", "renew", "ns1"]) == 0
     assert old_key != Path("tls/ns1.key").read_bytes()
     assert service_id == Path("tls/ns1.key").stat().st_uid
 
@@ -86,19 +86,19 @@ def test_link_of_the_node_gives_it_no_file_of_root(link: str, command: list[str]
     Path("tls", link).unlink(missing_ok=True)
     Path("tls", link).symlink_to(protected)
     code = main(["cert", *command])
-    assert (0, "of root") == (protected.stat().st_uid, protected.read_text())
-    assert (ExitCode.USAGE, 0, 0) == (code, os.geteuid(), os.getegid())
+    assert (protected.stat().st_uid, protected.read_text()) == (0, "of root")
+    assert (code, os.geteuid(), os.getegid()) == (ExitCode.USAGE, 0, 0)
 
 
 def test_missing_ca_key_is_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     Path("tls/ca.key").unlink()
-    assert 0 == main(["config", "check", "-c", "cluster.toml"])
+    assert main(["config", "check", "-c", "cluster.toml"]) == 0
     assert "cannot renew certificates" in "".join(capsys.readouterr())
 
 
 def test_public_certificate_needs_the_own_one(capsys: pytest.CaptureFixture[str]) -> None:
     Path("cluster.toml").write_text(CONFIG + '[api]\npublic_tls = { cert = "a.pem", key = "file:tls/ns1.key" }')
-    assert ExitCode.CONFIG == main(["config", "check", "-c", "cluster.toml"])
+    assert main(["config", "check", "-c", "cluster.toml"]) == ExitCode.CONFIG
     assert "needs [api] tls" in "".join(capsys.readouterr())
 
 
@@ -114,7 +114,7 @@ def test_public_certificate_needs_the_own_one(capsys: pytest.CaptureFixture[str]
 )
 def test_wrong_acme_setting(setting: str, error: str, capsys: pytest.CaptureFixture[str]) -> None:
     Path("cluster.toml").write_text(f"{CONFIG}[api]\nacme = {setting}")
-    assert ExitCode.CONFIG == main(["config", "check", "-c", "cluster.toml"])
+    assert main(["config", "check", "-c", "cluster.toml"]) == ExitCode.CONFIG
     assert error in "".join(capsys.readouterr())
 
 
@@ -136,7 +136,7 @@ public_tls = {{ cert = "public.pem", key = "file:public.key" }}
     config = load(tmp_path / "cluster.toml", {})
     assert config.api.public_tls is not None
     assert tmp_path / "public.pem" == config.api.public_tls.cert
-    assert [tmp_path / "tls/ca.pem"] == shared_files(config, "replica")
+    assert shared_files(config, "replica") == [tmp_path / "tls/ca.pem"]
     machine = LocalMachine("r1", "127.0.0.2:7300", 7380, None, "", tmp_path, has_runtime_directory=False)
     assert "public" not in for_machine(tomllib.loads(text), machine, 53, "replica", ()).replace(
         str(tmp_path), ""

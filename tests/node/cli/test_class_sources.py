@@ -52,18 +52,18 @@ def mmdb(folder: Path, record: object, kind: str = "Country", padding_mib: int =
     ],
 )
 def test_mmdb(tmp_path: Path, record: object, by: str, value: str) -> None:
-    assert "near - near" == classes(mmdb(tmp_path, record), by, f"near={value}")
+    assert classes(mmdb(tmp_path, record), by, f"near={value}") == "near - near"
 
 
 def test_mmdb_with_records_of_28_bits(tmp_path: Path) -> None:
-    assert "de - de" == classes(mmdb(tmp_path, {"country_code": "DE"}, padding_mib=17), "country")
+    assert classes(mmdb(tmp_path, {"country_code": "DE"}, padding_mib=17), "country") == "de - de"
 
 
 def test_regions_without_networks(tmp_path: Path) -> None:
     path = mmdb(tmp_path, LONDON, "GeoLite2-City")
     groups = ["city=GB-LND", "land=GB-ENG,GB-XXX"]
-    assert "land - land" == classes(path, "region", *groups)
-    assert ["GB-LND", "GB-XXX"] == compile_map(path, "region", groups).unused_regions
+    assert classes(path, "region", *groups) == "land - land"
+    assert compile_map(path, "region", groups).unused_regions == ["GB-LND", "GB-XXX"]
 
 
 def test_unfit_mmdb(tmp_path: Path) -> None:
@@ -95,7 +95,7 @@ def test_unfit_mmdb(tmp_path: Path) -> None:
 )
 def test_csv(tmp_path: Path, text: str, words: str, expected: str) -> None:
     (tmp_path / "file").write_text(text)
-    assert expected == classes(tmp_path / "file", *words.split())
+    assert classes(tmp_path / "file", *words.split()) == expected
 
 
 @pytest.mark.parametrize(
@@ -170,13 +170,13 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match=r"IPv4\.csv, line 3: 3 is not in the locations file"):
         classes(blocks, "country")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(f"{locations}3,en,EU,Europe,,\n")
-    assert ("de - us", "eu eu na") == (classes(blocks, "country"), classes(blocks, "continent"))
+    assert (classes(blocks, "country"), classes(blocks, "continent")) == ("de - us", "eu eu na")
     with pytest.raises(ValueError, match="no region codes"):
         classes(blocks, "region")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(
         "geoname_id,continent_code,country_iso_code,subdivision_1_iso_code,subdivision_2_iso_code\n"
         "1,EU,GB,ENG,LND\n2,NA,US,CA,\n3,NA,US,,\n"
     )
-    assert "a - b" == classes(blocks, "region", "a=GB-LND", "b=US-CA")
+    assert classes(blocks, "region", "a=GB-LND", "b=US-CA") == "a - b"
     with pytest.raises(ValueError, match="keep the original"):
         classes(blocks.rename(tmp_path / "blocks.csv"), "country")

@@ -29,7 +29,7 @@ def iter_commands(command: click.Command, words: tuple[str, ...] = ()) -> Iterat
 @pytest.mark.parametrize("words", [*iter_commands(cli)], ids=" ".join)
 def test_help_has_example(words: tuple[str, ...], qdns: Qdns) -> None:
     result = qdns(*words, "--help")
-    assert (0, "") == (result.code, result.err)
+    assert (result.code, result.err) == (0, "")
     example = result.out.partition("Example:\n")[2]
     assert "qdns " in example
     assert len(result.out.partition("\n\n")[2].strip()) > 20
@@ -70,25 +70,28 @@ def test_imports_of_commands(words: list[str], forbidden: set[str]) -> None:
 
 def test_common_options_before_and_after_command(qdns: Qdns, serve: Serve) -> None:
     node = serve("healthy")
-    assert "ns1\nns2\nns3\n" == qdns("--api", node.url, "-o", "name", "status").out
-    assert "ns1\nns2\nns3\n" == qdns("-o", "json", "status", "-o", "name").out
+    assert qdns("--api", node.url, "-o", "name", "status").out == "ns1\nns2\nns3\n"
+    assert qdns("-o", "json", "status", "-o", "name").out == "ns1\nns2\nns3\n"
 
 
 def test_defaults_from_environment(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
     serve("healthy")
     monkeypatch.setenv("QDNS_OUTPUT", "name")
-    assert "ns1\nns2\nns3\n" == qdns("status").out
+    assert qdns("status").out == "ns1\nns2\nns3\n"
     monkeypatch.setenv("QDNS_OUTPUT", "xml")
-    assert (2, True) == (qdns("status").code, 'QDNS_OUTPUT is "xml"' in qdns("status").err)
+    assert qdns("status").code == 2
+    assert 'QDNS_OUTPUT is "xml"' in qdns("status").err
     monkeypatch.delenv("QDNS_OUTPUT")
     monkeypatch.setenv("QDNS_TIMEOUT", "soon")
-    assert (2, True) == (qdns("status").code, "QDNS_TIMEOUT: " in qdns("status").err)
+    assert qdns("status").code == 2
+    assert "QDNS_TIMEOUT: " in qdns("status").err
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_scripts(shell: str, qdns: Qdns) -> None:
     result = qdns("completion", shell)
-    assert (0, True) == (result.code, f"_QDNS_COMPLETE={shell}_complete" in result.out)
+    assert result.code == 0
+    assert f"_QDNS_COMPLETE={shell}_complete" in result.out
 
 
 @pytest.mark.parametrize(
@@ -113,7 +116,7 @@ def test_completion(
     monkeypatch.setenv("COMP_WORDS", line)
     monkeypatch.setenv("COMP_CWORD", str(len(words) - 1))
     result = qdns()
-    assert (0, expected) == (result.code, {each.partition(",")[2] for each in result.out.split()})
+    assert (result.code, {each.partition(",")[2] for each in result.out.split()}) == (0, expected)
 
 
 def test_completion_without_node(qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -122,13 +125,13 @@ def test_completion_without_node(qdns: Qdns, free_url: str, monkeypatch: pytest.
     monkeypatch.setenv("COMP_WORDS", "qdns service show ")
     monkeypatch.setenv("COMP_CWORD", "3")
     result = qdns()
-    assert (0, "", "") == (result.code, result.out.strip(), result.err)
+    assert (result.code, result.out.strip(), result.err) == (0, "", "")
 
 
 def test_version(qdns: Qdns) -> None:
     """Both forms say which version this is."""
     assert qdns("version").out.startswith("quorumdns ")
-    assert {"version", "python"} == set(json.loads(qdns("version", "--json").out))
+    assert set(json.loads(qdns("version", "--json").out)) == {"version", "python"}
 
 
 def test_closed_pipe(serve: Serve) -> None:
@@ -140,8 +143,8 @@ def test_closed_pipe(serve: Serve) -> None:
         assert process.stdout is not None
         assert process.stderr is not None
         process.stdout.close()
-        assert b"" == process.stderr.read()
-        assert 0 == process.wait(30)
+        assert process.stderr.read() == b""
+        assert process.wait(30) == 0
 
 
 @pytest.mark.parametrize("words", [("plan",), ("apply", "--yes")])

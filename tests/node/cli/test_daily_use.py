@@ -16,7 +16,7 @@ def test_short_names(run_commands: RunCommands) -> None:
         "set mail. A 192.0.2.1",
     )
     results = run_commands(*(f"record {command} --zone example.org" for command in commands))
-    assert [True] * 5 + [False] * 2 == [result.code == 0 for result in results]
+    assert [result.code == 0 for result in results] == [True] * 5 + [False] * 2
     for result, labels in zip(results, ("mail.", "", "a.b.", "mail.", "a.b."), strict=False):
         assert f"{labels}example.org." in result.out.split()
 
@@ -47,7 +47,7 @@ def test_addresses_and_urls_are_not_zone_names(run_commands: RunCommands) -> Non
     }
     results = run_commands(*(f"zone create {name} --ns ns.example.net" for name in advice))
     for result, text in zip(results, advice.values(), strict=True):
-        assert 2 == result.code
+        assert result.code == 2
         assert text in result.err
 
 
@@ -59,7 +59,7 @@ def test_who_delegates_a_new_zone(run_commands: RunCommands) -> None:
     }
     results = run_commands(*(f"zone create {name} --ns ns.example.net" for name in advice))
     for result, text in zip(results, advice.values(), strict=True):
-        assert 0 == result.code
+        assert result.code == 0
         assert text in result.out + result.err
 
 
@@ -75,7 +75,7 @@ def test_value_taken_for_an_option(qdns: Qdns) -> None:
     assert "in quotes" in qdns(*command, "v=spf1", "-all").err
     assert "--ttl" in qdns(*command, "text", "--tttl").err
     pasted = qdns(*command, "-----BEGIN PRIVATE KEY-----\nMIIEvQ\n-----END PRIVATE KEY-----")
-    assert 2 == pasted.code
+    assert pasted.code == 2
     assert "MIIEvQ" not in pasted.err
 
 

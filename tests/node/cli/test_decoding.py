@@ -46,9 +46,11 @@ def newer_status() -> dict[str, Any]:
 def test_unknown_fields_and_values_are_shown(qdns: Qdns, serve: Serve) -> None:
     serve({"GET /v1/status": newer_status()})
     result = qdns("status", "-v")
-    assert (10, "") == (result.code, result.err)
-    assert ["dozing", "1 shaky", "1 pinned"] == [
-        text for text in ("dozing", "1 shaky", "1 pinned") if text in result.out
+    assert (result.code, result.err) == (10, "")
+    assert [text for text in ("dozing", "1 shaky", "1 pinned") if text in result.out] == [
+        "dozing",
+        "1 shaky",
+        "1 pinned",
     ]
 
 
@@ -72,13 +74,14 @@ def test_response_that_does_not_fit(body: Any, fact: str, qdns: Qdns, serve: Ser
     serve({"GET /v1/status": {"body": body}})
     result = qdns("status")
     hint = "hint: check that the node has the same version as this program"
-    assert (4, f"error: cannot read the node's response\n  {fact}\n{hint}\n") == (result.code, result.err)
+    assert (result.code, result.err) == (4, f"error: cannot read the node's response\n  {fact}\n{hint}\n")
 
 
 def test_unreadable_result_of_a_write_says_that_it_was_accepted(qdns: Qdns, serve: Serve) -> None:
     serve({"POST /v1/overrides": {"index": 7, "changed": True}})
     result = qdns("endpoint", "drain", "www.example.com/192.0.2.10")
-    assert (9, True) == (result.code, "the node accepted the request" in result.err)
+    assert result.code == 9
+    assert "the node accepted the request" in result.err
 
 
 @pytest.mark.parametrize(("rule", "is_kept"), [("majority", True), ("any", False)])
@@ -90,7 +93,7 @@ def test_verdict_is_kept_by_the_rule_of_the_service(rule: str, is_kept: bool, qd
     service["endpoints"] = [endpoint | {"verdict": "down", "votes": [endpoint["votes"][0] | {"up": False}]}]
     serve(answers)
     result = qdns("service", "show", "www.example.com")
-    assert (0, is_kept) == (result.code, "(kept)" in result.out)
+    assert (result.code, "(kept)" in result.out) == (0, is_kept)
 
 
 @pytest.mark.parametrize(
@@ -137,5 +140,5 @@ def test_client_of_one_zone_can_read_its_responses(
         return await asyncio.to_thread(run_all)
 
     results = serve_api(cluster, work, limit_s=60)
-    assert [(0, "")] * 5 == [(result.code, result.err) for result in results]
+    assert [(result.code, result.err) for result in results] == [(0, "")] * 5
     assert "/secret" not in results[0].out

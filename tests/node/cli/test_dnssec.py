@@ -23,11 +23,11 @@ ANSWERS = {
 
 def test_private_keys_have_mode_0600(qdns: Qdns, serve: Serve) -> None:
     serve(ANSWERS)
-    assert 0 == qdns("dnssec", "export", "example.org", "--out", "keys").code
+    assert qdns("dnssec", "export", "example.org", "--out", "keys").code == 0
     files = {path.name: path for path in Path("keys").iterdir()}
     assert {f"{KEY['name']}.key", f"{KEY['name']}.private"} == files.keys()
-    assert {0o600} == {stat.S_IMODE(path.stat().st_mode) for path in files.values()}
-    assert 7 == qdns("dnssec", "export", "example.org", "--out", "keys").code
+    assert {stat.S_IMODE(path.stat().st_mode) for path in files.values()} == {0o600}
+    assert qdns("dnssec", "export", "example.org", "--out", "keys").code == 7
 
 
 @pytest.mark.parametrize(
@@ -35,8 +35,8 @@ def test_private_keys_have_mode_0600(qdns: Qdns, serve: Serve) -> None:
 )
 def test_without_a_terminal_yes_is_needed(qdns: Qdns, serve: Serve, words: tuple[str, ...]) -> None:
     node = serve(ANSWERS)
-    assert (2, []) == (qdns("dnssec", *words).code, node.requests)
-    assert 0 == qdns("dnssec", *words, "--yes").code
+    assert (qdns("dnssec", *words).code, node.requests) == (2, [])
+    assert qdns("dnssec", *words, "--yes").code == 0
 
 
 def test_the_public_key_beside_a_private_one_is_sent(qdns: Qdns, serve: Serve) -> None:
@@ -44,13 +44,14 @@ def test_the_public_key_beside_a_private_one_is_sent(qdns: Qdns, serve: Serve) -
     node = serve(ANSWERS)
     Path("K.private").write_text("private")
     Path("K.key").write_text("DNSKEY")
-    assert 0 == qdns("dnssec", "import", "example.org", "K.private").code
+    assert qdns("dnssec", "import", "example.org", "K.private").code == 0
     key = {"name": "K.private", "private_key": "private", "public_key": "DNSKEY"}
-    assert {"keys": [key], "nsec3": False} == node.writes[-1].body
+    assert node.writes[-1].body == {"keys": [key], "nsec3": False}
     Path("zsk.key").write_text("of PowerDNS")
-    assert 0 == qdns("dnssec", "import", "example.org", "K.key", "K.private", "zsk.key").code
-    assert [key, {"name": "zsk.key", "private_key": "of PowerDNS", "public_key": ""}] == node.writes[-1].body[
-        "keys"
+    assert qdns("dnssec", "import", "example.org", "K.key", "K.private", "zsk.key").code == 0
+    assert node.writes[-1].body["keys"] == [
+        key,
+        {"name": "zsk.key", "private_key": "of PowerDNS", "public_key": ""},
     ]
 
 
@@ -98,11 +99,12 @@ def test_records_of_the_parent_zone_at_a_delegation(run_commands: RunCommands) -
         "record remove sub.example.org NS --zone example.org",
         "record get sub.example.org NS --zone example.org",
     )
-    assert [0, 0, 0, 0] == [each.code for each in (*changes, removed)]
-    assert [(2, 0), (0, 1)] == [
-        (each.out.count(".above."), each.out.count(".below.")) for each in (above, below)
+    assert [each.code for each in (*changes, removed)] == [0, 0, 0, 0]
+    assert [(each.out.count(".above."), each.out.count(".below.")) for each in (above, below)] == [
+        (2, 0),
+        (0, 1),
     ]
-    assert ExitCode.NOT_FOUND == gone.code
+    assert gone.code == ExitCode.NOT_FOUND
 
 
 def test_hints_about_the_ds_name_the_parent_zone(run_commands: RunCommands) -> None:

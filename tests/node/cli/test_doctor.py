@@ -66,9 +66,9 @@ def test_doctor(node: Process, qdns: Qdns) -> None:
         "API of ns1",
         "Raft port of ns1",
     ):
-        assert "ok" == rows[subject]["verdict"], rows[subject]
+        assert rows[subject]["verdict"] == "ok", rows[subject]
     assert {"clock of ns1", "DNS of ns1"} < set(rows)
-    assert "skipped" == rows["delegation of example.org"]["verdict"]
+    assert rows["delegation of example.org"]["verdict"] == "skipped"
     assert result.code in (0, 10)
     lines = qdns("doctor").out.splitlines()
     assert lines[0].startswith("SUBJECT")
@@ -84,22 +84,23 @@ def test_bugreport_has_no_secrets(node: Process, qdns: Qdns, tmp_path: Path) -> 
         f"http://127.0.0.1:{node.api}/v1/services/tcp.example.org",
         {"Authorization": f"Bearer {TOKEN}"},
     )
-    assert 200 == requests.put(url, json=body, headers=headers, timeout=30).status_code
-    assert 0 == qdns("bugreport", "--out", str(path)).code
-    assert 0o600 == path.stat().st_mode & 0o777
+    assert requests.put(url, json=body, headers=headers, timeout=30).status_code == 200
+    assert qdns("bugreport", "--out", str(path)).code == 0
+    assert path.stat().st_mode & 0o777 == 0o600
     with tarfile.open(path) as archive:
         parts = {each.name.partition("/")[2]: archive.extractfile(each) for each in archive}
         texts = {name: file.read().decode() for name, file in parts.items() if file is not None}
     assert set(PARTS) == set(texts)
     assert not [name for name, text in texts.items() if TOKEN in text or "hunter2" in text]
-    assert {"www.example.org", "tcp.example.org"} == {
-        each["fqdn"] for each in json.loads(texts["services.json"])
+    assert {each["fqdn"] for each in json.loads(texts["services.json"])} == {
+        "www.example.org",
+        "tcp.example.org",
     }
     assert "file:" in texts["configuration.txt"]
-    assert "ns1" == json.loads(texts["status.json"])["node"]
+    assert json.loads(texts["status.json"])["node"] == "ns1"
     assert "qdns_build_info" in texts["metrics.txt"]
     assert "ok" in texts["doctor.txt"]
-    assert 2 == qdns("bugreport", "--out", str(path)).code
+    assert qdns("bugreport", "--out", str(path)).code == 2
 
 
 def test_doctor_and_bugreport_without_node(
@@ -107,9 +108,9 @@ def test_doctor_and_bugreport_without_node(
 ) -> None:
     monkeypatch.setenv("QDNS_API", free_url)
     result = qdns("doctor")
-    assert 11 == result.code
+    assert result.code == 11
     assert "no node answered" in result.out
-    assert 0 == qdns("bugreport", "--out", str(tmp_path / "report.tar.gz")).code
+    assert qdns("bugreport", "--out", str(tmp_path / "report.tar.gz")).code == 0
 
 
 @pytest.mark.parametrize(
@@ -137,7 +138,7 @@ def test_clocks_are_checked_without_a_token(serve: Serve, offset_s: float, verdi
     status = decode(ClusterStatus, complete(ClusterStatus, nodes=[row]))
     client = Client((node.url,), token=None, timeout_s=30, environ={})
     _, clock = check_nodes(Mock(client=client), None, status)
-    assert (verdict, f"{text} the cluster's time") == (clock.verdict, clock.text)
+    assert (clock.verdict, clock.text) == (verdict, f"{text} the cluster's time")
 
 
 def test_doctor_with_invalid_configuration(qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,12 +168,13 @@ def test_bugreport_does_not_quote_invalid_configuration(
     monkeypatch.setenv("QDNS_API", free_url)
     Path("cluster.toml").write_text('[[api.tokens]]\nname = "a"\n"tok n" = hunter2"\n')
     path = tmp_path / "report.tar.gz"
-    assert 0 == qdns("bugreport", "--out", str(path)).code
+    assert qdns("bugreport", "--out", str(path)).code == 0
     with tarfile.open(path) as archive:
         file = archive.extractfile("quorumdns-bugreport/configuration.txt")
         assert file is not None
         text = file.read().decode()
-    assert ("cluster.toml:3" in text, "hunter2" in text) == (True, False)
+    assert "cluster.toml:3" in text
+    assert "hunter2" not in text
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ def test_dry_run_then_write_then_undo(run_commands: RunCommands, cluster: FakeCl
         cluster.do(TARGET.delete("knot"))  # undo keeps a name that a target may have had
     before = cluster.state
     [dry_run] = run_commands(f"{line} --dry-run")
-    assert ExitCode.DIFFERENT == dry_run.code, dry_run
+    assert dry_run.code == ExitCode.DIFFERENT, dry_run
     assert re.match(r"  [-+~] \w", dry_run.out), dry_run.out
     assert "undo:" not in dry_run.out
     assert before is cluster.state
@@ -40,25 +40,25 @@ def test_dry_run_then_write_then_undo(run_commands: RunCommands, cluster: FakeCl
     [written] = run_commands(f"{line} -y --reason ticket-7")
     entry = find_entry(cluster.state.audit, cluster.state.index)
     assert entry is not None, written
-    assert "ticket-7" == entry.reason
+    assert entry.reason == "ticket-7"
 
     undo = re.search(r"^undo: qdns --api \S+ (.*)$", written.out, re.MULTILINE)
     assert undo is not None, written.out
     undone, again = run_commands(f"{undo[1]} -y", f"{line} --dry-run")
-    assert (ExitCode.DONE, ExitCode.DIFFERENT) == (undone.code, again.code), (undone, again)
+    assert (undone.code, again.code) == (ExitCode.DONE, ExitCode.DIFFERENT), (undone, again)
 
 
 def test_write_without_effect_has_no_undo(run_commands: RunCommands) -> None:
     line = "record set new.example.org A 192.0.2.7"
     _, dry_run, repeated = run_commands(line, f"{line} --dry-run", line)
-    assert (ExitCode.DONE, "dry run: nothing would change\n") == (dry_run.code, dry_run.out)
+    assert (dry_run.code, dry_run.out) == (ExitCode.DONE, "dry run: nothing would change\n")
     assert "undo" not in repeated.out
 
 
 def test_refused_dry_run_leaves_no_entry(run_commands: RunCommands, cluster: FakeCluster) -> None:
     before = cluster.state
     [result] = run_commands("record set www.example.org A 192.0.2.7 --dry-run")
-    assert ExitCode.CONFLICT == result.code, result
+    assert result.code == ExitCode.CONFLICT, result
     assert before is cluster.state
 
 
@@ -78,6 +78,6 @@ def test_secret_is_alone_on_standard_output(run_commands: RunCommands) -> None:
 def test_dry_run_of_node_change(run_commands: RunCommands, cluster: FakeCluster) -> None:
     before = cluster.state
     member, stranger = run_commands("node remove ns3 --dry-run", "node remove ns9 --dry-run")
-    assert (ExitCode.DIFFERENT, ExitCode.NOT_FOUND) == (member.code, stranger.code)
+    assert (member.code, stranger.code) == (ExitCode.DIFFERENT, ExitCode.NOT_FOUND)
     assert "ns3   would be removed" in member.out
     assert before is cluster.state

@@ -46,14 +46,17 @@ def _on_pause(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> OnPause:
 def test_endpoint_comes_up(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
     on_pause(lambda: cluster.vote("192.0.2.9", True))
     (result,) = run_commands(CREATE)
-    assert (0, True) == (result.code, "192.0.2.9 is up and in DNS" in result.out)
+    assert result.code == 0
+    assert "192.0.2.9 is up and in DNS" in result.out
 
 
 def test_push_target_lacks_it(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
     on_pause(lambda: cluster.do(TARGET.put(Target("late", "rfc2136", "127.0.0.1:5300"))))
     on_pause(lambda: cluster.vote("192.0.2.9", True))
     (result,) = run_commands(CREATE)
-    assert (13, True, False) == (result.code, "push target late" in result.err, "in DNS" in result.out)
+    assert result.code == 13
+    assert "push target late" in result.err
+    assert "in DNS" not in result.out
 
 
 @pytest.mark.parametrize("is_fail_open", [False, True])
@@ -64,7 +67,8 @@ def test_endpoint_stays_down(
         cluster.vote(address, False)
     on_pause(lambda: cluster.vote("192.0.2.9", False, evidence="HTTP 503"))
     (result,) = run_commands(CREATE + " --allow-empty" * is_fail_open)
-    assert (13, True) == (result.code, "it is down (HTTP 503)" in result.err)
+    assert result.code == 13
+    assert "it is down (HTTP 503)" in result.err
     assert "undo: " in result.out
 
 
@@ -73,13 +77,16 @@ def test_endpoint_joins_during_maintenance(
 ) -> None:
     on_pause(lambda: cluster.vote("192.0.2.9", True))
     _, result = run_commands("service maintenance www.example.org on", CREATE)
-    assert (0, True) == (result.code, "is up and in DNS" in result.out)
+    assert result.code == 0
+    assert "is up and in DNS" in result.out
 
 
 def test_standby(run_commands: RunCommands, cluster: FakeCluster, on_pause: OnPause) -> None:
     on_pause(lambda: cluster.vote("192.0.2.9", True))
     changed, result = run_commands("service set www.example.org --mode active-standby", CREATE)
-    assert (0, 0, True) == (changed.code, result.code, "is up and a standby" in result.out)
+    assert changed.code == 0
+    assert result.code == 0
+    assert "is up and a standby" in result.out
 
 
 def test_only_an_operator_can_help(run_commands: RunCommands, on_pause: OnPause) -> None:
@@ -90,7 +97,9 @@ def test_only_an_operator_can_help(run_commands: RunCommands, on_pause: OnPause)
         "endpoint drain www.example.org/site:fra",
         f"{CREATE} --site fra",
     )
-    assert (13, True, []) == (result.code, "it is drained" in result.err, pauses)
+    assert result.code == 13
+    assert "it is drained" in result.err
+    assert pauses == []
 
 
 def test_host_name_without_a_check(run_commands: RunCommands) -> None:
@@ -100,7 +109,9 @@ def test_host_name_without_a_check(run_commands: RunCommands) -> None:
         "endpoint create static.example.org/Web.example.org. --wait all",
         "endpoint create static.example.org/none.example.org --wait all",
     )
-    assert (0, 13, True) == (found.code, missing.code, "it has no address" in missing.err)
+    assert found.code == 0
+    assert missing.code == 13
+    assert "it has no address" in missing.err
 
 
 @pytest.mark.parametrize(("is_up", "code"), [(True, 0), (False, 13)])
@@ -128,7 +139,8 @@ def test_undo_of_a_drain_is_not_confirmed_before_the_verdict(
 ) -> None:
     run_commands("endpoint drain */192.0.2.11")
     (result,) = run_commands(f"undo {cluster.state.index} --yes --wait all")
-    assert (13, True) == (result.code, "it is not up yet" in result.err)
+    assert result.code == 13
+    assert "it is not up yet" in result.err
 
 
 @pytest.mark.parametrize("targets", [("10", "11"), ("11", "10")])
@@ -137,7 +149,7 @@ def test_undo_of_a_failover_takes_effect_at_once(
 ) -> None:
     cluster.vote("192.0.2.11", True)
     run_commands(*(f"service failover www.example.org --to 192.0.2.{target}" for target in targets))
-    assert 0 == run_commands(f"undo {cluster.state.index} --yes --wait all")[0].code
+    assert run_commands(f"undo {cluster.state.index} --yes --wait all")[0].code == 0
 
 
 def test_reboot_during_a_drain_starts_no_hold(
@@ -147,7 +159,7 @@ def test_reboot_during_a_drain_starts_no_hold(
     for is_up in (True, False, True):
         cluster.vote("192.0.2.11", is_up)
     on_pause(lambda: cluster.vote("192.0.2.11", True))
-    assert 0 == run_commands("endpoint undrain */192.0.2.11 --wait all")[0].code
+    assert run_commands("endpoint undrain */192.0.2.11 --wait all")[0].code == 0
 
 
 def test_api_does_not_confirm_a_host_name_before_the_verdict(
@@ -158,7 +170,7 @@ def test_api_does_not_confirm_a_host_name_before_the_verdict(
     api, path = Api(cluster), "/v1/services/www.example.org/endpoints/web.example.org/drain?wait=all"
     statuses = [api.call(method, path).status_code for method in ("PUT", "DELETE")]
     cluster.vote("192.0.2.2", True)
-    assert [200, 202, 200] == [*statuses, api.call("DELETE", path).status_code]
+    assert [*statuses, api.call("DELETE", path).status_code] == [200, 202, 200]
 
 
 def test_api_waits_for_the_verdict(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -171,7 +183,7 @@ def test_api_waits_for_the_verdict(cluster: FakeCluster, monkeypatch: pytest.Mon
     api.call("PUT", path)
     monkeypatch.setattr(all_servers, "WAIT_S", 60.0)
     monkeypatch.setattr("node.api.dispatch.find_unready", vote_afterwards)
-    assert 200 == api.call("DELETE", path + "?wait=all").status_code
+    assert api.call("DELETE", path + "?wait=all").status_code == 200
 
 
 def test_api_does_not_confirm_an_undrain_before_the_verdict(cluster: FakeCluster) -> None:
@@ -179,7 +191,7 @@ def test_api_does_not_confirm_an_undrain_before_the_verdict(cluster: FakeCluster
     cluster.vote("192.0.2.11", True)
     statuses = [api.call(method, path).status_code for method in ("PUT", "DELETE")]
     cluster.vote("192.0.2.11", True)
-    assert [200, 202, 200] == [*statuses, api.call("DELETE", path).status_code]
+    assert [*statuses, api.call("DELETE", path).status_code] == [200, 202, 200]
 
 
 def test_next_heartbeat_may_take_a_lease(
@@ -187,6 +199,6 @@ def test_next_heartbeat_may_take_a_lease(
 ) -> None:
     pauses = count(1)
     on_pause(lambda: next(pauses) == 10 and cluster.vote("192.0.2.9", True))
-    assert [0, 0] == [
+    assert [
         result.code for result in run_commands("service set www.example.org --check push://60s", CREATE)
-    ]
+    ] == [0, 0]

@@ -38,21 +38,21 @@ REFUSALS = [
 def test_exit_codes_of_api_errors(code: int, refusal: object, qdns: Qdns, serve: Serve) -> None:
     serve({PATH: refusal})
     result = qdns(*SET)
-    assert (code, "") == (result.code, result.out)
+    assert (result.code, result.out) == (code, "")
     assert result.err.startswith("error: ")
     assert result.err.count("error:") == 1
 
 
 def test_0_done(qdns: Qdns, serve: Serve) -> None:
     serve("degraded")
-    assert 0 == qdns(*SET).code
+    assert qdns(*SET).code == 0
 
 
 def test_1_internal_error(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
     """With -v there is a traceback."""
     monkeypatch.setattr("node.cli.api_address.api_urls", lambda *_: 1 // 0)
     result = qdns("status")
-    assert 1 == result.code
+    assert result.code == 1
     assert "error: internal error: ZeroDivisionError" in result.err
     assert "Traceback" not in result.err
     assert "Traceback" in qdns("status", "-v").err
@@ -73,7 +73,7 @@ def test_1_internal_error(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None:
     result = qdns(*words)
-    assert 2 == result.code
+    assert result.code == 2
     assert message in result.err
 
 
@@ -96,7 +96,7 @@ def test_2_wrong_usage(words: tuple[str, ...], message: str, qdns: Qdns) -> None
 )
 def test_2_option_without_effect(command: str, message: str, qdns: Qdns) -> None:
     result = qdns(*command.split())
-    assert 2 == result.code
+    assert result.code == 2
     assert message in result.err
     assert not Path("cluster.toml").exists()
 
@@ -104,38 +104,40 @@ def test_2_option_without_effect(command: str, message: str, qdns: Qdns) -> None
 def test_3_invalid_configuration(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("cluster.toml").write_text('[cluster]\nnmae = "x"\n')
     result = qdns("run")
-    assert (3, True) == (result.code, 'unknown key "nmae"' in result.err)
+    assert result.code == 3
+    assert 'unknown key "nmae"' in result.err
     Path("cluster.toml").write_text("[cluster\n")
     monkeypatch.delenv("QDNS_API", raising=False)
-    assert 3 == qdns("status").code
+    assert qdns("status").code == 3
 
 
 def test_4_no_node_answers(qdns: Qdns, free_url: str) -> None:
     result = qdns("status", "--api", f"{free_url},{free_url}")
-    assert 4 == result.code
+    assert result.code == 4
     assert f"error: no node answered\n  {free_url}  connection refused\n  {free_url}  " in result.err
 
 
 def test_4_no_node_is_ready(qdns: Qdns, serve: Serve, free_url: str) -> None:
     node = serve({PATH: problem(503, "not_ready", "this node has not caught up since it started")})
     result = qdns(*SET, "--api", f"{node.url},{free_url}")
-    assert (4, True) == (result.code, result.err.startswith("error: no node is ready\n"))
+    assert result.code == 4
+    assert result.err.startswith("error: no node is ready\n")
     assert "status shows what the nodes wait for" in result.err
 
 
 def test_4_another_web_server(qdns: Qdns, serve: Serve) -> None:
     serve({"GET /v1/status": {"status": 200, "type": "text/html", "body": "<h1>It works!</h1>"}})
     result = qdns("status")
-    assert 4 == result.code
+    assert result.code == 4
     assert "answered 200 text/html, not the quorumdns API" in result.err
 
 
 def test_9_unknown_outcome(qdns: Qdns, serve: Serve) -> None:
     node = serve({PATH: {"drop": True}})
     result = qdns(*SET)
-    assert 9 == result.code
+    assert result.code == 9
     assert "error: outcome unknown" in result.err
-    assert 3 == len(node.writes)
+    assert len(node.writes) == 3
 
 
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 10), ("no_quorum", 11)])
@@ -144,7 +146,7 @@ def test_10_and_11_health(name: str, code: int, qdns: Qdns, serve: Serve) -> Non
     assert code == qdns("status").code
     assert code == qdns("status", "--json").code
     quiet = qdns("status", "-q")
-    assert (code, "", "") == (quiet.code, quiet.out, quiet.err)
+    assert (quiet.code, quiet.out, quiet.err) == (code, "", "")
 
 
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 1), ("no_quorum", 2)])
@@ -155,17 +157,17 @@ def test_nagios_codes(name: str, code: int, qdns: Qdns, serve: Serve) -> None:
 
 def test_nagios_unknown(qdns: Qdns, free_url: str) -> None:
     result = qdns("status", "--nagios", "--api", free_url)
-    assert (3, "") == (result.code, result.err)
+    assert (result.code, result.err) == (3, "")
     assert result.out.startswith("QDNS UNKNOWN - no node answered; ")
 
 
 def test_12_differences(qdns: Qdns, serve: Serve) -> None:
     row = complete(PushChange, name="a.example.org.", type="A", after={"ttl": 5, "records": ["192.0.2.1"]})
     node = serve({"GET /v1/push/knot/diff": {"target": "knot", "changes": [row], "note": ""}})
-    assert 12 == qdns("push", "diff", "knot").code
+    assert qdns("push", "diff", "knot").code == 12
     node.answers["GET /v1/push/knot/diff"] = {"target": "knot", "changes": [], "note": "NS are not pushed"}
-    assert 0 == qdns("push", "diff", "knot", "--json").code
-    assert "note: NS are not pushed\nknot has no differences\n" == qdns("push", "diff", "knot").out
+    assert qdns("push", "diff", "knot", "--json").code == 0
+    assert qdns("push", "diff", "knot").out == "note: NS are not pushed\nknot has no differences\n"
 
 
 def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:
@@ -174,10 +176,11 @@ def test_13_unconfirmed_write(qdns: Qdns, serve: Serve) -> None:
     path = "/v1/zones/-/rrsets/www.example.net/A?wait=all"
     node = serve(scene("degraded") | {f"DELETE {path}": late, f"PATCH {path}": done})
     result = qdns("record", "remove", "www.example.net", "A", "--wait", "all")
-    assert (13, True) == (result.code, result.out.startswith("A records deleted: www.example.net. A"))
+    assert result.code == 13
+    assert result.out.startswith("A records deleted: www.example.net. A")
     assert "have not confirmed it\n  ns3: timed out 192.0.2.3:7380\n" in result.err
-    assert 0 == qdns("record", "add", "www.example.net", "A", "192.0.2.1", "--wait", "all").code
-    assert [path, path] == [each.target for each in node.writes]
+    assert qdns("record", "add", "www.example.net", "A", "192.0.2.1", "--wait", "all").code == 0
+    assert [each.target for each in node.writes] == [path, path]
 
 
 def test_130_interrupted(monkeypatch: pytest.MonkeyPatch, serve: Serve) -> None:
@@ -186,20 +189,21 @@ def test_130_interrupted(monkeypatch: pytest.MonkeyPatch, serve: Serve) -> None:
 
     serve("healthy")
     replace_sleep(monkeypatch, interrupt)
-    assert 130 == main(["status", "-w"])
+    assert main(["status", "-w"]) == 130
 
 
 def test_write_to_next_node_after_refused_connection(qdns: Qdns, serve: Serve, free_url: str) -> None:
     node = serve("degraded")
-    assert 0 == qdns(*SET, "--api", f"{free_url},{node.url}").code
-    assert 1 == len(node.writes)
+    assert qdns(*SET, "--api", f"{free_url},{node.url}").code == 0
+    assert len(node.writes) == 1
 
 
 def test_read_from_next_node_if_first_is_not_ready(qdns: Qdns, serve: Serve) -> None:
     first = serve({"GET /v1/status": problem(503, "not_ready", "this node is starting")})
     second = serve("healthy")
     result = qdns("status", "--api", f"{first.url},{second.url}")
-    assert (0, True) == (result.code, result.out.startswith("Cluster prod is healthy"))
+    assert result.code == 0
+    assert result.out.startswith("Cluster prod is healthy")
 
 
 def test_full_disk(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -209,4 +213,4 @@ def test_full_disk(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) ->
     serve(scene("healthy"))
     monkeypatch.setattr("node.cli.output.Printer.heading", full)
     done = qdns("status")
-    assert (2, "error: cannot write the output: no space left on device\n") == (done.code, done.err)
+    assert (done.code, done.err) == (2, "error: cannot write the output: no space left on device\n")

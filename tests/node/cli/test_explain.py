@@ -32,16 +32,16 @@ def test_explain(qdns: Qdns, serve: Serve) -> None:
     assert "192.0.2.1 is not published\n" in brief
     assert "▼ ns1" not in brief
     result = qdns("explain", "www.example.org", "-v")
-    assert (
+    assert result.out == (
         "www.example.org. A is answered with NOERROR, no records.\n"
         "  www.example.org. exists\n\n"
         "192.0.2.1 is not published\n"
         "    ▼ ns1\n\n"
         "elsewhere: knot has it\n"
         "as seen by ns1\n"
-    ) == result.out
-    assert "/v1/explain?name=www.example.org&type=A" == node.requests[0].target
-    assert 2 == qdns("explain", "www.example.org/192.0.2.9").code
+    )
+    assert node.requests[0].target == "/v1/explain?name=www.example.org&type=A"
+    assert qdns("explain", "www.example.org/192.0.2.9").code == 2
     assert "192.0.2.1 is not published" in qdns("explain", "www.example.org/192.0.2.1").out
     assert "type=AAAA" in (qdns("explain", "www.example.org", "aaaa"), node.requests[-1].target)[1]
 

@@ -43,7 +43,7 @@ def test_watch_in_pipe_prints_changes(qdns: Qdns, serve: Serve, steps: list[Any]
         lambda: change(node, services=[]),
     ]
     result = qdns("status", "-w")
-    assert 130 == result.code
+    assert result.code == 130
     expected = [
         "14:12:03  cluster  healthy  leader ns1",
         "14:12:03  node ns1  ● ready",
@@ -56,11 +56,11 @@ def test_watch_in_pipe_prints_changes(qdns: Qdns, serve: Serve, steps: list[Any]
         "14:12:03  cluster  healthy  leader ns1",
         "14:12:03  service api.example.com  gone",
     ]
-    assert expected == result.out.splitlines()
+    assert result.out.splitlines() == expected
 
 
 def test_watch_as_json_lines(qdns: Qdns, serve: Serve, steps: list[Any]) -> None:
-    assert [] == steps
+    assert steps == []
     serve("healthy")
     result = qdns("services", "-w", "1s", "-o", "jsonl")
     expected = {
@@ -68,7 +68,7 @@ def test_watch_as_json_lines(qdns: Qdns, serve: Serve, steps: list[Any]) -> None
         "about": "service api.example.com",
         "is": "2 of 3 in DNS  ● 2 up  ◌ 1 standby",
     }
-    assert [expected] == [json.loads(line) for line in result.out.splitlines()]
+    assert [json.loads(line) for line in result.out.splitlines()] == [expected]
 
 
 def test_watch_on_terminal_redraws_screen(steps: list[Any]) -> None:
@@ -80,7 +80,7 @@ def test_watch_on_terminal_redraws_screen(steps: list[Any]) -> None:
     with pytest.raises(KeyboardInterrupt):
         watch(out, 1.0, lambda: status, status_view.show, status_view.parts)
     clear, first, second = written
-    assert "\x1b[2J" == clear
+    assert clear == "\x1b[2J"
     assert first == second
     assert first.startswith("\x1b[Hwww.example.com is degraded. Cluster prod is degraded")
     assert first.endswith("\x1b[K\x1b[J")
@@ -113,7 +113,7 @@ def test_follow_events(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch
     result = qdns("event", "list", "--follow", "--verbose")
     *lines, last = result.out.splitlines()
     expected = "14:08:02    48190  vote.cast         www.example.com. 2001:db8::12  ns2 down: HTTP 503"
-    assert (130, expected) == (result.code, lines[2])
+    assert (result.code, lines[2]) == (130, expected)
     assert [each["kind"] for each in events[:5]] == [line.split()[2] for line in lines]
     assert last.startswith("(some events are missing")
 
@@ -130,6 +130,6 @@ def test_follow_events_after_outage(qdns: Qdns, serve: Serve, steps: list[Any]) 
     ]
     result = qdns("event", "list", "--follow", "--verbose")
     lines = result.out.splitlines()
-    assert (130, "(no node is ready; waiting for a node)") == (result.code, lines[3])
+    assert (result.code, lines[3]) == (130, "(no node is ready; waiting for a node)")
     assert [each["kind"] for each in events[:5]] == [line.split()[2] for line in (*lines[:3], *lines[4:6])]
-    assert ["(no node is ready; waiting for a node)"] == lines[6:]
+    assert lines[6:] == ["(no node is ready; waiting for a node)"]

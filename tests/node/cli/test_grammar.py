@@ -65,7 +65,7 @@ def options_of(command: click.Command) -> dict[str, click.Option]:
 
 
 def test_help_has_five_groups() -> None:
-    assert ["DNS", "Failover", "Access", "Cluster", "Diagnosis"] == list(SECTIONS)
+    assert list(SECTIONS) == ["DNS", "Failover", "Access", "Cluster", "Diagnosis"]
     text = cli.get_help(click.Context(cli))
     assert all(f"\n{title}:\n" in text for title in SECTIONS)
 
@@ -85,7 +85,7 @@ def test_kind_has_all_verbs_and_aliases(kind: str) -> None:
 def test_set_takes_the_options_of_create(kind: str) -> None:
     create, change = options_of(TREE[f"{kind} create"]), options_of(TREE[f"{kind} set"])
     assert ONLY_AT_CREATION.get(kind, set()) == create.keys() - change.keys()
-    assert [] == [name for name, option in change.items() if option.required]
+    assert [name for name, option in change.items() if option.required] == []
 
 
 def test_writes_have_dry_run_yes_and_reason() -> None:
@@ -97,7 +97,7 @@ def test_writes_have_dry_run_yes_and_reason() -> None:
         is_write = is_write or (path.split()[0] in KINDS and path.endswith((" create", " set", " delete")))
         if is_write and not {"--dry-run", "-y", "--yes", "--reason"} <= options_of(command).keys():
             lacking.add(path)
-    assert [] == sorted(lacking ^ NOT_IN_THE_LOG.keys())
+    assert sorted(lacking ^ NOT_IN_THE_LOG.keys()) == []
 
 
 def test_endpoints_are_named_in_one_way() -> None:
@@ -115,7 +115,7 @@ def test_option_has_one_meaning() -> None:
             form = "flag" if option.is_flag else option.make_metavar(click.Context(command))
             if name.startswith("--") and name not in SAME_MEANING:
                 forms[name]["N" if isinstance(option.type, click.types.IntParamType) else form] = path
-    assert {} == {name: paths for name, paths in forms.items() if len(paths) > 1}
+    assert {name: paths for name, paths in forms.items() if len(paths) > 1} == {}
 
 
 def test_no_option_hides_another() -> None:
@@ -127,7 +127,7 @@ def test_no_option_hides_another() -> None:
     for path, command in TREE.items():
         params = command.get_params(click.Context(command))
         names = Counter(name for param in params for name in (*param.opts, *param.secondary_opts))
-        assert [] == [name for name, count in names.items() if count > 1], path
+        assert [name for name, count in names.items() if count > 1] == [], path
         if isinstance(command, SpecCommand):
             assert set() == common & options_of(command).keys(), path
 
@@ -136,7 +136,7 @@ def test_durations_are_written_alike() -> None:
     for path, command in TREE.items():
         for name, option in options_of(command).items():
             if name.endswith(("ttl", "timeout", "interval", "--for", "--since", "--lease")):
-                assert "TIME" == option.metavar, f"{path} {name}"
+                assert option.metavar == "TIME", f"{path} {name}"
             if option.metavar == "TIME" and option.type is not click.STRING:
                 for text in ("60", "60s", "1m"):
                     option.type.convert(text, option, None)

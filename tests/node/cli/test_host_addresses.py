@@ -58,28 +58,27 @@ def test_commands_show_each_address(run_commands: RunCommands) -> None:
         f"endpoint show {NAME}/{THREE}",
         f"endpoint list {NAME} --json",
     )
-    assert [FRA, "yes", "●", "up"] == line_of(shown.out, FRA)
-    assert [THREE, "no", "✕", "down"] == line_of(shown.out, THREE)[:4]
+    assert line_of(shown.out, FRA) == [FRA, "yes", "●", "up"]
+    assert line_of(shown.out, THREE)[:4] == [THREE, "no", "✕", "down"]
     assert "3 up ✕ 1 down" in " ".join(line_of(listed.out, NAME))
     assert "3 of 4" in " ".join(line_of(listed.out, NAME))
-    assert FRA == line_of(endpoints.out, THREE)[-1]
-    assert (True, False) == (TWO in of_host.out, FAR in of_host.out)
-    assert (True, False, ["site", "fra"]) == (
-        THREE in of_address.out,
-        TWO in of_address.out,
-        line_of(of_address.out, "fra"),
-    )
-    assert ["", FRA, FRA, FRA, "", NYC] == [row["host"] for row in json.loads(as_json.out)]
+    assert line_of(endpoints.out, THREE)[-1] == FRA
+    assert TWO in of_host.out
+    assert FAR not in of_host.out
+    assert THREE in of_address.out
+    assert TWO not in of_address.out
+    assert line_of(of_address.out, "fra") == ["site", "fra"]
+    assert [row["host"] for row in json.loads(as_json.out)] == ["", FRA, FRA, FRA, "", NYC]
 
 
 def test_status_names_an_address_or_its_dead_host_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    assert [f"{NAME} {THREE} of {FRA} is withdrawn"] == [
-        problem.partition(":")[0] for problem in problems(cluster)
+    assert [problem.partition(":")[0] for problem in problems(cluster)] == [
+        f"{NAME} {THREE} of {FRA} is withdrawn"
     ]
     run_commands(f"service set {NAME} --fail-open 0")
     for address in (ONE, TWO):
         cluster.vote(address, False, fqdn=FQDN)
-    assert [f"{NAME} {FRA} is withdrawn: all its addresses are down"] == problems(cluster)
+    assert problems(cluster) == [f"{NAME} {FRA} is withdrawn: all its addresses are down"]
 
 
 def test_explain_events_and_metrics_name_the_host(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -88,12 +87,11 @@ def test_explain_events_and_metrics_name_the_host(run_commands: RunCommands, clu
     )
     assert f"{THREE} of {FRA} is not published: it is down" in short.out
     assert "verdict up: 2 of 3 addresses up" in of_host.out
-    assert (True, False, False) == (
-        THREE in of_host.out,
-        f"{FAR} of" in of_host.out,
-        "no vote" in of_host.out.partition(f"{ONE} of")[0],
-    )
-    assert (True, False) == ("is not published" in of_address.out, "is published" in of_address.out)
+    assert THREE in of_host.out
+    assert f"{FAR} of" not in of_host.out
+    assert "no vote" not in of_host.out.partition(f"{ONE} of")[0]
+    assert "is not published" in of_address.out
+    assert "is published" not in of_address.out
     assert f"an address of {FRA}" in events.out
     metrics = Api(cluster).get("/metrics").text
     assert f'qdns_endpoint_published{{address="{THREE}",service="{NAME}"}} 0' in metrics
@@ -103,18 +101,18 @@ def test_explain_events_and_metrics_name_the_host(run_commands: RunCommands, clu
 @pytest.mark.parametrize("pattern", [f"{NAME}/{ONE}", f"*/{ONE}", ONE, f"*/{ONE}/32"])
 def test_one_address_is_drained(run_commands: RunCommands, cluster: FakeCluster, pattern: str) -> None:
     (drained,) = run_commands(f"endpoint drain {pattern}")
-    assert (0, {ONE}, {TWO, FAR}) == (drained.code, overridden(cluster), answer(cluster))
+    assert (drained.code, overridden(cluster), answer(cluster)) == (0, {ONE}, {TWO, FAR})
     run_commands(f"endpoint undrain {pattern}")
     cluster.vote(ONE, True, fqdn=FQDN)
-    assert {ONE, TWO, FAR} == answer(cluster)
+    assert answer(cluster) == {ONE, TWO, FAR}
 
 
 @pytest.mark.parametrize("pattern", [FRA, "site:fra", "*fra*"])
 def test_host_name_is_drained_as_a_whole(run_commands: RunCommands, cluster: FakeCluster, pattern: str) -> None:
     _, undrained = run_commands(f"endpoint drain {NAME}/{pattern}", f"endpoint undrain {NAME}/{ONE}")
-    assert ({FRA}, {FAR}) == (overridden(cluster), answer(cluster))
+    assert (overridden(cluster), answer(cluster)) == ({FRA}, {FAR})
     assert f"{ONE} stays drained, as its host name {FRA} is" in undrained.err
-    assert 1 == len(problems(cluster))
+    assert len(problems(cluster)) == 1
 
 
 def test_server_is_drained_in_its_pool_and_not_in_the_services_above(
@@ -144,7 +142,7 @@ def test_drained_address_is_listed_after_it_has_left(run_commands: RunCommands, 
 def test_failover_to_an_address_and_to_its_host_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
     for target, expected in ((FAR, {FAR}), (ONE, {ONE}), (FRA, {ONE, TWO})):
         (result,) = run_commands(f"service failover {NAME} --to {target}")
-        assert (0, expected) == (result.code, answer(cluster)), result
+        assert (result.code, answer(cluster)) == (0, expected), result
     run_commands(f"service failover {NAME} --auto")
     cluster.vote(FAR, True, fqdn=FQDN)
     assert (set(), {ONE, TWO, FAR}) == (overridden(cluster), answer(cluster))
@@ -154,7 +152,7 @@ def test_failover_to_an_address_does_not_undrain_its_host_name(
     run_commands: RunCommands, cluster: FakeCluster
 ) -> None:
     _, refused = run_commands(f"endpoint drain {NAME}/{FRA}", f"service failover {NAME} --to {ONE}")
-    assert (7, {FRA}, {FAR}) == (refused.code, overridden(cluster), answer(cluster))
+    assert (refused.code, overridden(cluster), answer(cluster)) == (7, {FRA}, {FAR})
     assert f"endpoint undrain {NAME}/{FRA}" in refused.err
 
 
@@ -168,19 +166,18 @@ def test_address_has_no_definition_to_change(run_commands: RunCommands, command:
 def test_pages_show_and_drain_an_address(cluster: FakeCluster) -> None:
     api = Api(cluster)
     overview = text(api.get(PAGE).text)
-    assert (True, True, False) == (
-        "3 of 4 up" in overview,
-        "2 of 3 addresses up" in overview,
-        "not confirmed" in overview,
-    )
+    assert "3 of 4 up" in overview
+    assert "2 of 3 addresses up" in overview
+    assert "not confirmed" not in overview
     assert f"{THREE} of {FRA} is down" in text(api.get("/").text)
     assert NAME in text(api.get(f"/services?q={THREE}").text)
     assert f"{THREE} of {FRA}" in text(api.get(f"{PAGE}/history").text)
     assert "Addresses" in text(api.get(f"{PAGE}/endpoints/{FRA}").text)
     of_address = text(api.get(f"{PAGE}/endpoints/{ONE}").text)
-    assert (True, False) == (f"has the settings of {FRA}" in of_address, "Remove endpoint" in of_address)
-    assert 303 == send(api, PAGE, action="drain", endpoint=ONE).status_code
-    assert {TWO, FAR} == answer(cluster)
+    assert f"has the settings of {FRA}" in of_address
+    assert "Remove endpoint" not in of_address
+    assert send(api, PAGE, action="drain", endpoint=ONE).status_code == 303
+    assert answer(cluster) == {TWO, FAR}
 
 
 def test_history_of_an_address_ends_with_it(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -190,7 +187,7 @@ def test_history_of_an_address_ends_with_it(run_commands: RunCommands, cluster: 
         history.add(FQDN, address, up=True, latency_ms=3)
     run_commands(f"record set {FRA} A {TWO}")
     history.observe(cluster.state)
-    assert [False, True] == [any(history.cells(FQDN, address, "1h")) for address in (ONE, TWO)]
+    assert [any(history.cells(FQDN, address, "1h")) for address in (ONE, TWO)] == [False, True]
 
 
 def test_find_says_whether_the_address_itself_is_in_dns(run_commands: RunCommands) -> None:
@@ -200,7 +197,7 @@ def test_find_says_whether_the_address_itself_is_in_dns(run_commands: RunCommand
 
 def test_addresses_beyond_the_limit_are_a_problem(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"record set {FRA} A {' '.join(f'203.0.113.{number}' for number in range(256))}")
-    assert 1 == sum("1 address of its host names" in problem for problem in problems(cluster))
+    assert sum("1 address of its host names" in problem for problem in problems(cluster)) == 1
 
 
 def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
@@ -213,7 +210,7 @@ def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
     cluster.do(WithdrawVotes("ns1", (WithdrawnVote(FQDN, "10.0.0.1", "it is forbidden"),)))
     cluster.now_ms += 60_000
     expected = f"{NAME}: no majority yet for 10.0.0.1; until then, they stay out of DNS (ns1: it is forbidden)"
-    assert [*before, expected] == problems(cluster)
+    assert problems(cluster) == [*before, expected]
 
 
 def test_fallback_can_be_cleared(run_commands: RunCommands, cluster: FakeCluster) -> None:

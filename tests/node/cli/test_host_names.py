@@ -35,7 +35,7 @@ def problems(cluster: FakeCluster, after_ms: int = 0) -> list[tuple[str, str, st
 @pytest.fixture(name="created")
 def _created(run_commands: RunCommands) -> None:
     (created,) = run_commands(f"service create {NAME} LB.cloud.example. 192.0.2.10 --check none")
-    assert 0 == created.code, created
+    assert created.code == 0, created
 
 
 @pytest.mark.usefixtures("created")
@@ -58,18 +58,18 @@ def test_addresses_and_lookups_are_shown(run_commands: RunCommands, cluster: Fak
     assert "the service has no health check" in explained.out
     assert f"{NAME}: 192.0.2.7 of {LB} is published" in by_address.out
     assert LB in found.out
-    assert [True, False, False] == [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]]
+    assert [row["outvoted"] for row in json.loads(as_json.out)["hosts"][0]["lookups"]] == [True, False, False]
     api = Api(cluster)
     assert "203.0.113.66 Differs from the majority" in text(api.get(f"/services/{NAME}").text)
     assert 'qdns_host_names_outvoted{node="ns1"} 1' in api.get("/metrics").text
-    assert [("resolver_disagrees", "note", "ns1")] == problems(cluster, 2 * SPREAD_MS_MAX)
+    assert problems(cluster, 2 * SPREAD_MS_MAX) == [("resolver_disagrees", "note", "ns1")]
 
 
 @pytest.mark.usefixtures("created")
 def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
     report(cluster, ns1="192.0.2.7 192.0.2.8", ns2="192.0.2.7 192.0.2.8")
     report(cluster, ns1="", ns2="")
-    assert [("host_unresolved", "warning", NAME)] == problems(cluster)
+    assert problems(cluster) == [("host_unresolved", "warning", NAME)]
     status, shown = run_commands("status -v", f"service show {NAME}")
     assert f"{NAME}: {LB} does not resolve" in status.out
     assert "1 unresolved" in status.out
@@ -78,7 +78,8 @@ def test_unresolved_name(run_commands: RunCommands, cluster: FakeCluster) -> Non
     assert f'qdns_host_unresolved{{host="{LB}",service="{NAME}"}} 1' in api.get("/metrics").text
     assert f"{LB} does not resolve" in text(api.get("/services").text)
     home = text(api.get("/").text)
-    assert ("1 degraded" in home, "3 of 3 up, 1 unresolved" in home) == (True, True)
+    assert "1 degraded" in home
+    assert "3 of 3 up, 1 unresolved" in home
 
 
 @pytest.mark.parametrize("others", ["", "192.0.2.10"])
@@ -87,7 +88,7 @@ def test_name_without_an_address_is_one_problem_on_home(
 ) -> None:
     run_commands(f"service create {NAME} {LB} {others} --check none")
     report(cluster, ns1="", ns2="")
-    assert 1 == text(Api(cluster).get("/").text).count("Open service")
+    assert text(Api(cluster).get("/").text).count("Open service") == 1
     (status,) = run_commands("status")
     assert "is withdrawn" not in status.out
 
@@ -99,31 +100,31 @@ def test_manual_failback_is_a_warning(run_commands: RunCommands, cluster: FakeCl
     for address, up in (("192.0.2.2", True), ("192.0.2.1", True), ("192.0.2.1", False), ("192.0.2.1", True)):
         cluster.vote(address, up, fqdn=FQDN)
     problems = Api(cluster).get("/v1/status").json()["problems"]
-    assert ["warning"] == [problem["severity"] for problem in problems if problem["code"] == "failback"]
+    assert [problem["severity"] for problem in problems if problem["code"] == "failback"] == ["warning"]
 
 
 @pytest.mark.usefixtures("created")
 def test_name_that_nobody_looked_up(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    assert [] == problems(cluster)
-    assert [("host_pending", "warning", NAME)] == problems(cluster, PENDING_MS_MAX)
+    assert problems(cluster) == []
+    assert problems(cluster, PENDING_MS_MAX) == [("host_pending", "warning", NAME)]
     run_commands(f"endpoint remove {NAME}/192.0.2.10 --allow-empty", f"endpoint add {NAME}/other.cloud.example")
-    assert 1 == problems(cluster, PENDING_MS_MAX).count(("no_address", "critical", NAME))
+    assert problems(cluster, PENDING_MS_MAX).count(("no_address", "critical", NAME)) == 1
 
 
 def test_service_without_a_first_lookup_is_not_healthy(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"service create {NAME} {LB} --check none")
-    assert () == cluster.state.services[FQDN].hosts[LB].addresses
-    assert [("host_pending", "warning", NAME)] == problems(cluster)
+    assert cluster.state.services[FQDN].hosts[LB].addresses == ()
+    assert problems(cluster) == [("host_pending", "warning", NAME)]
     assert ("no_address", "critical", NAME) in problems(cluster, PENDING_MS_MAX)
     report(cluster, ns1="192.0.2.7", ns2="192.0.2.7")
-    assert [] == problems(cluster)
+    assert problems(cluster) == []
 
 
 @pytest.mark.usefixtures("created")
 def test_resolver_that_denies_a_name(cluster: FakeCluster) -> None:
     report(cluster, ns1="192.0.2.7", ns2="192.0.2.7", ns3="")
-    assert [("resolver_disagrees", "note", "ns3")] == problems(cluster)
-    assert [("resolver_disagrees", "warning", "ns3")] == problems(cluster, 2 * SPREAD_MS_MAX)
+    assert problems(cluster) == [("resolver_disagrees", "note", "ns3")]
+    assert problems(cluster, 2 * SPREAD_MS_MAX) == [("resolver_disagrees", "warning", "ns3")]
 
 
 @pytest.mark.usefixtures("created")
@@ -131,8 +132,8 @@ def test_client_of_one_zone_sees_no_lookups_of_an_administrator(cluster: FakeClu
     report(cluster, ns1="10.0.0.1", ns2="192.0.2.7", ns3="192.0.2.7")
     view = update_view(ZoneView(readable=frozenset({from_text("example.org")})), cluster.state)
     (host,) = service_row(view.services[FQDN]).hosts
-    assert (["192.0.2.7"], []) == (host.addresses, host.lookups)
-    assert [] == list(find_host_problems(view, 0))
+    assert (host.addresses, host.lookups) == (["192.0.2.7"], [])
+    assert list(find_host_problems(view, 0)) == []
 
 
 def test_endpoint_commands_take_host_names(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -144,10 +145,10 @@ def test_endpoint_commands_take_host_names(run_commands: RunCommands, cluster: F
         "service create bad.example.org 192.0.2.300 --check none",
         f"endpoint add {NAME}/192.0.2.300",
     )
-    assert [0, 0, 0, 0] == [result.code for result in done], done
+    assert [result.code for result in done] == [0, 0, 0, 0], done
     stored = cluster.state.services[FQDN]
-    assert ("cloud", "fra") == (stored.service.endpoints[1].name, stored.service.endpoints[1].site)
-    assert [LB] == list(dict(stored.overrides))
+    assert (stored.service.endpoints[1].name, stored.service.endpoints[1].site) == ("cloud", "fra")
+    assert list(dict(stored.overrides)) == [LB]
     for refused in (bad_service, bad_endpoint):
         assert refused.code
         assert "192.0.2.300" in refused.err
@@ -176,10 +177,10 @@ def test_alias_is_explained(run_commands: RunCommands, cluster: FakeCluster) -> 
 def test_form_creates_a_service_without_a_check(cluster: FakeCluster) -> None:
     api = Api(cluster)
     assert (
-        303
-        == send(api, "/new-service", fqdn=NAME, address_0=LB, address_1="192.0.2.10", kind="none").status_code
+        send(api, "/new-service", fqdn=NAME, address_0=LB, address_1="192.0.2.10", kind="none").status_code
+        == 303
     )
-    assert [LB] == list(cluster.state.services[FQDN].hosts)
+    assert list(cluster.state.services[FQDN].hosts) == [LB]
 
 
 @pytest.mark.parametrize(("addresses", "is_frozen"), [("192.0.2.7", True), ("", False)])
@@ -203,7 +204,8 @@ def test_list_counts_standbys(run_commands: RunCommands, cluster: FakeCluster, o
         cluster.vote(host if "cname" in option else address, True, fqdn=FQDN)
     (listed,) = run_commands("service list")
     (line,) = (line for line in listed.out.splitlines() if NAME in line)
-    assert ("1 up" in line, "1 standby" in line) == (True, True)
+    assert "1 up" in line
+    assert "1 standby" in line
 
 
 @pytest.mark.parametrize("verb", ["set", "add"])
@@ -214,12 +216,14 @@ def test_hints_without_effect_give_a_warning(run_commands: RunCommands, verb: st
         f"record {verb} www.example.org HTTPS 1 . ipv4hint=auto",
     )
     assert f"warning: {NAME} HTTPS: its automatic hints are left out" in weighted.err
-    assert (0, 0, "") == (weighted.code, plain.code, plain.err)
+    assert (weighted.code, plain.code, plain.err) == (0, 0, "")
 
 
 def test_pages_of_a_name_without_an_address(run_commands: RunCommands, cluster: FakeCluster) -> None:
     run_commands(f"service create {NAME} {LB} --check tcp://{{}}:443")
     report(cluster, ns1="", ns2="")
     page, form = (text(Api(cluster).get(f"/services/{NAME}{path}").text) for path in ("", "/settings"))
-    assert ("the name has no address" in page, "not confirmed" in page) == (True, False)
-    assert ("A CNAME" in form, "see host names" in form) == (True, False)
+    assert "the name has no address" in page
+    assert "not confirmed" not in page
+    assert "A CNAME" in form
+    assert "see host names" not in form

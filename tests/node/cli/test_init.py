@@ -44,31 +44,31 @@ def files_with_modes() -> dict[str, int]:
 @pytest.fixture(name="cluster")
 def fixture_cluster(qdns: Qdns) -> Qdns:
     """A cluster of three machines in this directory."""
-    assert 0 == qdns("init", "--cluster", "prod", *THREE, "--zone", "example.com.").code
+    assert qdns("init", "--cluster", "prod", *THREE, "--zone", "example.com.").code == 0
     return qdns
 
 
 def test_init(cluster: Qdns) -> None:
     for node in ("ns1", "ns2", "ns3"):
         result = cluster("config", "check", "--node", node)
-        assert (0, "") == (result.code, result.err)
+        assert (result.code, result.err) == (0, "")
         assert certificate_end(node) > dt.datetime.now(dt.UTC) + dt.timedelta(days=800)
     config = load("cluster.toml", {}, "ns3")
-    assert ("prod", ["192.0.2.1:7300", "192.0.2.2:7400", "[2001:db8::3]:7300"]) == (
+    assert (
         config.cluster.name,
         [each.raft for each in config.nodes],
-    )
-    assert ("[2001:db8::3]:53",) == config.node.dns
+    ) == ("prod", ["192.0.2.1:7300", "192.0.2.2:7400", "[2001:db8::3]:7300"])
+    assert config.node.dns == ("[2001:db8::3]:53",)
     names = [to_text(name) for name in config.zones[0].settings.nameservers]
-    assert ["ns1.example.com.", "ns2.example.com.", "ns3.example.com."] == names
+    assert names == ["ns1.example.com.", "ns2.example.com.", "ns3.example.com."]
 
 
 def test_secrets_have_mode_0600(cluster: Qdns) -> None:
     del cluster
     modes = files_with_modes()
-    assert SECRETS == {path for path, mode in modes.items() if mode == 0o600}
-    assert {0o600, 0o644} == set(modes.values())
-    assert 0o700 == stat.S_IMODE(Path("offline").stat().st_mode)
+    assert {path for path, mode in modes.items() if mode == 0o600} == SECRETS
+    assert set(modes.values()) == {0o600, 0o644}
+    assert stat.S_IMODE(Path("offline").stat().st_mode) == 0o700
 
 
 def test_commands_for_distribution(cluster: Qdns, tmp_path: Path) -> None:
@@ -76,12 +76,12 @@ def test_commands_for_distribution(cluster: Qdns, tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     result = cluster("init", "--cluster", "prod", *THREE, "--out", "other/new folder")
     lines = [line.strip() for line in result.out.splitlines() if line.strip().startswith("tar ")]
-    assert 3 == len(lines)
+    assert len(lines) == 3
     for number, line in enumerate(lines, 1):
         words = [word for word in line.split() if word.startswith("tls/ns")]
-        assert [f"tls/ns{number}.pem", f"tls/ns{number}.key"] == words
+        assert words == [f"tls/ns{number}.pem", f"tls/ns{number}.key"]
         of_api = [word for word in line.split() if word.startswith("tls/api/")]
-        assert [f"tls/api/ns{number}.pem", f"tls/api/ns{number}.key"] == of_api
+        assert of_api == [f"tls/api/ns{number}.pem", f"tls/api/ns{number}.key"]
         assert "offline" not in line
         packing = line.partition(" | ")[0]
         packed = subprocess.run(
@@ -98,7 +98,7 @@ def test_commands_for_distribution(cluster: Qdns, tmp_path: Path) -> None:
 def test_nothing_is_overwritten(cluster: Qdns) -> None:
     before = {path: Path(path).read_bytes() for path in files_with_modes()}
     result = cluster("init", "--cluster", "other", "--node", "ns9=192.0.2.9")
-    assert 7 == result.code
+    assert result.code == 7
     assert "not be overwritten" in result.err
     assert "  cluster.toml" in result.err
     assert before == {path: Path(path).read_bytes() for path in files_with_modes()}
@@ -108,38 +108,42 @@ def test_no_files_are_left_after_an_error(tmp_path: Path) -> None:
     (tmp_path / "b").write_text("a file where a folder is needed")
     with pytest.raises(Exception, match="cannot write"):
         write_new({tmp_path / "a": NewFile(b"1"), tmp_path / "b" / "c": NewFile(b"2")})
-    assert ["b"] == [path.name for path in tmp_path.iterdir()]
+    assert [path.name for path in tmp_path.iterdir()] == ["b"]
 
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_local_nodes_share_a_secret(qdns: Qdns, count: int) -> None:
     nodes = [word for n in range(1, count + 1) for word in ("--node", f"n{n}=127.0.0.{n}")]
     result = qdns("init", "--cluster", "prod", *nodes)
-    assert (0, True) == (result.code, "qdns cluster up" in result.out)
+    assert result.code == 0
+    assert "qdns cluster up" in result.out
     config = load("cluster.toml", {}, "n1")
     assert (Path.cwd() / "data/n1", ("127.0.0.1:9000",), ()) == (
         config.data_dir,
         config.node.dns,
         config.warnings,
     )
-    assert {"nodes", "encryption"} == {path.name for path in Path("secrets").iterdir()}
+    assert {path.name for path in Path("secrets").iterdir()} == {"nodes", "encryption"}
     assert config.cluster.secret is not None
     certificate_end("n1")
 
 
 def test_nodes_with_host_names(qdns: Qdns) -> None:
     nodes = ("--node", "ns1=A.example.net.", "--node", "ns2=b.example.net:7400", "--node", "ns3=192.0.2.3")
-    assert 0 == qdns("init", "--cluster", "prod", *nodes, "--zone", "example.com").code
+    assert qdns("init", "--cluster", "prod", *nodes, "--zone", "example.com").code == 0
     config = load("cluster.toml", {}, "ns1")
-    assert ["a.example.net.:7300", "b.example.net:7400", "192.0.2.3:7300"] == [
-        node.raft for node in config.nodes
+    assert [node.raft for node in config.nodes] == [
+        "a.example.net.:7300",
+        "b.example.net:7400",
+        "192.0.2.3:7300",
     ]
-    assert ("https://a.example.net:7380", ()) == (config.node.api, config.warnings)
+    assert (config.node.api, config.warnings) == ("https://a.example.net:7380", ())
     assert '["a.example.net", "b.example.net", "ns3.example.com"]' in Path("cluster.toml").read_text()
-    assert ("a.example.net", "ns1") == hosts_in(
-        x509.load_pem_x509_certificate(Path("tls/api/ns1.pem").read_bytes())
+    assert hosts_in(x509.load_pem_x509_certificate(Path("tls/api/ns1.pem").read_bytes())) == (
+        "a.example.net",
+        "ns1",
     )
-    assert 0 == qdns("config", "check", "--node", "ns2").code
+    assert qdns("config", "check", "--node", "ns2").code == 0
 
 
 @pytest.mark.parametrize(
@@ -154,7 +158,9 @@ def test_nodes_with_host_names(qdns: Qdns) -> None:
 )
 def test_wrong_options_for_this_machine(qdns: Qdns, words: tuple[str, ...], message: str) -> None:
     result = qdns("init", "--out", "node", *words)
-    assert (2, True, {}) == (result.code, message in result.err, files_with_modes())
+    assert result.code == 2
+    assert message in result.err
+    assert files_with_modes() == {}
 
 
 def test_dns_addresses_are_printed_before_the_start(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -176,15 +182,17 @@ def test_first_node_behind_nat(qdns: Qdns) -> None:
         "127.0.0.9",
         "--no-start",
     )
-    assert 0 == qdns(*words).code
+    assert qdns(*words).code == 0
     node = load("cluster.toml", {}).node
-    assert ("192.0.2.77:7300", "https://192.0.2.77:7380") == (node.raft, node.api)
-    assert ("127.0.0.9:7300", "127.0.0.9:7380", ("127.0.0.9:53",)) == (node.bind, node.api_listen, node.dns)
+    assert (node.raft, node.api) == ("192.0.2.77:7300", "https://192.0.2.77:7380")
+    assert (node.bind, node.api_listen, node.dns) == ("127.0.0.9:7300", "127.0.0.9:7380", ("127.0.0.9:53",))
     check = qdns("config", "check")
-    assert (0, "") == (check.code, check.err)
+    assert (check.code, check.err) == (0, "")
     files = files_with_modes()
     again = qdns(*words)
-    assert (7, True, files) == (again.code, "already has a node" in again.err, files_with_modes())
+    assert again.code == 7
+    assert "already has a node" in again.err
+    assert files_with_modes() == files
 
 
 @pytest.mark.parametrize(
@@ -210,14 +218,15 @@ def test_invalid_options(qdns: Qdns, words: tuple[str, ...], message: str) -> No
     result = qdns("init", "--cluster", "prod", *words)
     assert result.code in (2, 3)
     assert message in result.err
-    assert {} == files_with_modes()
+    assert files_with_modes() == {}
 
 
 def test_issue(cluster: Qdns) -> None:
     result = cluster("cert", "issue", "ns4")
-    assert (0, True) == (result.code, "qdns node create ns4" in result.out)
+    assert result.code == 0
+    assert "qdns node create ns4" in result.out
     certificate_end("ns4")
-    assert 7 == cluster("cert", "issue", "ns4").code
+    assert cluster("cert", "issue", "ns4").code == 7
 
 
 def test_role_in_certificate(cluster: Qdns) -> None:
@@ -226,24 +235,24 @@ def test_role_in_certificate(cluster: Qdns) -> None:
         assert text in steps
     for _ in range(2):
         check_files(files_of("edge"), NodeIdentity("prod", "edge", "replica"))
-        assert 0 == cluster("cert", "renew", "edge").code
+        assert cluster("cert", "renew", "edge").code == 0
     text = Path("cluster.toml").read_text()
     role = '[[nodes]]\nname = "far"\nraft = "192.0.2.8:7300"\nrole = "replica"\n'
     Path("cluster.toml").write_text(text + role)
-    assert 0 == cluster("cert", "issue", "far").code
-    assert 0 == cluster("config", "check", "--node", "far").code
+    assert cluster("cert", "issue", "far").code == 0
+    assert cluster("config", "check", "--node", "far").code == 0
 
 
 def test_renew(cluster: Qdns) -> None:
     before = [print_of("tls/ns1.pem")]
     for _ in range(2):
-        assert 0 == cluster("cert", "renew", "ns1").code
+        assert cluster("cert", "renew", "ns1").code == 0
         certificate_end("ns1")
         before.append(print_of("tls/ns1.pem"))
-    assert 3 == len(set(before))
+    assert len(set(before)) == 3
     assert set(before[:2]) == {print_of(str(path)) for path in Path("tls/old").glob("ns1-*.pem")}
-    assert {0o600} == {stat.S_IMODE(path.stat().st_mode) for path in Path("tls/old").glob("*")}
-    assert 6 == cluster("cert", "renew", "ns9").code
+    assert {stat.S_IMODE(path.stat().st_mode) for path in Path("tls/old").glob("*")} == {0o600}
+    assert cluster("cert", "renew", "ns9").code == 6
 
 
 def test_revoke(cluster: Qdns) -> None:
@@ -253,42 +262,46 @@ def test_revoke(cluster: Qdns) -> None:
     assert old == read_revoked(Path("tls/revoked"))
     assert "already revoked" in cluster("cert", "revoke", "ns2").out
     listed = [line.split(",") for line in cluster("cert", "list", "-o", "csv").out.splitlines()]
-    assert ["ns2"] == [row[0] for row in listed if row[2] == "True"]
+    assert [row[0] for row in listed if row[2] == "True"] == ["ns2"]
     cluster("cert", "renew", "ns2")
     assert print_of("tls/ns2.pem") not in read_revoked(Path("tls/revoked"))
-    assert 6 == cluster("cert", "revoke", "ns9").code
+    assert cluster("cert", "revoke", "ns9").code == 6
     assert "revoked 1 certificate of ns2" in cluster("cert", "revoke", "ns2").out
 
 
 def test_new_ca(cluster: Qdns) -> None:
     old_key = Path("offline/ca.key").read_bytes()
-    assert 0 == cluster("cert", "new-ca").code
+    assert cluster("cert", "new-ca").code == 0
     for node in ("ns1", "ns2", "ns3"):
         certificate_end(node)
     result = cluster("cert", "drop-old-ca")
-    assert (7, True) == (result.code, "still in use: ns1, ns2, ns3" in result.err)
+    assert result.code == 7
+    assert "still in use: ns1, ns2, ns3" in result.err
     for node in ("ns1", "ns2", "ns3"):
-        assert 0 == cluster("cert", "renew", node).code
-    assert 0 == cluster("cert", "drop-old-ca").code
-    assert 1 == Path("tls/ca.pem").read_text().count("BEGIN CERTIFICATE")
+        assert cluster("cert", "renew", node).code == 0
+    assert cluster("cert", "drop-old-ca").code == 0
+    assert Path("tls/ca.pem").read_text().count("BEGIN CERTIFICATE") == 1
     for node in ("ns1", "ns2", "ns3"):
         certificate_end(node)
-    assert [old_key] == [path.read_bytes() for path in Path("offline/old").iterdir()]
+    assert [path.read_bytes() for path in Path("offline/old").iterdir()] == [old_key]
 
 
 def test_missing_or_wrong_ca_key(cluster: Qdns, tmp_path: Path) -> None:
     key = Path("offline/ca.key").rename(tmp_path / "safe.key")
     result = cluster("cert", "renew", "ns1")
-    assert (6, True) == (result.code, "where the key is stored" in result.err)
-    assert 0 == cluster("cert", "renew", "ns1", "--ca-key", str(key)).code
+    assert result.code == 6
+    assert "where the key is stored" in result.err
+    assert cluster("cert", "renew", "ns1", "--ca-key", str(key)).code == 0
     key.write_bytes(create_ca("prod").key)
     result = cluster("cert", "renew", "ns1", "--ca-key", str(key))
-    assert (7, True) == (result.code, "does not match the CA certificate" in result.err)
+    assert result.code == 7
+    assert "does not match the CA certificate" in result.err
 
 
 def test_renew_in_other_directory(qdns: Qdns) -> None:
     result = qdns("cert", "renew", "ns1")
-    assert (2, True) == (result.code, "run this in the directory that qdns init created" in result.err)
+    assert result.code == 2
+    assert "run this in the directory that qdns init created" in result.err
 
 
 def _damage(damage: str) -> None:
@@ -336,7 +349,7 @@ def test_config_check_of_certificates(cluster: Qdns, damage: str, code: int, mes
 
 def test_zones_share_the_name_servers_of_the_first_public_one(qdns: Qdns) -> None:
     assert (
-        0 == qdns("init", *THREE, "--zone", "a.internal", "--zone", "example.com", "--zone", "example.net").code
+        qdns("init", *THREE, "--zone", "a.internal", "--zone", "example.com", "--zone", "example.net").code == 0
     )
     first, *others = load("cluster.toml", {}, "ns1").zones
     assert node_rrset(from_text("ns1.example.com"), "ns1", "192.0.2.1") in first.rrsets
@@ -346,4 +359,4 @@ def test_zones_share_the_name_servers_of_the_first_public_one(qdns: Qdns) -> Non
     state = apply_entry(State(), 1, Entry(load("cluster.toml", {}, "ns1").seed(), at_ms=0)).state
     second = from_text("second.com")
     assert first.settings.nameservers == default_name_servers(state, second, has_tenant=lambda _name: False)
-    assert () == default_name_servers(state, second, has_tenant=lambda _name: True)
+    assert default_name_servers(state, second, has_tenant=lambda _name: True) == ()

@@ -26,7 +26,7 @@ OWN = NodeIdentity("prod", "ns1", "voter")
 @pytest.fixture(name="cluster")
 def fixture_cluster(qdns: Qdns) -> Qdns:
     """A cluster of three machines in this directory."""
-    assert 0 == qdns("init", "--cluster", "prod", *THREE).code
+    assert qdns("init", "--cluster", "prod", *THREE).code == 0
     return qdns
 
 
@@ -90,11 +90,12 @@ def test_api_certificate_is_not_valid_between_nodes(cluster: Qdns) -> None:
 def test_renew_keeps_hosts(cluster: Qdns) -> None:
     before = print_of("tls/api/ns1.pem")
     result = cluster("cert", "renew", "ns1", "--api-host", "ns1.example.org", "--api-host", "2001:db8::1")
-    assert (0, True) == (result.code, "tls/api/ns1.key for its API" in result.out)
-    assert 0 == cluster("cert", "renew", "ns1").code
+    assert result.code == 0
+    assert "tls/api/ns1.key for its API" in result.out
+    assert cluster("cert", "renew", "ns1").code == 0
     assert before != print_of("tls/api/ns1.pem")
-    assert {"192.0.2.1", "2001:db8::1", "ns1", "ns1.example.org"} == set(hosts())
-    assert 4 == len(list(Path("tls/api/old").iterdir()))
+    assert set(hosts()) == {"192.0.2.1", "2001:db8::1", "ns1", "ns1.example.org"}
+    assert len(list(Path("tls/api/old").iterdir())) == 4
     certificate_end("ns1")
 
 
@@ -105,13 +106,15 @@ def hosts(node: str = "ns1") -> tuple[str, ...]:
 
 def test_issue_needs_address_of_node(cluster: Qdns) -> None:
     result = cluster("cert", "issue", "ns4")
-    assert (0, True, False) == (result.code, "--api-host IP" in result.out, Path("tls/api/ns4.pem").exists())
-    assert 0 == cluster("cert", "renew", "ns4", "--api-host", "192.0.2.4").code
-    assert ("192.0.2.4", "ns4") == hosts("ns4")
+    assert result.code == 0
+    assert "--api-host IP" in result.out
+    assert not Path("tls/api/ns4.pem").exists()
+    assert cluster("cert", "renew", "ns4", "--api-host", "192.0.2.4").code == 0
+    assert hosts("ns4") == ("192.0.2.4", "ns4")
     text = Path("cluster.toml").read_text()
     Path("cluster.toml").write_text(text + '\n[[nodes]]\nname = "ns5"\nraft = "192.0.2.5:7300"\n')
-    assert 0 == cluster("cert", "issue", "ns5").code
-    assert ("192.0.2.5", "ns5") == hosts("ns5")
+    assert cluster("cert", "issue", "ns5").code == 0
+    assert hosts("ns5") == ("192.0.2.5", "ns5")
 
 
 @pytest.mark.parametrize(
@@ -126,7 +129,7 @@ def test_issue_needs_address_of_node(cluster: Qdns) -> None:
 )
 def test_invalid_hosts(cluster: Qdns, words: tuple[str, ...]) -> None:
     before = print_of("tls/ns1.pem")
-    assert 2 == cluster("cert", *words).code
+    assert cluster("cert", *words).code == 2
     assert before == print_of("tls/ns1.pem")
 
 
@@ -134,35 +137,38 @@ def test_certificates_of_other_ca_are_not_replaced(cluster: Qdns) -> None:
     foreign = create_ca("elsewhere").certificate
     Path("tls/api/ns1.pem").write_bytes(foreign)
     result = cluster("cert", "renew", "ns1")
-    assert (0, foreign) == (result.code, Path("tls/api/ns1.pem").read_bytes())
+    assert (result.code, Path("tls/api/ns1.pem").read_bytes()) == (0, foreign)
     text = Path("cluster.toml").read_text()
     Path("cluster.toml").write_text(text.replace('ca = "tls/ca.pem" }', 'ca = "tls/other.pem" }'))
     before = print_of("tls/api/ns2.pem")
-    assert 0 == cluster("cert", "renew", "ns2").code
+    assert cluster("cert", "renew", "ns2").code == 0
     assert before == print_of("tls/api/ns2.pem")
     result = cluster("cert", "renew", "ns2", "--api-host", "a")
-    assert (2, True) == (result.code, "needs [api] tls with certificates of this CA" in result.err)
+    assert result.code == 2
+    assert "needs [api] tls with certificates of this CA" in result.err
 
 
 def test_old_ca_is_kept_while_api_certificate_needs_it(cluster: Qdns) -> None:
-    assert 0 == cluster("cert", "new-ca").code
+    assert cluster("cert", "new-ca").code == 0
     old_files = {name: Path(f"tls/api/ns1.{name}").read_bytes() for name in ("pem", "key")}
     for node in ("ns1", "ns2", "ns3"):
-        assert 0 == cluster("cert", "renew", node).code
+        assert cluster("cert", "renew", node).code == 0
     renewed = {name: Path(f"tls/api/ns1.{name}").read_bytes() for name in old_files}
     for name, data in old_files.items():
         Path(f"tls/api/ns1.{name}").write_bytes(data)
     result = cluster("cert", "drop-old-ca")
-    assert (7, True) == (result.code, "still in use: ns1" in result.err)
+    assert result.code == 7
+    assert "still in use: ns1" in result.err
     for name, data in renewed.items():
         Path(f"tls/api/ns1.{name}").write_bytes(data)
-    assert 0 == cluster("cert", "drop-old-ca").code
+    assert cluster("cert", "drop-old-ca").code == 0
 
 
 def test_nodes_on_loopback_have_https_and_a_token(qdns: Qdns) -> None:
     result = qdns("init", "--node", "ns1=127.0.0.1")
     api = load("cluster.toml", {}, "ns1").api
-    assert (True, ["admin-token"]) == (api.tls.cert.exists(), [token.name for token in api.tokens])
+    assert api.tls.cert.exists()
+    assert [token.name for token in api.tokens] == ["admin-token"]
     assert "https://127.0.0.1:7380/setup#" in result.out
 
 
@@ -179,12 +185,14 @@ def test_config_check_warns_before_expiry(cluster: Qdns, days: int, message: str
     API_1.certificate.write_bytes(pair.certificate)
     API_1.key.write_bytes(pair.key)
     result = cluster("config", "check", "--node", "ns1")
-    assert (0, True, True) == (result.code, message in result.err, "qdns cert renew ns1" in result.err)
+    assert result.code == 0
+    assert message in result.err
+    assert "qdns cert renew ns1" in result.err
 
 
 def test_files_have_only_hash_of_setup_link(qdns: Qdns) -> None:
     output = qdns("init", "--cluster", "prod", *THREE).out
     (code,) = re.findall(r"https://192.0.2.1:7380/setup#(\w{32}_\d+)\n", output)
-    assert NOW_S + 7 * 86_400 == int(code.partition("_")[2])
+    assert int(code.partition("_")[2]) == NOW_S + 7 * 86_400
     assert hashlib.sha256(code.encode()).hexdigest() == load("cluster.toml", {}, "ns1").api.setup_sha256
     assert not any(code in path.read_text() for path in Path().rglob("*") if path.is_file())

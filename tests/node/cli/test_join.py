@@ -69,9 +69,9 @@ def files_in(folder: Path) -> set[str]:
 
 
 def test_honest_voter(voter: FakeVoter, root: Path) -> None:
-    assert 0 == run_join(root / "etc")
-    assert ["/v1/join"] == voter.paths
-    assert {"cluster.toml", "ca.pem", "ns2.pem", "ns2.key"} == files_in(root)
+    assert run_join(root / "etc") == 0
+    assert voter.paths == ["/v1/join"]
+    assert files_in(root) == {"cluster.toml", "ca.pem", "ns2.pem", "ns2.key"}
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_configuration_of_the_voter_writes_nothing_elsewhere(
     voter.admission["configuration"] = CONFIGURATION.replace(old, new.replace("ROOT", str(root)))
     assert run_join(root / "etc") in (ExitCode.CONFLICT, ExitCode.CONFIG)
     assert {join.ATTEMPT_NAME} == files_in(root)
-    assert "/v1/join/cancel" == voter.paths[-1]
+    assert voter.paths[-1] == "/v1/join/cancel"
 
 
 @pytest.mark.parametrize(
@@ -108,9 +108,9 @@ def test_configuration_of_the_voter_writes_nothing_elsewhere(
 )
 def test_bad_admission_is_undone(voter: FakeVoter, root: Path, changes: dict[str, Any]) -> None:
     voter.admission |= changes
-    assert ExitCode.CONFLICT == run_join(root / "etc")
+    assert run_join(root / "etc") == ExitCode.CONFLICT
     assert {join.ATTEMPT_NAME} == files_in(root)
-    assert "/v1/join/cancel" == voter.paths[-1]
+    assert voter.paths[-1] == "/v1/join/cancel"
 
 
 @pytest.fixture(name="home")
@@ -124,9 +124,9 @@ def _home(voter: FakeVoter, open_folder: Path, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_service_owns_all_but_its_configuration(home: Path) -> None:
-    assert 0 == run_join(home)
-    assert [home / "cluster.toml"] == [path for path in home.rglob("*") if path.stat().st_uid != SERVICE_ID]
-    assert 0o600 == (home / "tls/api/ns2.key").stat().st_mode & 0o777
+    assert run_join(home) == 0
+    assert [path for path in home.rglob("*") if path.stat().st_uid != SERVICE_ID] == [home / "cluster.toml"]
+    assert (home / "tls/api/ns2.key").stat().st_mode & 0o777 == 0o600
 
 
 def test_link_of_the_service_gives_it_no_folder_of_root(home: Path) -> None:
@@ -135,7 +135,7 @@ def test_link_of_the_service_gives_it_no_folder_of_root(home: Path) -> None:
     protected = home.with_name("cron.d")
     protected.mkdir()
     (home / "tls/api").symlink_to(protected)
-    assert ExitCode.USAGE == run_join(home)
+    assert run_join(home) == ExitCode.USAGE
     assert (0, set()) == (protected.stat().st_uid, files_in(protected))
 
 
@@ -148,9 +148,9 @@ def test_interrupted_writing_leaves_no_files(
 
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", interrupt)
-        assert 0 != run_join(root / "etc")
+        assert run_join(root / "etc") != 0
     assert ({join.ATTEMPT_NAME}, "/v1/join/cancel") == (files_in(root), voter.paths[-1])
-    assert 0 == run_join(root / "etc")
+    assert run_join(root / "etc") == 0
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -159,8 +159,8 @@ def test_killed_join_continues(voter: FakeVoter, root: Path) -> None:
     for step in itertools.count():
         out = root / str(step)
         was_killed = run_until_killed(lambda out=out: run_join(out), step)
-        assert 0 == run_join(out), step
-        assert {"cluster.toml", "ca.pem", "ns2.pem", "ns2.key"} == files_in(out), step
+        assert run_join(out) == 0, step
+        assert files_in(out) == {"cluster.toml", "ca.pem", "ns2.pem", "ns2.key"}, step
         if not was_killed:
             break
     assert step > 10

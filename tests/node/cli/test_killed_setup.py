@@ -20,14 +20,14 @@ def test_init_continues(tmp_path_factory: pytest.TempPathFactory, options: str) 
     def names(out: Path) -> set[Path]:
         return {path.relative_to(out) for path in out.rglob("*")}
 
-    assert 0 == init(root / "whole")
+    assert init(root / "whole") == 0
     for step in itertools.count():
         out = root / str(step)
         if not run_until_killed(lambda out=out: init(out), step):
             break
         config = out / "cluster.toml"
         written = config.read_text() if config.exists() else None
-        assert 0 == init(out), step
+        assert init(out) == 0, step
         assert names(root / "whole") == names(out), step
         assert written in (None, config.read_text()), "a node may have used these files"
     assert step > 10
@@ -42,8 +42,8 @@ def test_secrets_stay_if_the_configuration_was_moved(
     words = ["init", *options.split(), f"--out={out}"]
     with monkeypatch.context() as patch:
         patch.setattr("node.cli.commands.init._end_attempt", lambda *_: None)
-        assert 0 == main(words)
+        assert main(words) == 0
     secret = (out / "secrets/encryption").read_bytes()
     (out / "cluster.toml").rename(out / "moved.toml")
-    assert 0 != main(words)
+    assert main(words) != 0
     assert secret == (out / "secrets/encryption").read_bytes()

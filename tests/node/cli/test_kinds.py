@@ -62,7 +62,7 @@ def test_create_show_set_delete(run_commands: Any, cluster: Any, kind: Kind[Any]
 
     delete = f"{group} delete {name} {'--force' if kind.force_delete else ''}"
     results = run_commands(delete, f"{delete} --yes", f"{delete} --yes")
-    assert [ExitCode.USAGE, ExitCode.DONE, ExitCode.NOT_FOUND] == [result.code for result in results]
+    assert [result.code for result in results] == [ExitCode.USAGE, ExitCode.DONE, ExitCode.NOT_FOUND]
     assert kind.find(cluster.state, key) is None
 
 
@@ -71,7 +71,7 @@ def test_set_replaces_only_the_given_keys(run_commands: Any, cluster: Any) -> No
         "catalog create c.invalid --group a.*=one --group b.*=two --secondary 192.0.2.1 --zones *.org",
         "catalog set c.invalid --secondary=",
     )
-    assert [0, 0] == [result.code for result in results]
+    assert [result.code for result in results] == [0, 0]
     catalog = cluster.state.catalogs[from_text("c.invalid")].spec
     assert catalog == CATALOG.spec(catalog.name, ("*.org",), (("a.*", "one"), ("b.*", "two")), ())
 

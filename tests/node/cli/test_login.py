@@ -59,15 +59,16 @@ def fingerprint() -> str:
 def test_login_lasts_until_logout(qdns: Qdns, https: Https) -> None:
     def check(url: str) -> None:
         result = qdns("login", url, "--ca", "ca.pem", "--token-file", "token")
-        assert (0, False) == (result.code, SECRET in result.out + result.err)
-        assert [0o600, 0o600] == [path.stat().st_mode & 0o777 for path in STORED.parent.iterdir()]
+        assert result.code == 0
+        assert SECRET not in result.out + result.err
+        assert [path.stat().st_mode & 0o777 for path in STORED.parent.iterdir()] == [0o600, 0o600]
         Path("ca.pem").unlink()
         assert "example.org" in qdns("zone", "list").out
         assert "example.org" in qdns("zone", "list", "--api", url).out
         Path("token").write_text("wrong")
-        assert 5 == qdns("zone", "list", "--token-file", "token").code
-        assert (0, []) == (qdns("logout").code, list(STORED.parent.iterdir()))
-        assert 4 == qdns("zone", "list", "--api", url).code
+        assert qdns("zone", "list", "--token-file", "token").code == 5
+        assert (qdns("logout").code, list(STORED.parent.iterdir())) == (0, [])
+        assert qdns("zone", "list", "--api", url).code == 4
 
     https(check)
 
@@ -90,11 +91,13 @@ def test_unknown_ca_needs_its_fingerprint(qdns: Qdns, https: Https) -> None:
             Path("ca.pem").read_bytes(),
         )
         result = qdns(*words)
-        assert (2, True) == (result.code, real in result.err)
-        assert (5, False) == (qdns(*words, "--fingerprint", "00" * 32).code, STORED.exists())
+        assert result.code == 2
+        assert real in result.err
+        assert qdns(*words, "--fingerprint", "00" * 32).code == 5
+        assert not STORED.exists()
         Path("ca.pem").write_bytes(real_ca + create_ca("attacker").certificate + Path("api.pem").read_bytes())
         assert "PRIVATE" not in httpx.get(f"{url}/ca.pem", verify=False).text
-        assert 0 == qdns(*words, "--fingerprint", real).code
+        assert qdns(*words, "--fingerprint", real).code == 0
         assert real_ca == STORED.with_name("login-ca.pem").read_bytes()
 
     https(check)
@@ -106,7 +109,9 @@ def test_question(qdns: Qdns, https: Https, monkeypatch: pytest.MonkeyPatch, ans
         monkeypatch.setattr("sys.stdin", io.StringIO(f"{answer}\n"))
         monkeypatch.setattr("sys.stdin.isatty", lambda: True)
         result = qdns("login", url, "--token-file", "token")
-        assert (code, True, not code) == (result.code, fingerprint() in result.err, STORED.exists())
+        assert result.code == code
+        assert fingerprint() in result.err
+        assert STORED.exists() == (not code)
 
     https(check)
 
@@ -141,7 +146,8 @@ def test_stored_ca_is_only_for_stored_addresses(qdns: Qdns, https: Https, tmp_pa
         words = ("zone", "list", "--api", f"{stopped},{url}", "--token-file", "token")
         write_login(tmp_path / STORED, (stopped,), SECRET, ca)
         result = qdns(*words)
-        assert (4, True) == (result.code, UNTRUSTED in result.err)
+        assert result.code == 4
+        assert UNTRUSTED in result.err
         assert "example.org" in qdns(*words, "--ca", "ca.pem").out
         write_login(tmp_path / STORED, (url,), SECRET, ca)
         assert "example.org" in qdns(*words).out
@@ -153,16 +159,17 @@ def test_empty_address_does_not_mean_login(qdns: Qdns, tmp_path: Path) -> None:
     """A script may have ``--api "$STAGING"`` without that variable."""
     write_login(tmp_path / STORED, ("http://127.0.0.1:1",), SECRET, None)
     result = qdns("zone", "delete", "example.org", "--yes", "--api", "")
-    assert (2, True) == (result.code, "--api is empty" in result.err)
+    assert result.code == 2
+    assert "--api is empty" in result.err
 
 
 def test_file_of_other_cluster_has_priority(tmp_path: Path) -> None:
     write_login(tmp_path / STORED, ("http://192.0.2.2:7380",), SECRET, None)
     nodes = '[[nodes]]\nraft = "192.0.2.1:7300"\n'
     Path("cluster.toml").write_text(nodes)
-    assert ("http://192.0.2.1:7380",) == Session().client.urls
+    assert Session().client.urls == ("http://192.0.2.1:7380",)
     Path("cluster.toml").write_text(nodes + nodes.replace(".1:", ".2:"))
-    assert ("http://192.0.2.2:7380",) == Session().client.urls
+    assert Session().client.urls == ("http://192.0.2.2:7380",)
 
 
 @pytest.mark.parametrize(
@@ -170,12 +177,15 @@ def test_file_of_other_cluster_has_priority(tmp_path: Path) -> None:
 )
 def test_invalid_url(qdns: Qdns, url: str) -> None:
     result = qdns("login", url)
-    assert (2, True, False) == (result.code, "the URL" in result.err, "hunter2" in result.err)
+    assert result.code == 2
+    assert "the URL" in result.err
+    assert "hunter2" not in result.err
 
 
 def test_damaged_file(qdns: Qdns) -> None:
     STORED.parent.mkdir(parents=True)
     STORED.write_text('{"urls": 1}')
     assert "is damaged" in qdns("zone", "list").err
-    assert (0, False) == (qdns("logout").code, STORED.exists())
+    assert qdns("logout").code == 0
+    assert not STORED.exists()
     assert read_login({}) is None

@@ -49,24 +49,25 @@ def write_data(*, has_snapshot: bool = False) -> None:
 def test_request_names_a_voter(qdns: Qdns, *, has_snapshot: bool) -> None:
     write_data(has_snapshot=has_snapshot)
     result = qdns(*REPAIR, "ns2", "--yes")
-    assert (0, "ns2") == (result.code, read_repair_request(DATA)), result.err
+    assert (result.code, read_repair_request(DATA)) == (0, "ns2"), result.err
     check = qdns("upgrade", "check", "-c", "cluster.toml")
-    assert (0, True) == (check.code, "takes that of ns2" in check.out), check.err
+    assert check.code == 0, check.err
+    assert "takes that of ns2" in check.out, check.err
 
 
 @pytest.mark.parametrize(("source", "code"), [("ns1", 2), ("ns3", 6), ("sn2", 6)])
 def test_other_names_are_refused(qdns: Qdns, source: str, code: int) -> None:
     write_data()
     result = qdns(*REPAIR, source, "--yes")
-    assert (code, None) == (result.code, read_repair_request(DATA)), result.err
+    assert (result.code, read_repair_request(DATA)) == (code, None), result.err
     write_repair_request(DATA, source)
     settings = RaftSettings("ns1", {"ns1": "127.0.0.1:0"}, "127.0.0.1:0", "test", DATA, None)
     assert find_repair_source(settings) is None
 
 
 def test_nothing_is_written_without_data_or_consent(qdns: Qdns) -> None:
-    assert 6 == qdns(*REPAIR, "ns2", "--yes").code
+    assert qdns(*REPAIR, "ns2", "--yes").code == 6
     write_data()
-    assert 12 == qdns(*REPAIR, "ns2", "--dry-run").code
-    assert 0 != qdns(*REPAIR, "ns2").code
+    assert qdns(*REPAIR, "ns2", "--dry-run").code == 12
+    assert qdns(*REPAIR, "ns2").code != 0
     assert read_repair_request(DATA) is None

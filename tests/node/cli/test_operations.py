@@ -35,23 +35,23 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     result = qdns(
         "endpoint", "drain", "www.example.com/192.0.2.1*", "--for", "30m", "--reason", "kernel update"
     )
-    assert (0, "") == (result.code, result.err)
-    assert (
+    assert (result.code, result.err) == (0, "")
+    assert result.out == (
         "Endpoint www.example.com/192.0.2.10 drained: out of DNS\n"
         "Endpoint www.example.com/192.0.2.11 drained: out of DNS\n"
         "clients notice within about 5 seconds (TTL)\n"
         "ends 14:45:12\nundo: qdns endpoint undrain 'www.example.com/192.0.2.1*'\n"
-    ) == result.out
+    )
     (request,) = node.writes
-    assert {"endpoints": ["www.example.com/192.0.2.1*"], "action": "drain", "for_s": 1800.0} == request.body
-    assert "kernel update" == request.headers["qdns-reason"]
+    assert request.body == {"endpoints": ["www.example.com/192.0.2.1*"], "action": "drain", "for_s": 1800.0}
+    assert request.headers["qdns-reason"] == "kernel update"
 
 
 def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
     detail = "this would leave www.example.com without a healthy endpoint: 192.0.2.8 is down"
     serve({"POST /v1/overrides": problem(409, "conflict", detail, "repair it first, or add ?allow_empty=true")})
     result = qdns("endpoint", "drain", "www.example.com/*")
-    assert 7 == result.code
+    assert result.code == 7
     assert "without a healthy endpoint" in result.err
     assert "hint: repair it first, or add --allow-empty" in result.err
 
@@ -90,7 +90,7 @@ def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
 def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdns: Qdns, serve: Serve) -> None:
     node = serve({f"{method} {path}": response(endpoint("192.0.2.10"))})
     result = qdns(*words)
-    assert (0, "") == (result.code, result.err)
+    assert (result.code, result.err) == (0, "")
     (request,) = node.writes
     assert (method, path, body) == (request.method, request.target, request.body)
 
@@ -98,11 +98,11 @@ def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdn
 def test_failover(qdns: Qdns, serve: Serve) -> None:
     reply = response(endpoint("192.0.2.21", published=True), endpoint("192.0.2.20", kind="down"))
     serve({f"PUT {WWW}/failover": reply})
-    assert (
+    assert qdns("service", "failover", "www.example.com", "--to", "192.0.2.21").out == (
         "www.example.com: 192.0.2.21 published, 192.0.2.20 withdrawn\n"
         "undo: qdns service failover www.example.com --auto\n"
-    ) == qdns("service", "failover", "www.example.com", "--to", "192.0.2.21").out
-    assert 2 == qdns("service", "failover", "www.example.com").code
+    )
+    assert qdns("service", "failover", "www.example.com").code == 2
 
 
 def test_maintenance(qdns: Qdns, serve: Serve) -> None:
@@ -111,14 +111,14 @@ def test_maintenance(qdns: Qdns, serve: Serve) -> None:
     on = reply | {"maintenance": row | {"until_at": "2026-11-22T15:12:00.000Z"}}
     node = serve({f"PUT {WWW}/maintenance": on, f"DELETE {WWW}/maintenance": reply | {"maintenance": None}})
     result = qdns("service", "maintenance", "www.example.com", "on", "--for", "1h", "--start", "2h")
-    assert (
+    assert result.out == (
         "www.example.com: in maintenance until 15:12:00 (2 of 3 in DNS); dead servers stay in DNS, and no alerts are sent"
         "\nundo: qdns undo 48230\n"
-    ) == result.out
-    assert {"for_s": 3600.0, "from_at": "2026-11-22T16:12:03Z"} == node.writes[0].body
+    )
+    assert node.writes[0].body == {"for_s": 3600.0, "from_at": "2026-11-22T16:12:03Z"}
     assert "maintenance ended" in qdns("service", "maintenance", "www.example.com", "off").out
-    assert 2 == qdns("service", "maintenance", "www.example.com", "on", "--start", "soon").code
-    assert 2 == qdns("service", "maintenance", "www.example.com", "off", "--for", "1h").code
+    assert qdns("service", "maintenance", "www.example.com", "on", "--start", "soon").code == 2
+    assert qdns("service", "maintenance", "www.example.com", "off", "--for", "1h").code == 2
 
 
 def test_refresh(qdns: Qdns, serve: Serve) -> None:
@@ -178,10 +178,10 @@ def test_active_standby_publishes_only_the_first_address(run_commands: RunComman
         "service create app.example.org --mode active-standby 192.0.2.9 192.0.2.1 --check tcp://{}:80",
         "service show app.example.org --json",
     )
-    assert ["192.0.2.9"] == json.loads(shown.out)["published"]
+    assert json.loads(shown.out)["published"] == ["192.0.2.9"]
 
 
 def test_push_diff_says_what_is_left_out(qdns: Qdns, serve: Serve) -> None:
     note = "the NS records of the apex are not pushed"
     serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": note}})
-    assert f"note: {note}\nfar has no differences\n" == qdns("push", "diff", "far").out
+    assert qdns("push", "diff", "far").out == f"note: {note}\nfar has no differences\n"

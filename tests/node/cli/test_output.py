@@ -135,7 +135,7 @@ def test_config_import_refuses_a_credentials_file_without_credentials(qdns: Qdns
     file.write_text(json.dumps(settings))
     assert qdns("config", "import", str(file)).code == 0
     result = qdns("config", "import", str(file), "--credentials-file", str(tmp_path / "secret"))
-    assert (2, "") == (result.code, result.out)
+    assert (result.code, result.out) == (2, "")
     assert "has no update_credentials" in result.err
 
 
@@ -168,7 +168,7 @@ def test_output_fits(name: str, qdns: Qdns, serve: Serve) -> None:
     serve(scene)
     result = qdns(*shlex.split(command))
     assert result.out + result.err
-    assert [] == too_wide(result.out + result.err)
+    assert too_wide(result.out + result.err) == []
 
 
 @pytest.mark.usefixtures("narrow")
@@ -178,7 +178,7 @@ def test_help_fits(name: str, qdns: Qdns) -> None:
     for words in [[], *([verb] for verb in (command.commands if isinstance(command, Group) else ()))]:
         text = qdns(name, *words, "--help").out
         assert text.startswith("Usage:")
-        assert [] == too_wide(text)
+        assert too_wide(text) == []
 
 
 @pytest.mark.parametrize(("state", "text"), [("ready", "1 node"), ("starting", "0 of 1 node")])

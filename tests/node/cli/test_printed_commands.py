@@ -42,7 +42,7 @@ def test_printed_commands_exist() -> None:
                 problem = understood(words_of(command.replace("'", "")))
                 if problem:
                     problems[f"{path.relative_to(ROOT)}: {command}"] = problem
-    assert {} == problems
+    assert problems == {}
 
 
 def test_commands_in_templates_and_deploy_files_exist() -> None:
@@ -52,7 +52,7 @@ def test_commands_in_templates_and_deploy_files_exist() -> None:
         for command in re.findall(r"""(?:<code>|["`]|bin/)(qdns [a-z][^<"'`\n]*)""", text):
             if problem := understood(command.split()[1:]):
                 problems[f"{path.relative_to(ROOT)}: {command}"] = problem
-    assert {} == problems
+    assert problems == {}
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_printed_command_has_api_and_token_options(
     node.requests.clear()
     qdns(*shlex.split(printed[1])[1:])
     assert node.requests
-    assert "Bearer secret" == node.requests[0].headers["authorization"]
+    assert node.requests[0].headers["authorization"] == "Bearer secret"
 
 
 def test_command_aliases(qdns: Qdns, serve: Serve) -> None:
@@ -86,11 +86,11 @@ def test_command_aliases(qdns: Qdns, serve: Serve) -> None:
     for word in ("rm", "remove", "delete"):
         node.requests.clear()
         qdns("record", word, "www.example.com", "A")
-        assert ["DELETE"] == [request.method for request in node.requests]
+        assert [request.method for request in node.requests] == ["DELETE"]
 
 
 @pytest.mark.parametrize(("group", "path"), [("token", "/v1/tokens/ci"), ("class", "/v1/classes/ci")])
 def test_delete_works_alike_in_all_groups(qdns: Qdns, serve: Serve, group: str, path: str) -> None:
     node = serve({f"DELETE {path}": {"index": 7}})
-    assert 0 == qdns(group, "delete", "ci", "--yes").code
-    assert [("DELETE", path)] == [(request.method, request.target) for request in node.writes]
+    assert qdns(group, "delete", "ci", "--yes").code == 0
+    assert [(request.method, request.target) for request in node.writes] == [("DELETE", path)]

@@ -113,14 +113,14 @@ def test_query_of_one_node(qdns: Qdns, serve: Serve, name_servers: Callable[...,
     head, *records = result.out.splitlines()
     assert head.startswith(";; NOERROR   qr aa rd   ns1 127.0.0.1:")
     expected = ["www.example.com.  5  A  192.0.2.10", "www.example.com.  5  A  192.0.2.11"]
-    assert expected == sorted(records)
+    assert sorted(records) == expected
 
 
 def test_order_of_node_and_type(qdns: Qdns, serve: Serve, name_servers: Callable[..., NameServer]) -> None:
     serve(with_dns(None, name_servers("192.0.2.10"), None))
     for words in (("@ns2", "soa"), ("SOA", "@ns2")):
         row = json.loads(qdns("query", "example.com", *words, "--json").out)
-        assert ("ns2", "SOA") == (row["node"], row["answer"][0]["type"])
+        assert (row["node"], row["answer"][0]["type"]) == ("ns2", "SOA")
 
 
 def test_truncated_response(qdns: Qdns, serve: Serve, name_servers: Callable[..., NameServer]) -> None:
@@ -133,20 +133,20 @@ def test_truncated_response(qdns: Qdns, serve: Serve, name_servers: Callable[...
 def test_all_nodes_agree(qdns: Qdns, serve: Serve, name_servers: Callable[..., NameServer]) -> None:
     serve(with_dns(name_servers("192.0.2.10", "192.0.2.11"), name_servers("192.0.2.11", "192.0.2.10"), None))
     result = qdns("query", "www.example.com", "--all", "--no-headers")
-    assert 0 == result.code
+    assert result.code == 0
     first, second, third, verdict = result.out.splitlines()
     for name, line in (("ns1", first), ("ns2", second)):
         words = line.split()
-        assert [name, "NOERROR", "2026112207"] == words[:3]
-        assert {"192.0.2.10", "192.0.2.11"} == set(words[3:5])
-    assert ["ns3", "-", "-", "connection", "refused"] == third.split()
-    assert "all nodes that answered agree" == verdict
+        assert words[:3] == [name, "NOERROR", "2026112207"]
+        assert set(words[3:5]) == {"192.0.2.10", "192.0.2.11"}
+    assert third.split() == ["ns3", "-", "-", "connection", "refused"]
+    assert verdict == "all nodes that answered agree"
 
 
 def test_all_nodes_differ(qdns: Qdns, serve: Serve, name_servers: Callable[..., NameServer]) -> None:
     serve(with_dns(name_servers("192.0.2.10"), name_servers(), None))
     result = qdns("query", "www.example.com", "--all")
-    assert (12, "! the answers differ") == (result.code, result.out.splitlines()[-1])
+    assert (result.code, result.out.splitlines()[-1]) == (12, "! the answers differ")
 
 
 @pytest.mark.parametrize(
@@ -171,7 +171,8 @@ def test_invalid_queries(
 ) -> None:
     serve(with_dns(name_servers("192.0.2.10")))
     result = qdns("query", *words)
-    assert (2, True) == (result.code, "error: invalid query " in result.err)
+    assert result.code == 2
+    assert "error: invalid query " in result.err
 
 
 @pytest.mark.parametrize(
@@ -184,4 +185,4 @@ def test_invalid_queries(
     ],
 )
 def test_address_of_a_node_that_listens_everywhere(listen: str, api: str, expected: str) -> None:
-    assert expected == dns_server(NodeStatus("ns1", dns=[listen], api=api))
+    assert dns_server(NodeStatus("ns1", dns=[listen], api=api)) == expected

@@ -25,7 +25,7 @@ def test_set_show_and_reset(run_commands: RunCommands) -> None:
         "quota delete --zone example.org",
         "record add a.example.org A 192.0.2.1",
     )
-    assert [True] * 4 + [False] * 2 + [True] * 2 == [result.code == 0 for result in results]
+    assert [result.code == 0 for result in results] == [True] * 4 + [False] * 2 + [True] * 2
     assert "5 of 2 records (exceeded)" in results[2].out
     assert "1.0 MB; 2 records" in results[3].out
     assert "quota set --zone example.org --records NUMBER" in results[4].err
@@ -45,5 +45,5 @@ def test_writes_wait_for_the_quota(
     lines = [f"record add a{number}.example.org A 192.0.2.1" for number in range(11)]
     lines.append(f"zone import example.org {tmp_path}/zone --yes")
     results = run_commands(*(f"{line} --token-file {tmp_path}/token" for line in lines))
-    assert [0] * 12 == [result.code for result in results], results[-1].err
+    assert [result.code for result in results] == [0] * 12, results[-1].err
     assert "waiting 1 second" in results[-1].err

@@ -70,9 +70,9 @@ def client_of(address: str, folder: Path, token: str | None, **environ: str) -> 
 
 def test_voter_gets_tokens(tmp_path: Path) -> None:
     with api_of("voter", tmp_path) as (address, tokens):
-        assert 53 == ContactVoter(address, JOIN_TOKEN).dns_port
+        assert ContactVoter(address, JOIN_TOKEN).dns_port == 53
         client_of(address, tmp_path, "admin").get("/v1/status")
-    assert ["Bearer admin"] == tokens
+    assert tokens == ["Bearer admin"]
 
 
 def test_machine_does_not_join_through_a_replica(tmp_path: Path) -> None:
@@ -89,7 +89,7 @@ def test_replica_gets_a_token_only_on_request(tmp_path: Path) -> None:
             client_of(address, tmp_path, "admin").get("/v1/status")
         client_of(address, tmp_path, None).get("/v1/join")
         client_of(address, tmp_path, "reader", QDNS_TRUST_REPLICAS="1").get("/v1/status")
-    assert ["Bearer reader"] == tokens
+    assert tokens == ["Bearer reader"]
 
 
 def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
@@ -100,7 +100,7 @@ def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
         client = client_of(address, tmp_path, "admin")
         session: Any = SimpleNamespace(client=Mock(at=client.at, read=Mock(return_value=status)))
         results = [(result.subject, result.verdict) for result in check_nodes(session, None, status)]
-        assert ([], [("API of edge", "ok")]) == (tokens, results)
+        assert (tokens, results) == ([], [("API of edge", "ok")])
         with pytest.raises(Failure, match="edge is a replica"):
             backup_fetch(session, "edge", stale=False)
 
@@ -112,9 +112,9 @@ def test_doctor_continues_after_invalid_addresses_of_a_replica(dns: str) -> None
         ClusterStatus, complete(ClusterStatus, nodes=[{"name": name, **replica} for name in ("r1", "r2")])
     )
     results = [*check_nodes(Mock(), None, status), *check_dns(status)]
-    assert [
+    assert [(result.subject, result.verdict) for result in results] == [
         ("API of r1", "warning"),
         ("API of r2", "warning"),
         ("DNS of r1", "critical"),
         ("DNS of r2", "critical"),
-    ] == [(result.subject, result.verdict) for result in results]
+    ]

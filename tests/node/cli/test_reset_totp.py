@@ -17,11 +17,15 @@ def test_only_second_factor_and_sessions_end(cluster: FakeCluster, run_commands:
     cluster.do(PutUser("alice", ("read",), password, totp=b"sealed"))
     cluster.do(AddUserToken("alice", ApiToken("session", bytes(32), (), cluster.now_ms + 60_000)))
     before, line = cluster.state.users["alice"], "user set alice --reset-totp --token-file token"
-    assert (True, 1) == (before.totp is not None, len(before.tokens))
+    assert before.totp is not None
+    assert len(before.tokens) == 1
     (tried,) = run_commands(f"{line} --dry-run")
-    assert (12, before) == (tried.code, cluster.state.users["alice"])
+    assert (tried.code, cluster.state.users["alice"]) == (12, before)
     reset, again, unknown = run_commands(line, line, line.replace("alice", "bob"))
     after = cluster.state.users["alice"]
-    assert (None, (), ("read",), password) == (after.totp, after.tokens, after.scopes, after.password)
-    assert (0, False, True) == (reset.code, "unchanged" in reset.out, "unchanged" in again.out)
-    assert (True, ["alice"]) == (unknown.code != 0, list(cluster.state.users))
+    assert (after.totp, after.tokens, after.scopes, after.password) == (None, (), ("read",), password)
+    assert reset.code == 0
+    assert "unchanged" not in reset.out
+    assert "unchanged" in again.out
+    assert unknown.code != 0
+    assert list(cluster.state.users) == ["alice"]

@@ -42,9 +42,9 @@ def later_backup() -> bytes:
 def test_dry_run(qdns: Qdns, serve: Serve, path: Path) -> None:
     node = serve(backup(later_backup()))
     result = qdns("backup", "diff", path.name)
-    assert (12, "") == (result.code, result.err)
+    assert (result.code, result.err) == (12, "")
     require_golden("restore_dry_run", result.out)
-    assert "/v1/backup?consistency=leader" == node.requests[-1].target
+    assert node.requests[-1].target == "/v1/backup?consistency=leader"
 
 
 def test_dry_run_reports_a_class_a_token_and_a_user(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
@@ -55,49 +55,49 @@ def test_dry_run_reports_a_class_a_token_and_a_user(qdns: Qdns, serve: Serve, tm
     cluster.do(PutUser("alice", ("read",)))
     serve(backup(backup_of(cluster.state)))
     result = qdns("backup", "diff", "prod.qdns")
-    assert 12 == result.code
-    assert [
+    assert result.code == 12
+    assert result.out.splitlines()[2:] == [
         "- class office  1 own network",
         "- token boss  admin",
         "- user alice  read",
         "classes: 1 removed; tokens: 1 removed; users: 1 removed",
-    ] == result.out.splitlines()[2:]
+    ]
 
 
 def test_lines_option(qdns: Qdns, serve: Serve, path: Path) -> None:
     serve(backup(later_backup()))
     result = qdns("backup", "diff", path.name, "--stale", "--lines", "1")
-    assert 12 == result.code
+    assert result.code == 12
     require_golden("restore_dry_run_few", result.out)
 
 
 def test_json(qdns: Qdns, serve: Serve, path: Path) -> None:
     serve(backup(later_backup()))
     result = qdns("backup", "diff", path.name, "-o", "json", "--lines", "2")
-    assert 12 == result.code
+    assert result.code == 12
     value = json.loads(result.out)
-    assert {"added": 1, "removed": 1, "changed": 1} == value["counts"]["rrset"]
-    assert {"added": 0, "removed": 1, "changed": 0} == value["counts"]["target"]
-    assert (2, 2) == (len(value["differences"]), value["more"])
+    assert value["counts"]["rrset"] == {"added": 1, "removed": 1, "changed": 1}
+    assert value["counts"]["target"] == {"added": 0, "removed": 1, "changed": 0}
+    assert (len(value["differences"]), value["more"]) == (2, 2)
     assert {"change": "changed", "kind": "rrset", "name": "a.example.org. A"}.items() <= value["differences"][
         0
     ].items()
-    assert "prod.qdns" == value["backup"]["file"]
+    assert value["backup"]["file"] == "prod.qdns"
 
 
 def test_no_difference(qdns: Qdns, serve: Serve, path: Path) -> None:
     serve(backup(path.read_bytes()))
     result = qdns("backup", "diff", path.name)
-    assert 0 == result.code
+    assert result.code == 0
     assert "no difference" in result.out
 
 
 def test_invalid_files_and_unreachable_cluster(qdns: Qdns, serve: Serve, path: Path, free_url: str) -> None:
     (path.parent / "cut.qdns").write_bytes(small_backup()[:-1])
-    assert 2 == qdns("backup", "diff", "cut.qdns").code
-    assert 6 == qdns("backup", "diff", "nothing").code
-    assert 4 == qdns("backup", "diff", path.name, "--api", free_url).code
+    assert qdns("backup", "diff", "cut.qdns").code == 2
+    assert qdns("backup", "diff", "nothing").code == 6
+    assert qdns("backup", "diff", path.name, "--api", free_url).code == 4
     serve(backup(small_backup()[:-1]))
     result = qdns("backup", "diff", path.name)
-    assert 4 == result.code
+    assert result.code == 4
     assert "invalid backup" in result.err

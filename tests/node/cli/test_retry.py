@@ -69,18 +69,18 @@ def test_order_of_nodes_and_outcome(urls: str, script: list[Any], result: Any, c
 
 def test_pause_before_same_node() -> None:
     """There is no pause before another node."""
-    assert [PAUSE_S] == send_with("ab", UNKNOWN, UNKNOWN, "done")[2]
-    assert [] == send_with("ab", UNKNOWN, "done")[2]
+    assert send_with("ab", UNKNOWN, UNKNOWN, "done")[2] == [PAUSE_S]
+    assert send_with("ab", UNKNOWN, "done")[2] == []
 
 
 def test_retry_has_same_key(qdns: Qdns, serve: Serve) -> None:
     first = serve(scene("degraded") | {PATH: {"drop": True}})
     second = serve("degraded")
     for _ in range(2):
-        assert 0 == qdns(*SET, "--api", f"{first.url},{second.url}").code
+        assert qdns(*SET, "--api", f"{first.url},{second.url}").code == 0
     keys = [[each.headers["idempotency-key"] for each in node.writes] for node in (first, second)]
     assert keys[0] == keys[1]
-    assert 2 == len(set(keys[0]))
+    assert len(set(keys[0])) == 2
 
 
 def test_retry_after_outcome_unknown(qdns: Qdns, serve: Serve) -> None:
@@ -88,8 +88,8 @@ def test_retry_after_outcome_unknown(qdns: Qdns, serve: Serve) -> None:
         scene("degraded") | {PATH: problem(503, "outcome_unknown", "outcome unknown: the leader went")}
     )
     second = serve("degraded")
-    assert 0 == qdns(*SET, "--api", f"{first.url},{second.url}").code
-    assert (1, 1) == (len(first.writes), len(second.writes))
+    assert qdns(*SET, "--api", f"{first.url},{second.url}").code == 0
+    assert (len(first.writes), len(second.writes)) == (1, 1)
 
 
 def test_number_of_tries_is_limited() -> None:
@@ -102,14 +102,14 @@ def test_number_of_tries_is_limited() -> None:
     pause: Callable[[float], None] = lambda _: None  # noqa: E731
     with pytest.raises(Failure):
         send_until_known(tuple("abcdefgh"), send, pause)
-    assert TRIES_MAX == len(contacted)
+    assert len(contacted) == TRIES_MAX
 
 
 def test_write_to_next_node_if_first_is_not_ready(qdns: Qdns, serve: Serve) -> None:
     first = serve(scene("degraded") | {PATH: problem(503, "not_ready", "this node has not caught up")})
     second = serve("degraded")
-    assert 0 == qdns(*SET, "--api", f"{first.url},{second.url}").code
-    assert (1, 1) == (len(first.writes), len(second.writes))
+    assert qdns(*SET, "--api", f"{first.url},{second.url}").code == 0
+    assert (len(first.writes), len(second.writes)) == (1, 1)
 
 
 @pytest.mark.parametrize(
@@ -132,14 +132,14 @@ def test_missing_token_for_other_nodes_does_not_hide_the_cause(
     assert exit_code == result.code
     assert "there is no quorum" in result.err
     assert "token" not in result.err
-    assert ExitCode.FORBIDDEN == qdns(*words, "--api", f"{other.url},{own.url}").code
+    assert qdns(*words, "--api", f"{other.url},{own.url}").code == ExitCode.FORBIDDEN
 
 
 def test_write_to_the_socket_of_a_dead_node_was_not_sent(qdns: Qdns, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(tmp_path / "s"))
     result = qdns(*SET, "--api", f"unix:{tmp_path}/s")
-    assert ExitCode.UNREACHABLE == result.code
+    assert result.code == ExitCode.UNREACHABLE
     assert "connection refused" in result.err
 
 
@@ -149,4 +149,4 @@ def test_service_list_warns_of_frozen_verdicts(qdns: Qdns, serve: Serve) -> None
     node = serve(
         answers | {"GET /v1/status": status | {"body": status["body"] | {"frozen": "ns1 has no quorum"}}}
     )
-    assert "warning: ns1 has no quorum\n" == qdns("service", "list", "--api", node.url).err
+    assert qdns("service", "list", "--api", node.url).err == "warning: ns1 has no quorum\n"

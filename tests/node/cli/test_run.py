@@ -46,20 +46,20 @@ def fixture_arguments(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
 
 def test_run(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("run", "-c", str(DATA / "cluster.toml"), "--node", "ns2")
-    assert (70, "", "") == (result.code, result.out, result.err)
-    assert "ns2" == arguments[0].node.name
+    assert (result.code, result.out, result.err) == (70, "", "")
+    assert arguments[0].node.name == "ns2"
 
 
 def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
     words = ("restore", "-c", str(DATA / "cluster.toml"), "--node", "ns2")
     qdns(*words, "prod.qdns", "--cluster", "prod")
     assert {"restore": Path("prod.qdns"), "restore_cluster": "prod"} == arguments[1]
-    assert 2 == qdns(*words, "--cluster", "prod").code
+    assert qdns(*words, "--cluster", "prod").code == 2
 
 
 def test_dev(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("dev")
-    assert (70, "  Dashboard  http://127.0.0.1:7380/") == (result.code, result.out.splitlines()[0])
+    assert (result.code, result.out.splitlines()[0]) == (70, "  Dashboard  http://127.0.0.1:7380/")
     assert [DevSettings(None)] == arguments
 
 
@@ -88,7 +88,7 @@ def test_dev_explains_a_port_in_use(
         monkeypatch.setattr(demo, "ADDRESSES", ("127.0.0.1",))
         monkeypatch.setattr(demo, "PORT", port)
         result = qdns("dev", "--with-demo", *port_options.format(port).split())
-    assert (ExitCode.CONFLICT, []) == (result.code, arguments)
+    assert (result.code, arguments) == (ExitCode.CONFLICT, [])
     assert f"127.0.0.1:{port}  in use by another program" in result.err
     assert advice.format(port) in result.err
 
@@ -102,7 +102,7 @@ def test_dev_warns_of_login_elsewhere(qdns: Qdns, monkeypatch: pytest.MonkeyPatc
     assert "https://192.0.2.1:7380" in warning
     assert "QDNS_API=http://127.0.0.1:7380" in warning
     write_login(path, ("http://127.0.0.1:7380",), "qdns_secret", None)
-    assert "" == qdns("dev").err
+    assert qdns("dev").err == ""
 
 
 @pytest.mark.usefixtures("arguments")
@@ -113,7 +113,8 @@ def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.Monkey
     def run_dev(_settings: DevSettings, **_options: Any) -> int:
         write_login(path, (stored_url,), "qdns_secret", None)
         result = qdns("zone", "delete", "example.org", "--yes")
-        assert (2, True) == (result.code, "QDNS_API=http://127.0.0.1:7380" in result.err)
+        assert result.code == 2
+        assert "QDNS_API=http://127.0.0.1:7380" in result.err
         assert (stored_url,) == Session(Settings(api=stored_url)).client.urls
         Path("cluster.toml").write_text(f'[[nodes]]\napi = "{stored_url}"\n')
         assert "qdns dev is running" in qdns("zone", "list").err
@@ -122,8 +123,8 @@ def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.Monkey
         return 0
 
     monkeypatch.setattr("node.daemon.run.run_dev", run_dev)
-    assert 0 == qdns("dev").code
-    assert ((stored_url,), [path]) == (Session().client.urls, list(path.parent.iterdir()))
+    assert qdns("dev").code == 0
+    assert (Session().client.urls, list(path.parent.iterdir())) == ((stored_url,), [path])
 
 
 def test_dev_options(qdns: Qdns, arguments: list[Any]) -> None:

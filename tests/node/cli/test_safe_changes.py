@@ -23,7 +23,7 @@ SITES = (
 
 def prepare(run_commands: RunCommands, *lines: str) -> None:
     for result in run_commands(*lines):
-        assert ExitCode.DONE == result.code, result
+        assert result.code == ExitCode.DONE, result
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_hint_works(run_commands: RunCommands, cluster: FakeCluster, line: str) 
     for address in (ONE, TWO, SIX):
         cluster.vote(address, address == ONE)
     dry_run, refused, allowed = run_commands(f"{line} --dry-run", line, f"{line} --allow-empty")
-    assert (ExitCode.CONFLICT, ExitCode.CONFLICT, ExitCode.DONE) == (dry_run.code, refused.code, allowed.code)
+    assert (dry_run.code, refused.code, allowed.code) == (ExitCode.CONFLICT, ExitCode.CONFLICT, ExitCode.DONE)
     assert dry_run.err == refused.err
     assert "without a healthy endpoint" in refused.err
     assert refused.err.endswith("first, or add --allow-empty\n")
@@ -53,7 +53,7 @@ def test_undo_is_refused_too(run_commands: RunCommands, cluster: FakeCluster) ->
     for address in (ONE, TWO, SIX, "192.0.2.13"):
         cluster.vote(address, address == "192.0.2.13")
     refused, allowed = run_commands(line, f"{line} --allow-empty")
-    assert (ExitCode.CONFLICT, ExitCode.DONE) == (refused.code, allowed.code), (refused, allowed)
+    assert (refused.code, allowed.code) == (ExitCode.CONFLICT, ExitCode.DONE), (refused, allowed)
     assert "--allow-empty" in refused.err
 
 
@@ -65,7 +65,7 @@ def test_drill_lists_all_answers(run_commands: RunCommands) -> None:
         "service create outer.example.org shop.example.org --check none",
     )
     [result] = run_commands("endpoint drain */site:fra --dry-run")
-    assert ExitCode.DIFFERENT == result.code
+    assert result.code == ExitCode.DIFFERENT
     for name in ("example.org", "outer.example.org", "shop.example.org"):
         assert f"\n  {name} A   192.0.2.1, 192.0.2.2, 192.0.2.3 -> 192.0.2.2, 192.0.2.3\n" in result.out
 
@@ -119,7 +119,7 @@ def test_last_server_may_sign_off_with_a_warning(run_commands: RunCommands, clus
     for address in ("192.0.2.1", "192.0.2.2"):
         cluster.vote(address, address == "192.0.2.1", fqdn=from_text("app.example.org"))
     [result] = run_commands("record remove pool.example.org A 192.0.2.1")
-    assert ExitCode.DONE == result.code
+    assert result.code == ExitCode.DONE
     assert "app.example.org has no healthy endpoint now" in result.err
 
 
@@ -131,7 +131,8 @@ def test_unchecked_endpoints_warn(run_commands: RunCommands, cluster: FakeCluste
         "service create a.example.org 192.0.2.14 --check tcp://{}:80",
         "service create b.example.org 192.0.2.14 --check none",
     )
-    assert ("", False) == (unchecked.err, "check" in added.err)
+    assert unchecked.err == ""
+    assert "check" not in added.err
     assert f"www.example.org: it keeps {ONE}" in replaced.err
     assert "a.example.org: endpoints are published unchecked" in created.err
 
@@ -174,7 +175,7 @@ def test_import_can_allow_an_empty_service(
         cluster.vote(address, address == ONE, fqdn=from_text("www.a.test"))
     write_route53(TWO)
     refused, allowed = run_commands(command, f"{command} --allow-empty")
-    assert (ExitCode.CONFIG, ExitCode.DONE) == (refused.code, allowed.code), (refused, allowed)
+    assert (refused.code, allowed.code) == (ExitCode.CONFIG, ExitCode.DONE), (refused, allowed)
     assert "repair it first, or add --allow-empty" in refused.out
 
 
@@ -194,7 +195,7 @@ def test_drill_warns_if_a_failure_would_start_fail_open(
     for address in ("192.0.2.1", "192.0.2.2", "192.0.2.3"):
         cluster.vote(address, True, fqdn=shop)
     [drill] = run_commands(f"endpoint drain shop.example.org/site:{site} --dry-run")
-    assert ExitCode.DIFFERENT == drill.code
+    assert drill.code == ExitCode.DIFFERENT
     assert is_warned == (f"fail-open keeps them in DNS, because fail_open is {fail_open}" in drill.err)
     for endpoint in cluster.state.services[shop].service.endpoints:
         cluster.vote(endpoint.key, endpoint.site != site, fqdn=shop)
@@ -223,8 +224,8 @@ def test_target_of_a_replaced_cname_is_the_endpoint(
     app = from_text("app.example.org")
     for _ in range(2):  # the second time, it replaces the service
         prepare(run_commands, f"service create app.example.org --replace --check tcp://{{}}:80 {option}")
-        assert ["lb.example.org"] == [
-            endpoint.key for endpoint in cluster.state.services[app].service.endpoints
+        assert [endpoint.key for endpoint in cluster.state.services[app].service.endpoints] == [
+            "lb.example.org"
         ]
         assert cluster.state.zones[from_text("example.org")].get(app, type_) is not None
 
@@ -240,11 +241,11 @@ def test_comment_and_disabling_work_on_one_record(run_commands: RunCommands) -> 
         "record add app.example.org A 192.0.2.2 --comment two",
         "record set app.example.org A 192.0.2.2 --disabled",
     )
-    assert [["192.0.2.1", "one"], ["192.0.2.2", "disabled;", "two"]] == notes()
+    assert notes() == [["192.0.2.1", "one"], ["192.0.2.2", "disabled;", "two"]]
     assert "disabled, two" in run_commands("find 192.0.2.2")[0].out
     prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
     prepare(run_commands, "record set app.example.org A 192.0.2.2")
-    assert [["192.0.2.2", "two"], ["192.0.2.1", "disabled;", "one"]] == notes()
+    assert notes() == [["192.0.2.2", "two"], ["192.0.2.1", "disabled;", "one"]]
 
 
 def test_disabling_a_mistyped_record_warns(run_commands: RunCommands) -> None:
@@ -265,7 +266,8 @@ def test_output_names_only_what_happened_to_records(run_commands: RunCommands) -
     assert "A record saved" in commented.out
     assert "no longer expires" in commented.err
     assert "no longer expires" not in replaced.err
-    assert ("A record set" in replaced.out, "was:" in replaced.out) == (True, False)
+    assert "A record set" in replaced.out
+    assert "was:" not in replaced.out
 
 
 @pytest.mark.parametrize("server", ["ns1.new.test=192.0.2.1", "192.0.2.1", "192.0.2.1."])
@@ -284,5 +286,6 @@ def test_disabled_records_are_not_replaced_by_nothing(run_commands: RunCommands,
     prepare(run_commands, "record set app.example.org A 192.0.2.1 --disabled")
     before = cluster.state
     [result] = run_commands("service create app.example.org --replace --check tcp://{}:80")
-    assert (ExitCode.CONFLICT, True) == (result.code, "would have no endpoint" in result.err)
+    assert result.code == ExitCode.CONFLICT
+    assert "would have no endpoint" in result.err
     assert before.zones is cluster.state.zones

@@ -77,7 +77,7 @@ def saved_draft(result: Result, editor: Editor) -> str:
     """Return the saved text. Its path must be in the error."""
     (path,) = editor.drafts_left()
     assert f"your text is saved in {path}" in result.err
-    assert 0o600 == stat.S_IMODE(path.stat().st_mode)
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
     return path.read_text("utf-8", "surrogateescape")
 
 
@@ -86,19 +86,19 @@ def test_edit(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS, "--reason", "flaps")
-    assert (0, "Service www.example.com changed\nundo: qdns undo 48300\n") == (
+    assert (
         result.code,
         result.out,
-    )
+    ) == (0, "Service www.example.com changed\nundo: qdns undo 48300\n")
     (sent,) = node.writes
-    assert ("PUT", PATH, '"48001"', "flaps") == (
+    assert (
         sent.method,
         sent.target,
         sent.headers["if-match"],
         sent.headers["qdns-reason"],
-    )
+    ) == ("PUT", PATH, '"48001"', "flaps")
     assert scene("degraded")[f"GET {PATH}"]["definition"] | {"fall": 5} == sent.body
-    assert [] == editor.drafts_left()
+    assert editor.drafts_left() == []
 
 
 def test_text_has_definition_only(editor: Editor, qdns: Qdns, serve: Serve) -> None:
@@ -125,16 +125,16 @@ def test_unchanged_text_is_not_sent(step: str, editor: Editor, qdns: Qdns, serve
     node = serve_service(serve)
     editor.steps(step)
     result = qdns(*WORDS)
-    assert (0, "Service www.example.com unchanged\n") == (result.code, result.out)
-    assert [] == node.writes
-    assert [] == editor.drafts_left()
+    assert (result.code, result.out) == (0, "Service www.example.com unchanged\n")
+    assert node.writes == []
+    assert editor.drafts_left() == []
 
 
 def test_type_change_is_sent(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 3.0')")
     qdns(*WORDS)
-    assert 1 == len(node.writes)
+    assert len(node.writes) == 1
 
 
 def test_conflict_saves_text(editor: Editor, qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -142,7 +142,7 @@ def test_conflict_saves_text(editor: Editor, qdns: Qdns, serve: Serve, monkeypat
     node = serve_service(serve, **{f"PUT {PATH}": problem(412, "precondition", "it changed at index 48200")})
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS)
-    assert (7, 1) == (result.code, len(node.writes))
+    assert (result.code, len(node.writes)) == (7, 1)
     assert '"fall": 5' in saved_draft(result, editor)
     assert "hint: run the command again" in result.err
 
@@ -166,7 +166,7 @@ def test_invalid_text_without_terminal(
     node = serve_service(serve)
     editor.steps(step)
     result = qdns(*WORDS)
-    assert (2, []) == (result.code, node.writes)
+    assert (result.code, node.writes) == (2, [])
     assert message in result.err
     assert "Traceback" not in result.err
     saved_draft(result, editor)
@@ -176,7 +176,7 @@ def test_refused_text_without_terminal(editor: Editor, qdns: Qdns, serve: Serve)
     serve_service(serve, **{f"PUT {PATH}": problem(422, "invalid", "/fall must be at least 1")})
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 0')")
     result = qdns(*WORDS)
-    assert 2 == result.code
+    assert result.code == 2
     assert "/fall must be at least 1" in result.err
     assert '"fall": 0' in saved_draft(result, editor)
 
@@ -202,11 +202,14 @@ def test_invalid_text_on_terminal(
     first, second, third = editor.shown()
     assert first.startswith("# Service")
     assert second.startswith("# ERROR invalid JSON: ")
-    assert ["# ERROR /fall too", "# small \\x1b[31m", "# ERROR /zne is not a key here", "#"] == third.split(
-        "\n"
-    )[:4]
+    assert third.split("\n")[:4] == [
+        "# ERROR /fall too",
+        "# small \\x1b[31m",
+        "# ERROR /zne is not a key here",
+        "#",
+    ]
     assert "invalid JSON" not in third
-    assert (2, 1) == (result.code, len(node.writes)), "saved again as it was: that ends it"
+    assert (result.code, len(node.writes)) == (2, 1), "saved again as it was: that ends it"
     assert '"fall": 0' in saved_draft(result, editor)
 
 
@@ -216,16 +219,16 @@ def test_corrected_text_is_sent(
     on_a_terminal(monkeypatch)
     node = serve_service(serve)
     editor.steps("text += '}'", "text = text.rstrip()[:-1].replace('\"fall\": 3', '\"fall\": 4')")
-    assert 0 == qdns(*WORDS).code
-    assert [4] == [each.body["fall"] for each in node.writes]
-    assert [] == editor.drafts_left()
+    assert qdns(*WORDS).code == 0
+    assert [each.body["fall"] for each in node.writes] == [4]
+    assert editor.drafts_left() == []
 
 
 def test_unknown_outcome_saves_text(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     serve_service(serve, **{f"PUT {PATH}": {"drop": True}})
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS)
-    assert 9 == result.code
+    assert result.code == 9
     assert '"fall": 5' in saved_draft(result, editor)
 
 
@@ -233,11 +236,11 @@ def test_failed_editor(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("raise SystemExit(3)", "path.write_text('mine'); raise SystemExit(3)")
     result = qdns(*WORDS)
-    assert (2, []) == (result.code, editor.drafts_left())
+    assert (result.code, editor.drafts_left()) == (2, [])
     result = qdns(*WORDS)
     assert "ended with exit code 3" in result.err
-    assert "mine" == saved_draft(result, editor)
-    assert [] == node.writes
+    assert saved_draft(result, editor) == "mine"
+    assert node.writes == []
 
 
 @pytest.mark.parametrize(
@@ -256,7 +259,7 @@ def test_no_editor(
     monkeypatch.delenv("VISUAL", raising=False)
     monkeypatch.setenv("EDITOR", value)
     result = qdns(*WORDS)
-    assert (2, []) == (result.code, editor.drafts_left())
+    assert (result.code, editor.drafts_left()) == (2, [])
     assert message in result.err
 
 
@@ -276,15 +279,15 @@ def test_editor_runs_without_shell(
     editor.steps("")
     found = tmp_path / "found"
     monkeypatch.setenv("EDITOR", f"/nowhere/editor; touch {found} $(touch {found})")
-    assert 2 == qdns(*WORDS).code
+    assert qdns(*WORDS).code == 2
     assert not found.exists()
 
 
 def test_unknown_service(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     serve_service(serve)
     editor.steps("")
-    assert 6 == qdns("service", "edit", "nothing.example.com").code
-    assert [] == editor.shown()
+    assert qdns("service", "edit", "nothing.example.com").code == 6
+    assert editor.shown() == []
 
 
 def test_api_accepts_definition() -> None:
@@ -303,5 +306,5 @@ def test_only_a_changed_check_is_tested(qdns: Qdns, serve: Serve, editor: Editor
     editor.steps("text = text.replace('{}:', '{}:1')")
     change = ("service", "set", "www.example.com")
     results = [qdns(*WORDS), qdns(*change, "--expect-status", "200"), qdns(*change, "--ttl", "9")]
-    assert [10, 10, 0] == [result.code for result in results]
-    assert [True, True, False] == ["down: HTTP 404 (ns1)" in result.out for result in results]
+    assert [result.code for result in results] == [10, 10, 0]
+    assert ["down: HTTP 404 (ns1)" in result.out for result in results] == [True, True, False]

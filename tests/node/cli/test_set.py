@@ -31,14 +31,14 @@ def test_set_keeps_other_settings(
     assert "nothing to change" in empty.err
     assert all(" changed\n" in result.out for result in changed), changed
     row = json.loads(shown.out)
-    assert expected == {key: row.get("definition", row)[key] for key in expected}
+    assert {key: row.get("definition", row)[key] for key in expected} == expected
 
 
 def test_token_keeps_its_secret(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
     [created] = run_commands("token create ci --scope admin")
     monkeypatch.setenv("QDNS_TOKEN", created.out.strip())
     changed, shown = run_commands("token set ci --scope admin --scope read", "token show ci --json")
-    assert ["admin", "read"] == json.loads(shown.out)["scopes"], changed
+    assert json.loads(shown.out)["scopes"] == ["admin", "read"], changed
 
 
 def test_create_refuses_what_exists(run_commands: RunCommands) -> None:
@@ -46,4 +46,4 @@ def test_create_refuses_what_exists(run_commands: RunCommands) -> None:
         f"endpoint create {WWW}/192.0.2.9",
         "class create eu",
     ):
-        assert [ExitCode.DONE, ExitCode.CONFLICT] == [result.code for result in run_commands(line, line)], line
+        assert [result.code for result in run_commands(line, line)] == [ExitCode.DONE, ExitCode.CONFLICT], line

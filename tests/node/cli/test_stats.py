@@ -15,7 +15,9 @@ def test_missing_node_is_named(qdns: Qdns, serve: Serve) -> None:
     reply = {"since": "2026-01-01T10:00:00.000Z", "queries": 2000, "items": items, "is_estimate": True}
     serve({"GET /v1/stats": {"body": complete(Statistics, **reply, missing=MISSING)}})
     result = qdns("stats", "--since", "7d", "--rcode", "nxdomain")
-    assert (10, False, True) == (result.code, "\x1b" in result.out, "75.0%" in result.out)
+    assert result.code == 10
+    assert "\x1b" not in result.out
+    assert "75.0%" in result.out
     assert "queries to ns2 are missing" in result.err
 
 
@@ -36,5 +38,5 @@ def test_follow_prints_queries(qdns: Qdns, serve: Serve, monkeypatch: pytest.Mon
     )
     replace_sleep(monkeypatch, interrupt)
     result = qdns("stats", "follow", "--name", "www.*")
-    assert "10:00:00  ns1  192.0.2.0/24  udp  www.example.org  A  NOERROR  1 of 50\n" == result.out
-    assert 2 == qdns("stats", "--by", "zone", "follow").code
+    assert result.out == "10:00:00  ns1  192.0.2.0/24  udp  www.example.org  A  NOERROR  1 of 50\n"
+    assert qdns("stats", "--by", "zone", "follow").code == 2

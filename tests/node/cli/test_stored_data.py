@@ -42,31 +42,38 @@ def test_data_that_was_set_aside_can_be_found_and_read(qdns: Qdns, settings: Raf
     run_node(settings, SEED, PUT_ZONE)
     result = qdns(*SET_ASIDE)
     (copy,) = list_copies(DATA.absolute())
-    assert (0, True, []) == (result.code, f"--data {copy.path}" in result.out, data_names(DATA))
+    assert result.code == 0
+    assert f"--data {copy.path}" in result.out
+    assert data_names(DATA) == []
     assert copy.path.name in qdns("doctor", "-c", "cluster.toml", "-o", "json").out
     backup = qdns(*BACKUP, str(copy.path))
-    assert (0, True) == (backup.code, "test   1 zone," in backup.out), backup.err
-    assert 6 == qdns(*BACKUP, "data").code
+    assert backup.code == 0, backup.err
+    assert "test   1 zone," in backup.out, backup.err
+    assert qdns(*BACKUP, "data").code == 6
 
 
 def test_running_node_and_other_folders_are_left_alone(qdns: Qdns, settings: RaftSettings) -> None:
     journal = WalJournal(DATA / "journal", settings.cluster, settings.node)
     result = qdns(*SET_ASIDE)
     journal.close()
-    assert (7, True, ["journal"]) == (result.code, "a node is running" in result.err, data_names(DATA))
-    assert 6 == qdns("node", "set-aside", "--data", ".").code
-    assert 0 == qdns("node", "set-aside", "--data", "data").code
+    assert result.code == 7
+    assert "a node is running" in result.err
+    assert data_names(DATA) == ["journal"]
+    assert qdns("node", "set-aside", "--data", ".").code == 6
+    assert qdns("node", "set-aside", "--data", "data").code == 0
 
 
 def test_refusals_of_a_new_cluster_are_no_internal_errors(qdns: Qdns, settings: RaftSettings) -> None:
     missing = qdns(*FORCE)
-    assert (3, True) == (missing.code, "nothing to recover" in missing.err)
+    assert missing.code == 3
+    assert "nothing to recover" in missing.err
     journal = WalJournal(DATA / "journal", settings.cluster, settings.node)
     running = qdns(*FORCE)
     journal.close()
-    assert (7, True) == (running.code, "a node is running" in running.err)
+    assert running.code == 7
+    assert "a node is running" in running.err
     flip_byte(DATA / "journal", 0)
-    assert 3 == qdns(*FORCE).code
+    assert qdns(*FORCE).code == 3
 
 
 def test_damaged_journal_gives_the_changes_before_the_damage(qdns: Qdns, settings: RaftSettings) -> None:
@@ -75,7 +82,8 @@ def test_damaged_journal_gives_the_changes_before_the_damage(qdns: Qdns, setting
     header, begin = decode_header(data)
     flip_byte(DATA / "journal", replay(DATA, data, begin, header.salt).offsets[-1] + 20)
     backup = qdns(*BACKUP, "data")
-    assert (10, True) == (backup.code, "test   0 zones," in backup.out), backup.err
+    assert backup.code == 10, backup.err
+    assert "test   0 zones," in backup.out, backup.err
     assert "may be missing: the journal is damaged at offset" in backup.err
 
 
@@ -88,13 +96,15 @@ def test_lost_end_of_a_journal_and_unconfirmed_changes_are_reported(qdns: Qdns, 
     journal.sync()
     journal.close()
     backup = qdns(*BACKUP, "data")
-    assert (0, True) == (backup.code, f"after log index {index}, which the cluster may never" in backup.err)
+    assert backup.code == 0
+    assert f"after log index {index}, which the cluster may never" in backup.err
 
     data = (DATA / "journal").read_bytes()
     header, begin = decode_header(data)
     os.truncate(DATA / "journal", replay(DATA, data, begin, header.salt).offsets[-2] + 20)
     backup = qdns(*BACKUP, "data")
-    assert (10, True) == (backup.code, f"the node had changes up to log index {index}" in backup.err)
+    assert backup.code == 10
+    assert f"the node had changes up to log index {index}" in backup.err
 
 
 def test_unreadable_journal_leaves_the_snapshot(qdns: Qdns, settings: RaftSettings) -> None:
@@ -102,19 +112,22 @@ def test_unreadable_journal_leaves_the_snapshot(qdns: Qdns, settings: RaftSettin
     (DATA / "journal").unlink()
     (DATA / "journal").symlink_to("/proc/self/mem")  # its first page gives EIO
     backup = qdns(*BACKUP, "data")
-    assert (10, True) == (backup.code, "1 zone," in backup.out), backup.err
+    assert backup.code == 10, backup.err
+    assert "1 zone," in backup.out, backup.err
 
 
 def test_snapshot_alone_and_uncut_journal_alone_are_enough(qdns: Qdns, settings: RaftSettings) -> None:
     run_node(dataclasses.replace(settings, snapshot_entries=1), SEED, PUT_ZONE, then=wait_for_compaction)
     (DATA / "journal").rename("journal")
     backup = qdns(*BACKUP, "data")
-    assert (10, True) == (backup.code, "1 zone," in backup.out), backup.err
+    assert backup.code == 10, backup.err
+    assert "1 zone," in backup.out, backup.err
     flip_byte(DATA / "snapshot", -1)
     assert "neither a usable snapshot" in qdns(*BACKUP, "data").err
     Path("journal").rename(DATA / "journal")
     backup = qdns(*BACKUP, "data")
-    assert (0, True) == (backup.code, "1 zone," in backup.out), backup.err
+    assert backup.code == 0, backup.err
+    assert "1 zone," in backup.out, backup.err
 
 
 def test_new_cluster_and_torn_write_keep_the_former_journal(settings: RaftSettings) -> None:
@@ -123,8 +136,8 @@ def test_new_cluster_and_torn_write_keep_the_former_journal(settings: RaftSettin
     (DATA / "journal").write_bytes(whole + b"torn")
     force_new_cluster(settings)
     copies = [(copy.reason, (copy.path / "journal").read_bytes()) for copy in list_copies(DATA)]
-    assert ("torn-write", whole + b"torn") == copies[0]
-    assert ("force-new-cluster", whole) == (copies[1][0], copies[1][1][: len(whole)])
+    assert copies[0] == ("torn-write", whole + b"torn")
+    assert (copies[1][0], copies[1][1][: len(whole)]) == ("force-new-cluster", whole)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -137,7 +150,7 @@ def test_root_works_with_the_rights_of_the_node() -> None:
         for path in (home, home / "ns1", home / "ns1/journal"):
             os.chown(path, NOBODY, NOBODY)
         empty_data_dir(home / "ns1", "manual")
-        assert {NOBODY} == {path.stat().st_uid for path in (home / "ns1").rglob("*")}
+        assert {path.stat().st_uid for path in (home / "ns1").rglob("*")} == {NOBODY}
         (home / "link").symlink_to("roots")
         with pytest.raises(Failure, match="ermission denied"):
             empty_data_dir(home / "link", "manual")

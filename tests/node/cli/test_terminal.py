@@ -48,7 +48,7 @@ class Stream(io.StringIO):
 )
 def test_colour(expected: bool, is_terminal: bool, environ: dict[str, str], no_color: bool) -> None:
     """Priority: --no-color, NO_COLOR, FORCE_COLOR, TERM, the stream."""
-    assert expected == detect(Stream(is_terminal=is_terminal), environ, no_color=no_color).colour
+    assert detect(Stream(is_terminal=is_terminal), environ, no_color=no_color).colour == expected
 
 
 @pytest.mark.parametrize(
@@ -57,17 +57,17 @@ def test_colour(expected: bool, is_terminal: bool, environ: dict[str, str], no_c
 )
 def test_ascii_only(expected: bool, encoding: str, environ: dict[str, str]) -> None:
     stream = Stream(is_terminal=True, encoding=encoding)
-    assert expected == detect(stream, environ).ascii_only
+    assert detect(stream, environ).ascii_only == expected
 
 
 def test_ascii_symbols() -> None:
     shown = Terminal(ascii_only=True).symbols("● up  ✕ down  ◐ undecided  ◌ drained  ⚑ forced")
-    assert "+ up  x down  ? undecided  - drained  ! forced" == shown
+    assert shown == "+ up  x down  ? undecided  - drained  ! forced"
 
 
 def test_paint() -> None:
     painted = Terminal(colour=True).paint("● 2 up  ✕ 1 down  plain! text")
-    assert "\x1b[32m● 2 up\x1b[0m  \x1b[31m✕ 1 down\x1b[0m  plain! text" == painted
+    assert painted == "\x1b[32m● 2 up\x1b[0m  \x1b[31m✕ 1 down\x1b[0m  plain! text"
 
 
 @pytest.mark.parametrize(
@@ -80,12 +80,12 @@ def test_paint() -> None:
     ],
 )
 def test_control_characters_are_escaped(expected: str, text: str) -> None:
-    assert expected == printable(text)
+    assert printable(text) == expected
 
 
 @pytest.mark.parametrize(("expected", "text"), [(3, "abc"), (2, "日"), (1, "e\u0301"), (3, "● x")])
 def test_columns_of(expected: int, text: str) -> None:
-    assert expected == columns_of(text)
+    assert columns_of(text) == expected
 
 
 COLUMNS = (
@@ -107,7 +107,7 @@ ROWS = [("first", "x" * 30, 1), ("2", "short", 1000)]
 )
 def test_table_width(width: int | None, expected: list[str]) -> None:
     lines = table_lines(ROWS, COLUMNS, Terminal(width=width))
-    assert expected == lines
+    assert lines == expected
     assert width is None or all(columns_of(line) <= width for line in lines)
 
 
@@ -117,7 +117,7 @@ def test_status_on_terminal(serve: Serve) -> None:
     os.set_inheritable(child, True)
     environ = {**os.environ, "QDNS_API": node.url, "TERM": "xterm", "COLUMNS": "70", "PYTHONPATH": str(ROOT)}
     command = [sys.executable, "-m", "node", "status", "-v"]
-    assert 10 == subprocess.run(command, check=False, stdout=child, env=environ, timeout=30).returncode
+    assert subprocess.run(command, check=False, stdout=child, env=environ, timeout=30).returncode == 10
     os.close(child)
     text = os.read(parent, 65_536).decode()
     os.close(parent)
@@ -127,8 +127,8 @@ def test_status_on_terminal(serve: Serve) -> None:
 
 
 def test_text_is_wrapped_with_its_margin() -> None:
-    assert ["#  one two", "#    three"] == Terminal(width=12).lines("#  one two three")
-    assert ["one two three"] == Terminal().lines("one two three")
+    assert Terminal(width=12).lines("#  one two three") == ["#  one two", "#    three"]
+    assert Terminal().lines("one two three") == ["one two three"]
 
 
 def test_wrapped_command_can_be_copied() -> None:
@@ -139,4 +139,4 @@ def test_wrapped_command_can_be_copied() -> None:
 
 
 def test_long_word_stays_whole() -> None:
-    assert ["key", "  " + "x" * 30] == Terminal(width=20).lines("key " + "x" * 30)
+    assert Terminal(width=20).lines("key " + "x" * 30) == ["key", "  " + "x" * 30]

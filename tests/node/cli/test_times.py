@@ -21,7 +21,7 @@ from node.util.text import format_duration, format_seconds, format_wait
     ],
 )
 def test_format_duration(expected: str, seconds: float) -> None:
-    assert expected == format_duration(seconds)
+    assert format_duration(seconds) == expected
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def test_format_duration(expected: str, seconds: float) -> None:
     [("4m ago", "2026-11-22T14:08:00.000Z"), ("0s ago", "2027-01-01T00:00:00Z"), ("-", None)],
 )
 def test_ago(expected: str, text: str | None) -> None:
-    assert expected == times.ago(text)
+    assert times.ago(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -41,14 +41,14 @@ def test_ago(expected: str, text: str | None) -> None:
     ],
 )
 def test_clock(expected: str, text: str) -> None:
-    assert expected == times.clock(text)
+    assert times.clock(text) == expected
 
 
 @pytest.mark.parametrize(
     ("expected", "text"), [(0.25, "250ms"), (5, "5s"), (5, "5"), (120, "2m"), (5400, "1.5h"), (604_800, "7d")]
 )
 def test_durations(expected: float, text: str) -> None:
-    assert expected == times.duration_s(text)
+    assert times.duration_s(text) == expected
 
 
 @pytest.mark.parametrize("text", ["", "soon", "-5s", "5w", "1e3", "5 5", "inf", "nan"])
@@ -70,7 +70,10 @@ def test_since() -> None:
 
 
 def test_sentences_have_whole_units() -> None:
-    assert ["0 seconds", "0.25 seconds", "1 second", "3,600 seconds"] == list(
-        map(format_seconds, (0, 0.25, 1.0, 3600))
-    )
-    assert ["90 seconds", "1 hour", "59 minutes 1 second"] == list(map(format_wait, (90, 3600, 3541)))
+    assert list(map(format_seconds, (0, 0.25, 1.0, 3600))) == [
+        "0 seconds",
+        "0.25 seconds",
+        "1 second",
+        "3,600 seconds",
+    ]
+    assert list(map(format_wait, (90, 3600, 3541))) == ["90 seconds", "1 hour", "59 minutes 1 second"]

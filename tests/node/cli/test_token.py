@@ -11,14 +11,14 @@ def test_node_gets_only_hash_of_token(qdns: Qdns, serve: Serve) -> None:
     result = qdns(
         "token", "create", "ci", "--scope", "acme", "--scope", "read", "--for", "90d", "--reason", "pipeline"
     )
-    assert 0 == result.code
+    assert result.code == 0
     secret = result.out.removesuffix("\n")
     assert secret.startswith("qdns_ci_")
     assert len("qdns_ci_") + 64 == len(secret)
     sent = node.writes[-1]
     digest = hashlib.sha256(secret.encode()).hexdigest()
-    assert {"sha256": digest, "scopes": ["acme", "read"], "expires_in_s": 7_776_000} == sent.body
-    assert ("*", "pipeline") == (sent.headers["if-none-match"], sent.headers["qdns-reason"])
+    assert sent.body == {"sha256": digest, "scopes": ["acme", "read"], "expires_in_s": 7_776_000}
+    assert (sent.headers["if-none-match"], sent.headers["qdns-reason"]) == ("*", "pipeline")
     assert secret not in result.err + json.dumps(sent.headers)
     assert secret != qdns("token", "create", "ci", "--scope", "read").out.strip()
 
@@ -32,5 +32,5 @@ def test_short_secret_fits_router(qdns: Qdns, serve: Serve) -> None:
 def test_json(qdns: Qdns, serve: Serve) -> None:
     serve("degraded")
     output = json.loads(qdns("token", "create", "ci", "--scope", "read", "--json").out)
-    assert {"name", "token", "index", "serial", "changed"} == set(output)
+    assert set(output) == {"name", "token", "index", "serial", "changed"}
     assert output["token"].startswith("qdns_ci_")

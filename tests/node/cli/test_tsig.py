@@ -11,7 +11,7 @@ from tests.node.cli.conftest import Qdns
 
 def test_key_file_of_bind_gives_algorithm_and_secret() -> None:
     text = 'key "Hidden" {\n\talgorithm hmac-sha512;\n\tsecret "ab//cdef";\n};'
-    assert ("hmac-sha512", "ab//cdef") == _read_clause(text, Path("key"), "hidden.")
+    assert _read_clause(text, Path("key"), "hidden.") == ("hmac-sha512", "ab//cdef")
     with pytest.raises(Failure, match="is called Hidden, not other"):
         _read_clause(text, Path("key"), "other")
 
@@ -19,5 +19,5 @@ def test_key_file_of_bind_gives_algorithm_and_secret() -> None:
 def test_algorithm_that_contradicts_the_key_file(qdns: Qdns) -> None:
     Path("key").write_text('key "hidden" { algorithm hmac-sha512; secret "ab//cdef"; };')
     result = qdns("tsig", "create", "hidden", "--secret-file", "key", "--algorithm", "hmac-sha256")
-    assert 2 == result.code
+    assert result.code == 2
     assert "has the algorithm hmac-sha512, not hmac-sha256" in result.err

@@ -36,7 +36,7 @@ def test_secrets_come_from_the_running_process(tmp_path: Path) -> None:
     environ = {"CREDENTIALS_DIRECTORY": str(tmp_path)}
     with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, env=environ) as service:
         result = run_check(config, "--pid", str(service.pid))
-    assert _NOTHING_COMPARED == result.returncode, result.stderr
+    assert result.returncode == _NOTHING_COMPARED, result.stderr
     assert before == set(tmp_path.rglob("*"))
 
 
@@ -53,14 +53,16 @@ def test_files_are_read_with_the_rights_of_the_running_process() -> None:
             before = run_check(config, "--pid", str(service.pid))
             (folder / "api.pem").chmod(0)
             after = run_check(config, "--pid", str(service.pid))
-    assert _NOTHING_COMPARED == before.returncode, before.stderr
-    assert (3, True) == (after.returncode, "api.pem" in after.stderr)
+    assert before.returncode == _NOTHING_COMPARED, before.stderr
+    assert after.returncode == 3
+    assert "api.pem" in after.stderr
 
 
 def test_bad_certificate_is_found_before_the_old_process_stops(tmp_path: Path) -> None:
     config = write_node(tmp_path, '[api.tls]\ncert = "api.pem"\nkey = "file:api.key"\n')
     write_certificate(tmp_path / "api.pem", tmp_path / "api.key")
-    assert _NOTHING_COMPARED == run_check(config).returncode
+    assert run_check(config).returncode == _NOTHING_COMPARED
     write_certificate(tmp_path / "api.pem", tmp_path / "another.key")
     result = run_check(config)
-    assert (3, True) == (result.returncode, "do not match" in result.stderr)
+    assert result.returncode == 3
+    assert "do not match" in result.stderr

@@ -114,14 +114,14 @@ def test_wait_sleeps_for_the_rest(run_commands: RunCommands, cluster: FakeCluste
         "Caches have forgotten it: it is safe to switch off.",
     ]
     assert (12, lines[:2]) == (dry.code, dry.out.splitlines())
-    assert (0, lines, [58]) == (result.code, result.out.splitlines(), sleeper.sleeps)
-    assert (0, 0) == (again.code, json.loads(again.out)["cached"]["left_s"])
+    assert (result.code, result.out.splitlines(), sleeper.sleeps) == (0, lines, [58])
+    assert (again.code, json.loads(again.out)["cached"]["left_s"]) == (0, 0)
 
 
 def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "@", "10 mail.example.net.", 60, "MX")
     address, host, wrong = run_commands(f"wait {ENDPOINT}", "wait Mail.Example.NET.", "wait 192.0.2")
-    assert (7, 7, 2) == (address.code, host.code, wrong.code)
+    assert (address.code, host.code, wrong.code) == (7, 7, 2)
     assert "www.example.org A (TTL 30)" in address.err
     assert "example.org MX (TTL 60)" in host.err
 
@@ -130,11 +130,11 @@ def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands, c
     put(cluster, "web1", SERVER, 60)
     (result,) = run_commands("wait web1.example.org")
     assert (
-        0,
-        f"warning: web1.example.org keeps its own record, so clients that use this name still go to {SERVER}\n",
-    ) == (
         result.code,
         result.err,
+    ) == (
+        0,
+        f"warning: web1.example.org keeps its own record, so clients that use this name still go to {SERVER}\n",
     )
 
 
@@ -144,9 +144,10 @@ def test_host_name_counts_where_other_names_have_its_address(
     put(cluster, "web1", SERVER, 3600)
     put(cluster, "mail", SERVER, 60)
     (published,) = run_commands("wait web1.example.org")
-    assert (7, True) == (published.code, "mail.example.org A (TTL 60)" in published.err)
+    assert published.code == 7
+    assert "mail.example.org A (TTL 60)" in published.err
     move_mail(cluster, 0)
-    assert (0, [61]) == (run_commands("wait web1.example.org")[0].code, sleeper.sleeps)
+    assert (run_commands("wait web1.example.org")[0].code, sleeper.sleeps) == (0, [61])
 
 
 def test_wait_ends_in_a_busy_zone(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
@@ -157,7 +158,7 @@ def test_wait_ends_in_a_busy_zone(run_commands: RunCommands, cluster: FakeCluste
 
     move_mail(cluster, 0)
     sleeper.meanwhile.append(replace_many)
-    assert (0, [61]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, [61])
 
 
 def test_clock_that_is_behind_prolongs_the_wait(
@@ -166,7 +167,7 @@ def test_clock_that_is_behind_prolongs_the_wait(
     move_mail(cluster, 10)
     clock = ClockStatus(offsets_s={"ns1": 0.0, "ns2": -4.0, "ns3": -900.0})
     cluster.replica = replace(cluster.replica, clock=clock)
-    assert (0, [55]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, [55])
 
 
 def test_server_that_returns_during_the_wait(
@@ -175,10 +176,10 @@ def test_server_that_returns_during_the_wait(
     cluster.do(WITHDRAW)
     release = ClearOverrides(WITHDRAW.endpoints)
     sleeper.meanwhile += [lambda: cluster.do(release), lambda: cluster.do(WITHDRAW)]
-    assert (0, [31, 31]) == (run_commands(f"wait {ENDPOINT}")[0].code, sleeper.sleeps)
+    assert (run_commands(f"wait {ENDPOINT}")[0].code, sleeper.sleeps) == (0, [31, 31])
     move_mail(cluster, 0)
     sleeper.meanwhile.append(lambda: put(cluster, "other", SERVER, 5))
-    assert 7 == run_commands(f"wait {SERVER}")[0].code
+    assert run_commands(f"wait {SERVER}")[0].code == 7
 
 
 def test_ttl_starts_when_a_late_node_has_confirmed(
@@ -187,8 +188,9 @@ def test_ttl_starts_when_a_late_node_has_confirmed(
     move_mail(cluster, 600)
     answers["ns3"].insert(0, PeerAnswer(error="timed out"))
     late, repaired = run_commands(f"wait {SERVER}", f"wait {SERVER}")
-    assert (13, True) == (late.code, "ns3: timed out" in late.err)
-    assert (0, [61]) == (repaired.code, sleeper.sleeps)
+    assert late.code == 13
+    assert "ns3: timed out" in late.err
+    assert (repaired.code, sleeper.sleeps) == (0, [61])
 
 
 def test_ttl_starts_when_a_paused_target_has_the_change(
@@ -197,13 +199,13 @@ def test_ttl_starts_when_a_paused_target_has_the_change(
     cluster.do(TARGET.put(Target("knot", "rfc2136", "127.0.0.1:5300", (ZONE,), records="all")))
     cluster.do(ControlPush("knot", "pause"))
     move_mail(cluster, 600)
-    assert 13 == run_commands(f"wait {SERVER}")[0].code
+    assert run_commands(f"wait {SERVER}")[0].code == 13
     cluster.do(ControlPush("knot", "resume"))
     former = PushedOver(ZONE, from_text("mail", ZONE), A, pack_address(SERVER), 60)
     cluster.do(ReportPush("knot", "ns1", cluster.state.index, ok=True, former=(former,)))
     cluster.now_ms += 20_000
     (result,) = run_commands(f"wait {SERVER}")
-    assert (0, [41]) == (result.code, sleeper.sleeps)
+    assert (result.code, sleeper.sleeps) == (0, [41])
     assert "on 3 nodes and 1 push target" in result.out
 
 
@@ -221,7 +223,7 @@ def test_ttl_starts_when_a_node_has_caught_up(
     index = cluster.state.index
     delay = [index - is_missed, index, cluster.now_ms - 1000 * ago_s]
     answers["ns3"] = [PeerAnswer({"name": "ns3", "delays": [delay]})]
-    assert (0, sleeps) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, sleeps)
 
 
 def test_wait_for_replaced_endpoints(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
@@ -230,10 +232,11 @@ def test_wait_for_replaced_endpoints(run_commands: RunCommands, cluster: FakeClu
         f"service create www.example.org {SERVER} --replace --ttl 30s --check http://{{}}:80/ --wait expired"
     )
     for result in run_commands(command, command):
-        assert (13, True) == (result.code, f"it keeps {ENDPOINT}, 192.0.2.11 in DNS until" in result.err)
-        assert 1 == result.err.count("it keeps")
+        assert result.code == 13
+        assert f"it keeps {ENDPOINT}, 192.0.2.11 in DNS until" in result.err
+        assert result.err.count("it keeps") == 1
     cluster.vote(SERVER, True)
-    assert (0, [31]) == (run_commands(command)[0].code, sleeper.sleeps)
+    assert (run_commands(command)[0].code, sleeper.sleeps) == (0, [31])
 
 
 def test_wait_fails_if_all_endpoints_were_down_and_the_new_one_is_not_up(
@@ -244,7 +247,8 @@ def test_wait_fails_if_all_endpoints_were_down_and_the_new_one_is_not_up(
     (result,) = run_commands(
         f"service create www.example.org {SERVER} --replace --check tcp://{{}}:80 --wait all"
     )
-    assert (13, True) == (result.code, "no new endpoint is up yet" in result.err)
+    assert result.code == 13
+    assert "no new endpoint is up yet" in result.err
 
 
 def test_repeated_apply_waits_for_replaced_endpoints(
@@ -264,9 +268,10 @@ def test_repeated_apply_waits_for_replaced_endpoints(
     """)
     command = f"apply -f {file} --yes --wait expired"
     for result in run_commands(command, command):
-        assert (13, True) == (result.code, "service www.example.org: " in result.err), result.err
+        assert result.code == 13, result.err
+        assert "service www.example.org: " in result.err, result.err
     cluster.vote(SERVER, True)
-    assert 0 == run_commands(command)[0].code
+    assert run_commands(command)[0].code == 0
 
 
 def test_whole_ttl_counts_without_an_agreed_time(
@@ -274,13 +279,14 @@ def test_whole_ttl_counts_without_an_agreed_time(
 ) -> None:
     move_mail(cluster, 600)
     cluster.replica = replace(cluster.replica, clock=ClockStatus(is_agreed=False))
-    assert (0, [61]) == (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps)
+    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, [61])
 
 
 @pytest.mark.parametrize("server", ["192.0.2.1", "wbe1.example.org", "lb.example.net"])
 def test_unknown_server_is_not_safe(run_commands: RunCommands, server: str) -> None:
     waited, found = run_commands(f"wait {server}", f"find {server}")
-    assert (6, False) == (waited.code, "safe" in waited.out + found.out)
+    assert waited.code == 6
+    assert "safe" not in waited.out + found.out
 
 
 @pytest.mark.parametrize(
@@ -297,12 +303,15 @@ def test_server_that_a_service_may_publish_is_not_safe(
     cluster.vote(ENDPOINT, True)
     put(cluster, "web1", SERVER, 60)
     _, waited = run_commands(line, "wait web1.example.org")
-    assert (7, True) == (waited.code, f"www.example.org: {reason}" in waited.err)
+    assert waited.code == 7
+    assert f"www.example.org: {reason}" in waited.err
     if "web1" not in line:
         _, waited, found = run_commands(
             "record delete web1.example.org A --yes", f"wait {SERVER}", f"find {SERVER}"
         )
-        assert (7, True, True) == (waited.code, reason in waited.err, reason in found.out)
+        assert waited.code == 7
+        assert reason in waited.err
+        assert reason in found.out
 
 
 @pytest.mark.parametrize(
@@ -319,7 +328,7 @@ def test_other_server_dies_during_the_wait(
 ) -> None:
     sleeper.meanwhile.append(lambda: cluster.vote("192.0.2.11", False))
     *_, result, found = run_commands(*lines, f"find {ENDPOINT}")
-    assert (code, [31]) == (result.code, sleeper.sleeps)
+    assert (result.code, sleeper.sleeps) == (code, [31])
     assert all("no other endpoint is healthy" in text for text in (result.err, found.out))
 
 
@@ -332,13 +341,14 @@ def test_service_that_fails_open_needs_the_server(run_commands: RunCommands, clu
     for address in others[:2]:
         cluster.vote(address, False)
     (result,) = run_commands(f"wait {ENDPOINT}")
-    assert (7, True) == (result.code, "fails open" in result.err)
+    assert result.code == 7
+    assert "fails open" in result.err
 
 
 def test_no_service_needs_a_dead_server(run_commands: RunCommands, cluster: FakeCluster) -> None:
     for address in (ENDPOINT, "192.0.2.11"):
         cluster.vote(address, False)
-    assert 0 == run_commands(f"endpoint drain */{ENDPOINT} --wait expired")[0].code
+    assert run_commands(f"endpoint drain */{ENDPOINT} --wait expired")[0].code == 0
 
 
 def test_outage_of_the_other_family_needs_no_server(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -346,18 +356,19 @@ def test_outage_of_the_other_family_needs_no_server(run_commands: RunCommands, c
         "endpoint create www.example.org/2001:db8::1", "service set www.example.org --separate-families"
     )
     cluster.vote("2001:db8::1", False)
-    assert 0 == run_commands(f"endpoint drain */{ENDPOINT} --wait expired")[0].code
+    assert run_commands(f"endpoint drain */{ENDPOINT} --wait expired")[0].code == 0
 
 
 def test_service_that_is_emptied_on_purpose_needs_no_server(run_commands: RunCommands) -> None:
-    assert 0 == run_commands("endpoint drain */* --allow-empty --wait expired")[0].code
+    assert run_commands("endpoint drain */* --allow-empty --wait expired")[0].code == 0
 
 
 def test_server_with_its_own_record(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
     put(cluster, "web1", ENDPOINT, 3600)
     _, by_address, by_name = run_commands(DRAIN, f"wait {ENDPOINT}", "wait web1.example.org")
-    assert (7, True) == (by_address.code, by_address.err.endswith(" wait web1.example.org\n"))
-    assert (0, [31]) == (by_name.code, sleeper.sleeps)
+    assert by_address.code == 7
+    assert by_address.err.endswith(" wait web1.example.org\n")
+    assert (by_name.code, sleeper.sleeps) == (0, [31])
 
 
 @pytest.mark.parametrize(("address", "seconds"), [("10.0.0.0", 31), (ENDPOINT, 3001)])
@@ -375,7 +386,7 @@ def test_busy_zone_counts_only_if_it_had_the_server(
         )
         assert isinstance(cluster.do(ChangeZone(zone, tuple(changes))), Accepted)
     assert pack_address(address) not in {row.server for row in cluster.state.former_records[zone].rows}
-    assert (0, [seconds]) == (run_commands(DRAIN, f"wait {ENDPOINT}")[1].code, sleeper.sleeps)
+    assert (run_commands(DRAIN, f"wait {ENDPOINT}")[1].code, sleeper.sleeps) == (0, [seconds])
 
 
 def test_push_target_of_another_zone_is_not_asked(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -385,7 +396,7 @@ def test_push_target_of_another_zone_is_not_asked(run_commands: RunCommands, clu
     )
     cluster.do(ControlPush("knot", "pause"))
     results = run_commands(f"endpoint drain */{ENDPOINT} --wait expired", f"wait {ENDPOINT}")
-    assert [0, 0] == [result.code for result in results]
+    assert [result.code for result in results] == [0, 0]
 
 
 # --- --wait expired -------------------------------------------------------------------------------
@@ -399,7 +410,7 @@ def test_drain_waits_for_a_former_longer_ttl(
     lowered, drained = run_commands("service set www.example.org --ttl 5s", f"{DRAIN} --wait expired")
     assert "Caches forget the former TTL in 30 seconds" in lowered.out
     assert "clients notice within about 30 seconds" in drained.out
-    assert (0, [31]) == (drained.code, sleeper.sleeps)
+    assert (drained.code, sleeper.sleeps) == (0, [31])
 
 
 @pytest.mark.parametrize(("address", "seconds"), [("192.0.2.13", 5), (SERVER, 1800)])
@@ -416,7 +427,7 @@ def test_drain_waits_only_for_answers_with_its_address(
     assert f"clients notice within about {format_wait(seconds)} " in drained.out
     assert seconds + 1 == json.loads(waited.out)["cached"]["left_s"]
     (repeated,) = run_commands(f"endpoint drain */{address} --wait expired")
-    assert (0, [seconds + 1]) == (repeated.code, sleeper.sleeps)
+    assert (repeated.code, sleeper.sleeps) == (0, [seconds + 1])
 
 
 @pytest.mark.parametrize(
@@ -451,8 +462,8 @@ def test_drain_waits_for_what_answered_before_the_service(
         f"service create shop.eu.example.org {SERVER} 192.0.2.13 --replace --check none --ttl 5s",
         f"endpoint drain shop.eu.example.org/{SERVER} --wait expired",
     )
-    assert [] == [result.err for result in results if result.code]
-    assert [seconds + 1] == sleeper.sleeps
+    assert [result.err for result in results if result.code] == []
+    assert sleeper.sleeps == [seconds + 1]
     assert f"clients notice within about {format_wait(seconds)} " in results[-1].out
 
 
@@ -471,7 +482,7 @@ def test_wait_counts_the_cname_that_a_service_replaced(
         "wait 192.0.2.99 --dry-run",
     )
     assert "shop.example.org (TTL 1800)" in endpoint.out
-    assert 0 == unrelated.code
+    assert unrelated.code == 0
 
 
 @pytest.mark.parametrize(("host", "seconds"), [("old", 1800), ("new", 5)])
@@ -498,7 +509,7 @@ def test_drain_everywhere_counts_the_cname_that_an_alias_replaced(
         "record set shop.example.org ALIAS www.example.org. --ttl 30s",
         f"endpoint drain */{ENDPOINT} --wait expired",
     )
-    assert [] == [result.err for result in results if result.code]
+    assert [result.err for result in results if result.code] == []
     assert seconds + 1 == sum(sleeper.sleeps)
 
 
@@ -511,7 +522,7 @@ def test_drain_counts_the_cname_that_an_outer_service_replaced(
         "service create shop.example.org www.example.org --answer addresses --check none --replace --yes",
         f"endpoint drain www.example.org/{ENDPOINT} --wait expired",
     )
-    assert [] == [result.err for result in results if result.code]
+    assert [result.err for result in results if result.code] == []
     assert seconds + 1 == sum(sleeper.sleeps)
 
 
@@ -525,8 +536,8 @@ def test_replaced_cname_outlasts_a_cname_service(
         "service delete shop.example.org --yes",
         "wait web.example.org",
     )
-    assert [] == [result.err for result in results if result.code]
-    assert 1801 == sum(sleeper.sleeps)
+    assert [result.err for result in results if result.code] == []
+    assert sum(sleeper.sleeps) == 1801
 
 
 def test_drain_of_a_server_that_registers_itself(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -537,11 +548,11 @@ def test_drain_of_a_server_that_registers_itself(run_commands: RunCommands, clus
         f"endpoint drain */{SERVER} --wait expired",
     )
     assert undrained.err.endswith(f" find {SERVER}\n")
-    assert 13 == drained.code
+    assert drained.code == 13
     assert "hint: in.fra.example.org is an endpoint of app.example.org" in drained.err
     advice = f"record delete in.fra.example.org A {SERVER}"
     assert advice in drained.err
-    assert [0, 0] == [result.code for result in run_commands(advice, f"wait {SERVER}")]
+    assert [result.code for result in run_commands(advice, f"wait {SERVER}")] == [0, 0]
 
 
 def test_old_name_server_of_an_imported_zone(
@@ -558,12 +569,12 @@ def test_old_name_server_of_an_imported_zone(
     move_mail(cluster, 0)
     written, waited = run_commands(f"{DRAIN} --wait all", f"wait {SERVER}")
     for result in (written, waited):
-        assert 13 == result.code
+        assert result.code == 13
         assert 'because of the record "example.org NS old.example.org."' in result.err
         assert result.err.endswith(" zone secondaries\n")
     advice = "record delete example.org NS old.example.org."
     assert advice in waited.err
-    assert [0, 0] == [result.code for result in run_commands(advice, f"wait {SERVER}")]
+    assert [result.code for result in run_commands(advice, f"wait {SERVER}")] == [0, 0]
 
 
 def test_drain_after_the_check_has_withdrawn_the_endpoint(
@@ -573,7 +584,7 @@ def test_drain_after_the_check_has_withdrawn_the_endpoint(
     put(cluster, "old", SERVER, 45)
     cluster.do(WITHDRAW)
     cluster.now_ms += 10_000
-    assert (0, [36]) == (run_commands(f"{DRAIN} --wait expired")[0].code, sleeper.sleeps)
+    assert (run_commands(f"{DRAIN} --wait expired")[0].code, sleeper.sleeps) == (0, [36])
 
 
 def test_drain_says_where_the_address_stays(
@@ -588,7 +599,7 @@ def test_drain_says_where_the_address_stays(
         f"endpoint drain {others}",
         f"{DRAIN} --wait expired",
     )
-    assert (13, []) == (result.code, sleeper.sleeps)
+    assert (result.code, sleeper.sleeps) == (13, [])
     assert f"{ENDPOINT} is still published at mail.example.org" in result.err
     assert f"service www.example.org: it still publishes {ENDPOINT}" in result.err
 
@@ -608,7 +619,9 @@ def test_drain_of_a_server_fails_if_another_name_has_it(
 ) -> None:
     put(cluster, "mail", ENDPOINT, 60)
     (result,) = run_commands(f"endpoint {words} --wait expired")
-    assert (code, [31], True) == (result.code, sleeper.sleeps, "mail.example.org" in result.err)
+    assert result.code == code
+    assert sleeper.sleeps == [31]
+    assert "mail.example.org" in result.err
 
 
 def test_drain_of_a_server_waits_for_a_record_that_left_meanwhile(
@@ -617,7 +630,9 @@ def test_drain_of_a_server_waits_for_a_record_that_left_meanwhile(
     put(cluster, "mail", ENDPOINT, 60)
     sleeper.meanwhile.append(lambda: put(cluster, "mail", SERVER, 60))
     (result,) = run_commands(f"endpoint drain */{ENDPOINT} --wait expired --json")
-    assert (0, [31, 61], True) == (result.code, sleeper.sleeps, json.loads(result.out)["changed"])
+    assert result.code == 0
+    assert sleeper.sleeps == [31, 61]
+    assert json.loads(result.out)["changed"] is True
 
 
 @pytest.mark.parametrize("service_pattern", ["*", "www.example.org"])
@@ -626,7 +641,8 @@ def test_drain_that_ends_during_the_wait_fails(
 ) -> None:
     sleeper.meanwhile.append(lambda: cluster.do(ClearOverrides(WITHDRAW.endpoints)))
     (result,) = run_commands(f"endpoint drain {service_pattern}/{ENDPOINT} --wait expired")
-    assert (13, False) == (result.code, "have forgotten" in result.out)
+    assert result.code == 13
+    assert "have forgotten" not in result.out
 
 
 @pytest.mark.parametrize(
@@ -645,11 +661,11 @@ def test_write_waits_also_when_it_is_repeated(
     put(cluster, "mail", SERVER, 900)
     put(cluster, "*.wild", "192.0.2.9", 7200)
     (result,) = run_commands(f"{line} --wait expired")
-    assert (0, [seconds + 1]) == (result.code, sleeper.sleeps)
+    assert (result.code, sleeper.sleeps) == (0, [seconds + 1])
     assert result.out.endswith("Caches have forgotten the former answers.\n")
     if "remove" not in line:
         cluster.now_ms -= 100_000  # the first wait was interrupted
-        assert (0, [100]) == (run_commands(f"{line} --wait expired")[0].code, sleeper.sleeps[1:])
+        assert (run_commands(f"{line} --wait expired")[0].code, sleeper.sleeps[1:]) == (0, [100])
 
 
 def test_new_name_waits_for_the_negative_ttl(
@@ -672,14 +688,14 @@ def test_record_of_a_class_waits_for_the_common_one(
         "record set mail.example.org A 10.0.0.25 --class office --ttl 5 --wait expired",
         "class set office 10.1.0.0/16 --wait expired",
     )
-    assert [901, 901] == sleeper.sleeps
+    assert sleeper.sleeps == [901, 901]
 
 
 def test_write_without_effect_on_dns_does_not_sleep(
     run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
 ) -> None:
     move_mail(cluster, 0)
-    assert (0, []) == (run_commands("class create office --wait expired")[0].code, sleeper.sleeps)
+    assert (run_commands("class create office --wait expired")[0].code, sleeper.sleeps) == (0, [])
 
 
 def test_unconfirmed_write_exits_with_13(
@@ -687,7 +703,7 @@ def test_unconfirmed_write_exits_with_13(
 ) -> None:
     answers["ns3"] = [PeerAnswer(error="timed out")]
     results = run_commands(f"{DRAIN} --wait expired", f"record ttl 1s --value {SERVER} --wait all")
-    assert ([13, 13], []) == ([result.code for result in results], sleeper.sleeps)
+    assert ([result.code for result in results], sleeper.sleeps) == ([13, 13], [])
 
 
 # --- other commands -------------------------------------------------------------------------------
@@ -716,13 +732,15 @@ def test_find_says_cached_and_then_safe(
 ) -> None:
     move_mail(cluster, 3)
     cached, published, name = run_commands(f"find {SERVER}", f"find {ENDPOINT}", "find mail.example.org")
-    assert (0, True) == (cached.code, cached.out.startswith("192.0.2.7 is cached until "))
+    assert cached.code == 0
+    assert cached.out.startswith("192.0.2.7 is cached until ")
     assert not any(word in published.out + name.out for word in ("cached", "safe"))
     cluster.now_ms += 58_000
     assert "safe to switch off" in run_commands(f"find {SERVER}")[0].out
     answers["ns3"] = [PeerAnswer(error="timed out")]
     (doubtful,) = run_commands(f"find {SERVER}")
-    assert (0, True) == (doubtful.code, "not confirmed by ns3" in doubtful.out)
+    assert doubtful.code == 0
+    assert "not confirmed by ns3" in doubtful.out
 
 
 def test_wait_does_not_vouch_for_the_rest_of_a_push_target(

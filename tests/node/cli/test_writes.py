@@ -204,7 +204,7 @@ SENT: list[tuple[tuple[str, ...], str, str, Any]] = [
 def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdns: Qdns, serve: Serve) -> None:
     ok = {"index": 1, "delegation": None, "serial": 1, "changed": True}
     node = serve(scene("degraded") | {f"{method} {path}": ok})
-    assert 0 == qdns(*words).code
+    assert qdns(*words).code == 0
     (sent,) = (each for each in node.writes if not each.target.endswith("/test"))
     assert (method, path, body) == (sent.method, sent.target, sent.body)
 
@@ -224,7 +224,7 @@ def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> 
     standby = answers[f"GET {path}"]["endpoints"][-1]
     ok = {"index": 1, "serial": 1, "changed": True}
     node = serve(answers | {f"PUT {path}/endpoints/{standby['address']}": ok})
-    assert 0 == qdns("endpoint", "set", f"api.example.com/{standby['address']}", "--tag", "rack7").code
+    assert qdns("endpoint", "set", f"api.example.com/{standby['address']}", "--tag", "rack7").code == 0
     body = node.writes[0].body
     assert (2, standby["name"], ["rack7"]) == (body["priority"], body["name"], body["tags"])
 
@@ -232,9 +232,9 @@ def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> 
 def test_reason_header(qdns: Qdns, serve: Serve) -> None:
     """It cannot add another header."""
     node = serve("degraded")
-    assert 0 == qdns("record", "remove", "www.example.net", "A", "--reason", "größer\r\nX-Evil: 1").code
+    assert qdns("record", "remove", "www.example.net", "A", "--reason", "größer\r\nX-Evil: 1").code == 0
     sent = node.writes[0].headers
-    assert "größer X-Evil: 1" == sent["qdns-reason"].encode("latin-1").decode()
+    assert sent["qdns-reason"].encode("latin-1").decode() == "größer X-Evil: 1"
     assert "x-evil" not in sent
 
 
@@ -243,7 +243,7 @@ def test_create_needs_replace_for_existing_service(qdns: Qdns, serve: Serve) -> 
     words = ("service", "create", "new.example.com", "192.0.2.1", "--check", "http://{}:80/")
     qdns(*words)
     qdns(*words, "--replace")
-    assert ["*", None] == [each.headers.get("if-none-match") for each in node.writes if each.method == "PUT"]
+    assert [each.headers.get("if-none-match") for each in node.writes if each.method == "PUT"] == ["*", None]
 
 
 @pytest.mark.parametrize(
@@ -257,7 +257,7 @@ def test_create_needs_replace_for_existing_service(qdns: Qdns, serve: Serve) -> 
 def test_invalid_rule(words: tuple[str, ...], message: str, qdns: Qdns, serve: Serve) -> None:
     node = serve("degraded")
     result = qdns("service", "create", "new.example.com", "192.0.2.1", "--check", "icmp://{}", *words)
-    assert (2, 0) == (result.code, len(node.requests))
+    assert (result.code, len(node.requests)) == (2, 0)
     assert message in result.err
 
 
@@ -266,8 +266,8 @@ def test_delete_confirmation(qdns: Qdns, serve: Serve, monkeypatch: pytest.Monke
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     typed = iter(["www.example.org", "WWW.example.com."])
     monkeypatch.setattr("click.prompt", lambda *_, **__: next(typed))
-    assert (2, 0) == (qdns("service", "delete", "www.example.com").code, len(node.writes))
-    assert (0, 1) == (qdns("service", "delete", "www.example.com").code, len(node.writes))
+    assert (qdns("service", "delete", "www.example.com").code, len(node.writes)) == (2, 0)
+    assert (qdns("service", "delete", "www.example.com").code, len(node.writes)) == (0, 1)
 
 
 def test_pagination(qdns: Qdns, serve: Serve) -> None:
@@ -278,18 +278,19 @@ def test_pagination(qdns: Qdns, serve: Serve) -> None:
             "GET /v1/zones?limit=1000&after=a.test": {"items": [row | {"zone": "b.test"}], "next": None},
         }
     )
-    assert "a.test\nb.test\n" == qdns("zones", "-o", "name").out
-    assert 2 == len(node.requests)
+    assert qdns("zones", "-o", "name").out == "a.test\nb.test\n"
+    assert len(node.requests) == 2
 
 
 def test_note_with_lease() -> None:
     row = decode(RRsetRow, complete(RRsetRow, lease_s=90, lease_left_s=41.7, comment="rack 4"))
-    assert "lease 90 seconds, 41 seconds left; rack 4" == note(row, "192.0.2.1")
+    assert note(row, "192.0.2.1") == "lease 90 seconds, 41 seconds left; rack 4"
     leases = [{"rdata": "192.0.2.2", "lease_s": 30, "lease_left_s": 12.0}]
     row = decode(RRsetRow, complete(RRsetRow, record_leases=leases))
     notes = next(column for column in COLUMNS if column.title == "NOTE")
-    assert ["", "lease 30 seconds, 12 seconds left"] == [
-        notes.cell(ListedRecord(row, f"192.0.2.{last}")) for last in (1, 2)
+    assert [notes.cell(ListedRecord(row, f"192.0.2.{last}")) for last in (1, 2)] == [
+        "",
+        "lease 30 seconds, 12 seconds left",
     ]
 
 
@@ -298,7 +299,7 @@ def test_invalid_api_url(words: tuple[str, ...], qdns: Qdns, serve: Serve) -> No
     node = serve("degraded")
     for url in ("192.0.2.4:7380", "https://192.0.2.4", "https://192.0.2.4:7380/v1"):
         result = qdns("node", *words, "--url", url)
-        assert (2, 0) == (result.code, len(node.requests))
+        assert (result.code, len(node.requests)) == (2, 0)
         assert f"--url: '{url}' is not an API address; write" in result.err
 
 
@@ -308,4 +309,4 @@ def test_set_that_removes_the_spf_record(text: str, is_warned: bool, qdns: Qdns,
     present = answers[f"GET {RECORD}"] | {"type": "TXT", "rdatas": ['"v=spf1 mx -all"']}
     serve(answers | {f"GET {TXT}": present, f"PUT {TXT}": {"index": 1, "serial": 1, "changed": True}})
     done = qdns("record", "set", "example.net", "TXT", text)
-    assert (0, is_warned) == (done.code, "removes the SPF record" in done.err)
+    assert (done.code, "removes the SPF record" in done.err) == (0, is_warned)

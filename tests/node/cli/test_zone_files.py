@@ -44,18 +44,16 @@ def test_import(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "zone import example.org.zone --yes",
         "zone import example.org.zone --yes",
     )
-    assert (12, True, True) == (
-        dry_run.code,
-        "+ mail 300 IN A 192.0.2.25 ; rack 4\n" in dry_run.out,
-        "RRsets: 4 added, 2 changed, 0 removed" in dry_run.out,
-    )
-    assert (2, True) == (
-        without_yes.code,
-        "example.org was not changed: confirmation needs a terminal" in without_yes.err,
-    )
-    assert (0, True) == (first.code, "Zone example.org imported: 7 records" in first.out), first
-    assert (0, True) == (second.code, "unchanged" in second.out)
-    assert ["example", "mail", "ns1", "old", "www"] == names_in_zone(cluster.state)
+    assert dry_run.code == 12
+    assert "+ mail 300 IN A 192.0.2.25 ; rack 4\n" in dry_run.out
+    assert "RRsets: 4 added, 2 changed, 0 removed" in dry_run.out
+    assert without_yes.code == 2
+    assert "example.org was not changed: confirmation needs a terminal" in without_yes.err
+    assert first.code == 0, first
+    assert "Zone example.org imported: 7 records" in first.out, first
+    assert second.code == 0
+    assert "unchanged" in second.out
+    assert names_in_zone(cluster.state) == ["example", "mail", "ns1", "old", "www"]
 
 
 def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -71,12 +69,15 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
         "record replace A 192.0.2.25 192.0.2.26 --yes",
     )
     change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 change to apply\n"
-    assert (12, change) == (dry_run.code, dry_run.out)
-    assert (2, True) == (unasked.code, "nothing was changed: confirmation needs a terminal" in unasked.err)
-    assert (0, True) == (lowered.code, "undo: qdns --api http://127.0.0.1" in lowered.out)
-    assert (0, True) == (moved.code, f" undo {index + 2}\n" in moved.out)
+    assert (dry_run.code, dry_run.out) == (12, change)
+    assert unasked.code == 2
+    assert "nothing was changed: confirmation needs a terminal" in unasked.err
+    assert lowered.code == 0
+    assert "undo: qdns --api http://127.0.0.1" in lowered.out
+    assert moved.code == 0
+    assert f" undo {index + 2}\n" in moved.out
     assert "30 192.0.2.26 -> 300 192.0.2.26" in restored.out
-    assert (0, "no changes\n") == (again.code, again.out)
+    assert (again.code, again.out) == (0, "no changes\n")
 
 
 def test_zone_name_from_file_name_is_reported(run_commands: RunCommands) -> None:
@@ -85,7 +86,7 @@ def test_zone_name_from_file_name_is_reported(run_commands: RunCommands) -> None
         "zone import example.org.zone --yes", "zone import example.org example.org.zone --yes"
     )
     assert "the zone name example.org is taken from the file name" in guessed.err
-    assert (0, 0, "") == (guessed.code, given.code, given.err)
+    assert (guessed.code, given.code, given.err) == (0, 0, "")
 
 
 def test_undo_of_zone_with_services_names_the_next_step(
@@ -99,8 +100,10 @@ def test_undo_of_zone_with_services_names_the_next_step(
         "service delete www.new.example --yes",
         undo,
     )
-    assert (7, True) == (refused.code, "it has services; delete them first, then undo again" in refused.err)
-    assert (0, False) == (undone.code, from_text("new.example") in cluster.state.zones), undone
+    assert refused.code == 7
+    assert "it has services; delete them first, then undo again" in refused.err
+    assert undone.code == 0, undone
+    assert from_text("new.example") not in cluster.state.zones, undone
 
 
 def test_create_prints_what_the_registrar_needs(run_commands: RunCommands) -> None:
@@ -112,7 +115,8 @@ def test_create_prints_what_the_registrar_needs(run_commands: RunCommands) -> No
     )
     assert "  ns1.new.example  127.0.0.1\n  ns2.new.example  127.0.0.2\n" in created.out
     assert "The Internet cannot reach 127.0.0.1" in created.out
-    assert (0, True) == (ds.code, f"  {ds.out}" in created.out)
+    assert ds.code == 0
+    assert f"  {ds.out}" in created.out
     assert "the zone new.example already exists" in again.err
     assert "record set a.own.example A ADDRESS" in own.out
     assert "b.example.net needs" not in own.out
@@ -123,7 +127,7 @@ def test_create_from_template(run_commands: RunCommands, cluster: FakeCluster) -
         "zone create new.example --template example.org",
         "zone create new.example --template example.org",
     )
-    assert (0, 7) == (created.code, again.code)
+    assert (created.code, again.code) == (0, 7)
     assert "new.example already exists" in again.err
     assert (
         from_text("ns1.new.example") in zone_settings(cluster.state.zones[from_text("new.example")]).nameservers
@@ -149,9 +153,9 @@ def test_name_of_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
         "zone import plain --yes",
         "zone import gone.zone",
     )
-    assert [0, 0, 0, 0, 2, 2] == [each.code for each in results], results
+    assert [each.code for each in results] == [0, 0, 0, 0, 2, 2], results
     names = ("example.net", "example.com", "example.edu", "example.info")
-    assert [7] * 4 == [cluster.state.zones[from_text(name)].serial for name in names]
+    assert [cluster.state.zones[from_text(name)].serial for name in names] == [7] * 4
     assert "plain does not name its zone" in results[4].err
     assert "add --zone NAME" in results[4].err
     assert "cannot read gone.zone: no such file" in results[5].err
@@ -166,10 +170,11 @@ def test_invalid_lines(run_commands: RunCommands) -> None:
         "zone check example.org.zone",
     )
     for results in (sent, local):
-        assert 3 == results.code
+        assert results.code == 3
         assert "example.org.zone:1: 192.0.2.300 is not an IPv4 address" in results.err
         assert "example.org.zone:2: 'x' is not a record of type MX" in results.err
-    assert (3, True) == (one.code, "one.zone:1: 192.0.2.300 is not an IPv4 address" in one.err)
+    assert one.code == 3
+    assert "one.zone:1: 192.0.2.300 is not an IPv4 address" in one.err
 
 
 def test_includes_are_below_directory_of_file(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -178,9 +183,9 @@ def test_includes_are_below_directory_of_file(run_commands: RunCommands, cluster
     Path("example.org.zone").write_text(f"{TEXT}$INCLUDE sub/more\n")
     Path("sub/bad.zone").write_text(f"{TEXT}$INCLUDE ../example.org.zone\n$INCLUDE /etc/passwd\n")
     good, bad = run_commands("zone import example.org.zone --yes", "zone import example.org sub/bad.zone --yes")
-    assert (0, 3) == (good.code, bad.code), (good, bad)
+    assert (good.code, bad.code) == (0, 3), (good, bad)
     assert cluster.state.zones[ORG].get(from_text("x.example.org"), A) is not None
-    assert 2 == bad.err.count("it is outside of")
+    assert bad.err.count("it is outside of") == 2
 
 
 def test_export_and_diff(run_commands: RunCommands) -> None:
@@ -192,10 +197,10 @@ def test_export_and_diff(run_commands: RunCommands) -> None:
         "zone diff example.org.zone",
         "zone export example.edu out.zone",
     )
-    assert [0, 0, 0, 0, 6] == [each.code for each in results], results
+    assert [each.code for each in results] == [0, 0, 0, 0, 6], results
     lines = Path("out.zone").read_text().splitlines()
     assert {"mail 300 IN A 192.0.2.25 ; rack 4", "; qdns-disabled: old 300 IN A 192.0.2.9"} < set(lines)
-    assert ["example.org.zone", "out.zone"] == sorted(each.name for each in Path().iterdir())
+    assert sorted(each.name for each in Path().iterdir()) == ["example.org.zone", "out.zone"]
 
 
 def test_check(run_commands: RunCommands) -> None:
@@ -206,11 +211,11 @@ def test_check(run_commands: RunCommands) -> None:
         "zone check example.org",
         "zone check example.org -o json",
     )
-    assert [10, 0, 10, 10] == [each.code for each in results], results
+    assert [each.code for each in results] == [10, 0, 10, 10], results
     problem = "error: x.example.org NS: ns.x.example.org. has no address here: missing glue"
     assert f"{problem} (example.org.zone, line 9)\n" in results[0].out
     assert f"{problem}\n" in results[2].out
-    assert "NS" == json.loads(results[3].out)[0]["type"]
+    assert json.loads(results[3].out)[0]["type"] == "NS"
 
 
 def test_check_may_take_longer_than_the_timeout(
@@ -227,7 +232,7 @@ def test_check_may_take_longer_than_the_timeout(
 
     monkeypatch.setattr(requests.Session, "request", spy)
     run_commands("zone check example.org --timeout 7")
-    assert CHECK_TIMEOUT_S == timeouts[-1][1]
+    assert timeouts[-1][1] == CHECK_TIMEOUT_S
 
 
 def test_several_files_and_directories(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -242,7 +247,7 @@ def test_several_files_and_directories(run_commands: RunCommands, cluster: FakeC
         "zone check zones/ bad.example.zone",
         "zone check",
     )
-    assert [2, 3, 10, 10] == [each.code for each in results], results
+    assert [each.code for each in results] == [2, 3, 10, 10], results
     assert "import FOLDER" in results[0].err
     assert "zones/example.net.zone" in results[2].out
 
@@ -302,7 +307,7 @@ def test_import_from_etcd(run_commands: RunCommands, cluster: FakeCluster) -> No
         "zone import --etcd dump.json --yes",
         "zone import --etcd dump.json --dry-run",
     )
-    assert (12, 0, 0) == (dry_run.code, first.code, second.code), (dry_run, first, second)
+    assert (dry_run.code, first.code, second.code) == (12, 0, 0), (dry_run, first, second)
     for line in (
         "# skipped: /helix/com/example/bad/A: 2001:db8::1 is not an IPv4 address",
         "# skipped: /helix/com/example/bad/note: the last part is not a record type in upper case",
@@ -312,11 +317,11 @@ def test_import_from_etcd(run_commands: RunCommands, cluster: FakeCluster) -> No
         assert f"{line}\n" in dry_run.out
     com = from_text("example.com")
     zone = cluster.state.zones[com]
-    assert 42 == zone.serial
+    assert zone.serial == 42
     for name, type_ in (("foo", A), ("tmp", AAAA), ("_sip._tcp", SRV), ("@", NS)):
         assert zone.get(from_text(name, com) if name == "@" else from_text(f"{name}.example.com"), type_), name
     host = from_text("host.example.com")
-    assert 2 == len(zone.nodes[host].rrsets[0].rdatas)
+    assert len(zone.nodes[host].rrsets[0].rdatas) == 2
     assert {LeaseKey(com, from_text("tmp.example.com"), AAAA): 30, LeaseKey(com, host): 60} == {
         key: lease.ttl_s for key, lease in cluster.state.leases.items()
     }
@@ -328,7 +333,8 @@ def test_invalid_etcd_data(run_commands: RunCommands) -> None:
     Path("a.json").write_text("[1]")
     Path("b.json").write_text("{")
     for results in run_commands("zone import --etcd a.json --yes", "zone import --etcd b.json --yes"):
-        assert (3, True) == (results.code, "cannot import" in results.err)
+        assert results.code == 3
+        assert "cannot import" in results.err
 
 
 @pytest.mark.live
@@ -346,7 +352,7 @@ def test_export_is_equal_for_bind_and_ldns(run_commands: RunCommands) -> None:
     )
     Path("example.edu.zone").write_text(text)
     results = run_commands("zone import example.edu.zone --yes", "zone export example.edu out.zone")
-    assert [0, 0] == [each.code for each in results], results
+    assert [each.code for each in results] == [0, 0], results
 
     def compiled(file: str) -> list[str]:
         command = ["named-compilezone", "-q", "-i", "none", "-o", "-", "example.edu", file]
@@ -381,7 +387,7 @@ def test_root_zone(run_commands: RunCommands) -> None:
         "zone export .",
         "zone check root --zone .",
     )
-    assert [0] * 5 == [result.code for result in results[:5]], [result.err for result in results]
+    assert [result.code for result in results[:5]] == [0] * 5, [result.err for result in results]
     assert "192.0.2.1" in results[4].out
     assert "hello" in results[4].out
     assert "resolvers may cache negative responses for" in results[5].out

@@ -143,7 +143,8 @@ def test_wait_applied_waits_for_event_loop(monkeypatch: pytest.MonkeyPatch) -> N
 def test_node_is_ready_after_seed() -> None:
     async def scenario(cluster: Cluster) -> None:
         assert await cluster.wait_applied(2, 10.0)
-        assert (True, False) == (cluster._raft.status().ready, cluster.status().ready)
+        assert cluster._raft.status().ready is True
+        assert cluster.status().ready is False
         await cluster.propose(SEED)
         assert cluster.status().ready
 
@@ -169,7 +170,8 @@ def test_lost_outcome_is_resolved_by_retry(monkeypatch: pytest.MonkeyPatch) -> N
         assert lost == [outcome]
         assert isinstance(outcome, Committed)
         assert isinstance(outcome.result, Accepted)
-        assert (outcome.index, True) == (outcome.result.index, outcome.result.changed)
+        assert outcome.result.index == outcome.index
+        assert outcome.result.changed is True
         assert cluster.state.index > outcome.index
 
     with_cluster(scenario)
@@ -233,12 +235,12 @@ def test_exception_in_apply_refuses_entry(monkeypatch: pytest.MonkeyPatch) -> No
         result = machine_.apply(1, encode(Entry(SEED, 0)))
     assert isinstance(result, Refused)
     assert machine_.skipped is not None
-    assert ("failed", 1, 1) == (result.code, machine_.skipped.index, machine_.state.index)
+    assert (result.code, machine_.skipped.index, machine_.state.index) == ("failed", 1, 1)
     with monkeypatch.context() as patch:
         patch.setattr(members, "change_members", lambda *_: 1 / 0)
         result = machine_.change_members(2, Membership("", ()))
     assert isinstance(result, Refused)
-    assert ("failed", 2, 2) == (result.code, machine_.skipped.index, machine_.state.index)
+    assert (result.code, machine_.skipped.index, machine_.state.index) == ("failed", 2, 2)
     assert isinstance(machine_.apply(3, encode(Entry(SEED, 0))), Accepted)
 
 
@@ -264,7 +266,7 @@ def test_requests_pause_while_an_entry_is_applied(
         )
         Machine(lambda _: None).apply(1, encode(Entry(SEED, 0)))
         thread.submit(request).result()
-    assert [1 + cancellation.URGENT_PAUSES_MAX, 1] == counts
+    assert counts == [1 + cancellation.URGENT_PAUSES_MAX, 1]
 
 
 def test_snapshot_restores_state() -> None:
@@ -333,7 +335,7 @@ def test_too_many_changes_are_merged() -> None:
             for _ in range(count):
                 cluster._on_applied(kept)
             await asyncio.sleep(0)
-            assert expected == set(notified)
+            assert set(notified) == expected
             assert not cluster._applied
 
     with_cluster(scenario)
@@ -456,7 +458,7 @@ def test_the_queue_does_not_use_up_the_wait_for_dns() -> None:
                 has_small_budget=True,
                 check_rights=lambda: now_s.append(30),
             )
-        assert 9 == wait_answered.call_args.args[0]
+        assert wait_answered.call_args.args[0] == 9
 
     with_cluster(scenario)
 
@@ -570,7 +572,7 @@ def test_records_of_a_class_need_memory() -> None:
         before = cluster.memory_use().needed_bytes
         await cluster.propose(ChangeClassRRset(key, (PutRRset(host("old")),)))
         assert before + 1_000 < cluster.memory_use().needed_bytes
-        assert 0 == added_bytes(cluster.state, ChangeClassRRset(key, (PutRRset(host("old", "192.0.2.2")),)))
+        assert added_bytes(cluster.state, ChangeClassRRset(key, (PutRRset(host("old", "192.0.2.2")),))) == 0
         await cluster.propose(ChangeClassRRset(key, (DeleteRRset(name, A),)))
         assert before == cluster.memory_use().needed_bytes
 

@@ -117,7 +117,8 @@ def test_data_expires_while_the_raft_thread_hangs(machine: Machine) -> None:
     machine.run_for(61)
     cluster.blocked_s = lambda: 61.0
     node.update()
-    assert (True, machine.uptime_s - 1) == (node.is_expired(), node.expires_at_s())
+    assert node.is_expired() is True
+    assert node.expires_at_s() == machine.uptime_s - 1
 
 
 LEFT_OUT = replace(LEADER, role="follower", has_quorum=False, hears_of_majority=True)
@@ -129,10 +130,12 @@ def node_that_is_behind(machine: Machine, status: RaftStatus = LEFT_OUT) -> tupl
     for seconds in (0, BEHIND_S - 1):
         machine.run_for(seconds)
         node.update()
-        assert (False, None) == (node.is_expired(), node.expires_at_s())
+        assert node.is_expired() is False
+        assert node.expires_at_s() is None
     machine.run_for(1)
     node.update()
-    assert (True, True) == (node.is_expired(), node.is_behind)
+    assert node.is_expired() is True
+    assert node.is_behind is True
     return node, cluster
 
 
@@ -152,7 +155,8 @@ def test_node_is_behind_only_while_a_majority_works(machine: Machine, status: Ra
     cluster.status = lambda: replace(status, hears_of_majority=False)
     for _ in range(2):
         node.update()
-        assert (False, None) == (node.is_expired(), node.expires_at_s())
+        assert node.is_expired() is False
+        assert node.expires_at_s() is None
         machine.run_for(HOUR_S)
 
 
@@ -176,7 +180,7 @@ def test_restart_of_the_process_ignores_the_wall_clock(machine: Machine, tmp_pat
     LeaderContact(tmp_path / "contact").save()
     machine.run_for(100)
     machine.unix_s += 5 * HOUR_S
-    assert 100 == LeaderContact(tmp_path / "contact").age_s()
+    assert LeaderContact(tmp_path / "contact").age_s() == 100
 
 
 @pytest.mark.parametrize(
@@ -190,12 +194,12 @@ def test_restart_of_the_machine(machine: Machine, tmp_path: Path, off_s: float, 
     before.save()
     machine.reboot(off_s)
     after = LeaderContact(tmp_path / "contact")
-    assert 100 == after.age_s()
+    assert after.age_s() == 100
     machine.run_for(HOUR_S)
     assert 100 + HOUR_S + counted_s == after.age_s()
     after.save()
     machine.unix_s -= off_s  # a corrected clock leaves no trace
-    assert 100 + HOUR_S == LeaderContact(tmp_path / "contact").age_s()
+    assert LeaderContact(tmp_path / "contact").age_s() == 100 + HOUR_S
 
 
 @pytest.mark.usefixtures("machine")
@@ -206,7 +210,7 @@ def test_file_is_optional(tmp_path: Path) -> None:
     with structlog.testing.capture_logs() as lines:
         contact.save()
         contact.save()
-    assert (0, ["leader_contact.not_saved"]) == (contact.age_s(), [line["event"] for line in lines])
+    assert (contact.age_s(), [line["event"] for line in lines]) == (0, ["leader_contact.not_saved"])
 
 
 @pytest.mark.usefixtures("machine")
@@ -255,7 +259,7 @@ def test_verdicts_are_frozen_since_the_last_contact(machine: Machine, status: Ra
     node = Freshness(cluster, lambda: None, None)
     machine.run_for(60)
     node.update()
-    assert "" == node.frozen_reason()
+    assert node.frozen_reason() == ""
     cluster.status = lambda: status
     machine.run_for(HOUR_S)
     assert f"{why}: its verdicts have been frozen since 2027-01-15 08:01:00 UTC" in node.frozen_reason()

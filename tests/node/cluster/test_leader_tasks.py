@@ -46,7 +46,7 @@ def test_leader_seeds_empty_cluster_once(clock: Clock) -> None:
     tasks = leader_tasks(log, clock)
     asyncio.run(tasks.run_once())
     asyncio.run(tasks.run_once())
-    assert (SEED,) == log.proposed
+    assert log.proposed == (SEED,)
 
 
 def test_only_leader_with_quorum_does_tasks(clock: Clock) -> None:
@@ -97,7 +97,7 @@ def test_refused_seed_is_repeated_after_state_change(clock: Clock) -> None:
     tasks = LeaderTasks(log, lambda: bad, LeaderTaskSettings(), monotonic_s=clock)
     for _ in range(3):
         asyncio.run(tasks.run_once())
-    assert [bad] == list(log.proposed)
+    assert list(log.proposed) == [bad]
     asyncio.run(log.propose(SetFormat(1)))
     asyncio.run(tasks.run_once())
     assert [bad, SetFormat(1), bad] == list(log.proposed)
@@ -115,8 +115,8 @@ def test_too_large_seed_is_logged_once(clock: Clock) -> None:
     with structlog.testing.capture_logs() as lines:
         asyncio.run(tasks.run_once())
         asyncio.run(tasks.run_once())
-    assert [SEED] == proposals
-    assert ["seed.refused"] == [line["event"] for line in lines]
+    assert proposals == [SEED]
+    assert [line["event"] for line in lines] == ["seed.refused"]
 
 
 def test_no_seed_during_restore(clock: Clock) -> None:
@@ -129,7 +129,7 @@ def test_no_seed_during_restore(clock: Clock) -> None:
         assert SEED not in log.proposed
     own = FakeLog(LEADER)
     asyncio.run(LeaderTasks(own, lambda: SEED, LeaderTaskSettings(), own=NodeTags(restore_format=1)).run_once())
-    assert () == own.proposed
+    assert own.proposed == ()
 
 
 def test_seed_waits_for_missing_nodes(clock: Clock) -> None:
@@ -137,10 +137,10 @@ def test_seed_waits_for_missing_nodes(clock: Clock) -> None:
     log = FakeLog(replace(LEADER, peers=(PEER, replace(PEER, name="ns3", connected=False))))
     tasks = leader_tasks(log, clock)
     asyncio.run(tasks.run_once())
-    assert () == log.proposed
+    assert log.proposed == ()
     clock.now_s += LeaderTaskSettings().seed_delay_s
     asyncio.run(tasks.run_once())
-    assert (SEED,) == log.proposed
+    assert log.proposed == (SEED,)
 
 
 def test_abandoned_import_is_deleted(clock: Clock) -> None:
@@ -156,10 +156,10 @@ def test_abandoned_import_is_deleted(clock: Clock) -> None:
     asyncio.run(tasks.run_once())
     clock.now_s += 50
     asyncio.run(tasks.run_once())
-    assert 1 == len(log.state.imports)
+    assert len(log.state.imports) == 1
     clock.now_s += 20
     asyncio.run(tasks.run_once())
-    assert 0 == len(log.state.imports)
+    assert len(log.state.imports) == 0
 
 
 def test_former_records_go_only_by_the_agreed_time(clock: Clock) -> None:

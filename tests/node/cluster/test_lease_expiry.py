@@ -91,7 +91,7 @@ def test_lease_expires_at_same_index_on_all_nodes(tmp_path: Path) -> None:
                 for node in nodes:  # again, since a node restarts its leases when it learns of a leader
                     node.advanced_s += 601
                 await asyncio.sleep(2 * PERIOD_S)
-        assert 1 == len({tuple(node.expired_at) for node in nodes})
+        assert len({tuple(node.expired_at) for node in nodes}) == 1
         assert not any(node.answers() for node in nodes)
 
     run_with_nodes(tmp_path, scenario)

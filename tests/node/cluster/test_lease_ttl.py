@@ -30,10 +30,10 @@ def test_leader_expires_lease() -> None:
     node = Node()
     node.put(10)
     node.pass_time(9.75)
-    assert [] == node.proposed
+    assert node.proposed == []
     node.pass_time(0.5)
-    assert [ExpireLeases] == [type(each) for each in node.proposed]
-    assert (None, 0) == (node.state.zones[ZONE].node(HOST), len(node.state.leases))
+    assert [type(each) for each in node.proposed] == [ExpireLeases]
+    assert (node.state.zones[ZONE].node(HOST), len(node.state.leases)) == (None, 0)
     assert node.served.zones is node.state.zones
 
 
@@ -45,7 +45,7 @@ def test_renewal_keeps_answers() -> None:
         node.pass_time(3)
         assert node.served.zones is node.state.zones
         node.put(9)
-    assert ([], told + 20) == (node.proposed, len(node.told))
+    assert (node.proposed, len(node.told)) == ([], told + 20)
     assert all(each is not None and each.names == () for each in node.told[told:])
 
 
@@ -54,7 +54,7 @@ def test_follower_does_not_expire_lease() -> None:
     node = Node(role=FOLLOWER)
     node.put(10)
     node.pass_time(100)
-    assert ([], 1) == (node.proposed, node.ttl())
+    assert (node.proposed, node.ttl()) == ([], 1)
 
 
 def test_node_without_leader_stops_answering_expired_records() -> None:
@@ -62,7 +62,7 @@ def test_node_without_leader_stops_answering_expired_records() -> None:
     node.put(10)
     node.role = MINORITY
     node.pass_time(9.5)
-    assert 1 == node.ttl()
+    assert node.ttl() == 1
     node.pass_time(1)
     assert node.ttl() is None
     assert node.served.zones[ZONE].node(HOST) is None
@@ -79,7 +79,7 @@ def test_node_answers_again_after_contact_with_leader() -> None:
     assert node.ttl() is None
     node.role = replace(FOLLOWER, term=2)
     node.pass_time(PERIOD_S)
-    assert 5 == node.ttl()
+    assert node.ttl() == 5
 
 
 def test_new_leader_restarts_leases() -> None:
@@ -88,9 +88,9 @@ def test_new_leader_restarts_leases() -> None:
     node.pass_time(9)
     node.role = replace(LEADER, term=2)
     node.pass_time(9.75)
-    assert [] == node.proposed
+    assert node.proposed == []
     node.pass_time(0.75)
-    assert 1 == len(node.proposed)
+    assert len(node.proposed) == 1
 
 
 def test_ttl_is_1_after_restart() -> None:
@@ -101,14 +101,14 @@ def test_ttl_is_1_after_restart() -> None:
     node.served = LeaseAwareZones(node, node.clock)
     node.served.state_changed(node.state, None)
     node.served.step()
-    assert 1 == node.ttl()
+    assert node.ttl() == 1
     node.pass_time(30)
-    assert 1 == node.ttl()
+    assert node.ttl() == 1
     node.put(100)
     assert (node.ttl() or 0) > 1
     node.served.state_changed(node.state, None)  # a snapshot took the place of what it knew
     node.served.step()
-    assert 1 == node.ttl()
+    assert node.ttl() == 1
     node.role = replace(node.role, term=node.role.term + 1, leader="ns3")
     node.served.step()
     assert (node.ttl() or 0) > 1
@@ -133,11 +133,11 @@ def test_lease_of_subtree() -> None:
     node.do(ChangeZone(ZONE, (PutRRset(rrset("b.host", "A", "192.0.2.7")),)))
     node.do(ChangeZone(ZONE, (PutRRset(rrset("ghost", "A", "192.0.2.7")),)))
     names = [HOST, BELOW, from_text("b.host.example.org")]
-    assert [14] * 3 == [node.ttl(name) for name in names]
+    assert [node.ttl(name) for name in names] == [14] * 3
     node.do(ChangeZone(ZONE, (DeleteRRset(BELOW, A),)))
     node.pass_time(31)
-    assert [None] * 3 == [node.ttl(name) for name in names]
-    assert 60 == node.ttl(from_text("ghost.example.org"))
+    assert [node.ttl(name) for name in names] == [None] * 3
+    assert node.ttl(from_text("ghost.example.org")) == 60
     changed = node.told[-1]
     assert changed is not None
     assert ({HOST, names[2]}, (ZONE,)) == ({name for _, name in changed.names}, changed.zones)
@@ -148,9 +148,9 @@ def test_other_changes_keep_expired_records_hidden() -> None:
     node.put(10)
     node.pass_time(11)
     node.do(ChangeZone(ZONE, (PutRRset(rrset("mail", "A", "192.0.2.25")),)))
-    assert (None, 60) == (node.ttl(), node.ttl(from_text("mail.example.org")))
+    assert (node.ttl(), node.ttl(from_text("mail.example.org"))) == (None, 60)
     node.put(10)
-    assert 5 == node.ttl()
+    assert node.ttl() == 5
 
 
 def test_service_records_ignore_leases() -> None:
@@ -179,7 +179,7 @@ def test_leases_after_snapshot() -> None:
     other = Node(role=MINORITY)
     other.state = node.state
     other.served.state_changed(other.state, None)
-    assert 1 == other.ttl(BELOW)  # nobody here knows how much is left
+    assert other.ttl(BELOW) == 1  # nobody here knows how much is left
     other.pass_time(31)
     assert other.ttl(BELOW) is None
 
@@ -274,7 +274,7 @@ def test_countdown_makes_no_new_signatures() -> None:
     node.do(SIGN)
     node.put(10, key=LeaseKey(ZONE, HOST))
     node.pass_time(8)
-    assert 1 == node.ttl()
+    assert node.ttl() == 1
     signatures = node.state.zones[ZONE].get(HOST, RRSIG)
     assert signatures is not None
     assert signatures == node.served.zones[ZONE].get(HOST, RRSIG)

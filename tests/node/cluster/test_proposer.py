@@ -89,14 +89,14 @@ def test_lost_outcome_is_resolved_by_retry() -> None:
     assert Accepted(before.index + 1, True, serial(before) + 1) == outcome.result
     assert before.index + 1 == outcome.index
     assert (3, serial(before) + 1) == (len(replica.attempts), serial(replica.state))
-    assert 1 == len({each.request_id for each in replica.attempts})
+    assert len({each.request_id for each in replica.attempts}) == 1
 
 
 def test_write_during_change_of_leader() -> None:
     replica = FakeReplica(("never", NO_LEADER), ("never", NO_LEADER))
     (outcome,) = propose_all(replica, put())
     assert isinstance(outcome, Committed)
-    assert 3 == len(replica.attempts)
+    assert len(replica.attempts) == 3
 
 
 def test_late_first_attempt_changes_nothing() -> None:
@@ -112,7 +112,7 @@ def test_unknown_outcome_never_becomes_not_committed() -> None:
     """The first attempt may still be committed."""
     replica = FakeReplica(("late", LOST), *[("never", NO_LEADER)] * 100)
     (outcome,) = propose_all(replica, put(), timeout_s=2.0)
-    assert LOST == outcome
+    assert outcome == LOST
     assert 2 <= len(replica.attempts) <= 50
     (late,) = replica.commit_late()
     assert isinstance(late, Accepted)
@@ -121,8 +121,8 @@ def test_unknown_outcome_never_becomes_not_committed() -> None:
 @pytest.mark.parametrize("reason", ["stopped", "too-large"])
 def test_unknown_outcome_when_node_stops(reason: str) -> None:
     outcome_ = NotCommitted(reason, "")  # type: ignore[arg-type]
-    assert [LOST] == propose_all(FakeReplica(("late", LOST), ("never", outcome_)), put())
-    assert [outcome_] == propose_all(FakeReplica(("never", outcome_)), put())
+    assert propose_all(FakeReplica(("late", LOST), ("never", outcome_)), put()) == [LOST]
+    assert propose_all(FakeReplica(("never", outcome_)), put()) == [outcome_]
 
 
 @pytest.mark.parametrize("first_outcome", [NO_LEADER, LOST])
@@ -131,14 +131,14 @@ def test_no_try_begins_after_the_deadline(first_outcome: Outcome, monkeypatch: p
     sleep = asyncio.sleep
     monkeypatch.setattr(asyncio, "sleep", lambda pause_s: sleep(pause_s + 10))
     replica = FakeReplica(("never", first_outcome))
-    assert [first_outcome] == propose_all(replica, put(), timeout_s=5.0)
-    assert 1 == len(replica.attempts)
+    assert propose_all(replica, put(), timeout_s=5.0) == [first_outcome]
+    assert len(replica.attempts) == 1
 
 
 def test_busy_log() -> None:
     """Only after an unknown outcome there is another attempt."""
     busy = NotCommitted("busy", "")
-    assert [busy] == propose_all(FakeReplica(("never", busy)), put())
+    assert propose_all(FakeReplica(("never", busy)), put()) == [busy]
     (outcome,) = propose_all(FakeReplica(("now", LOST), ("never", busy)), put())
     assert isinstance(outcome, Committed)
 
@@ -148,7 +148,7 @@ def test_concurrent_writes_in_any_order() -> None:
     commands = [ChangeZone(ZONE, (PutRRset(rrset(f"n{number}", "A", "192.0.2.1")),)) for number in range(4)]
     outcomes = propose_all(replica, *commands)
     results = [each.result for each in outcomes if isinstance(each, Committed)]
-    assert [True] * 4 == [isinstance(each, Accepted) and each.changed for each in results]
+    assert [isinstance(each, Accepted) and each.changed for each in results] == [True] * 4
     assert sorted(map(str, results)) == sorted(map(str, replica.commit_late()))
 
 
@@ -156,8 +156,8 @@ def test_votes_and_reports_have_no_request_id() -> None:
     """Their proposers repeat them anyway."""
     for command in (CastVotes("ns1", ()), ClearVotes("ns1"), ReportPush("t", "ns1", 1, True)):
         replica = FakeReplica(("never", LOST))
-        assert [LOST] == propose_all(replica, command)
-        assert [None] == [each.request_id for each in replica.attempts]
+        assert propose_all(replica, command) == [LOST]
+        assert [each.request_id for each in replica.attempts] == [None]
 
 
 def test_request_ids_are_unique() -> None:
@@ -165,14 +165,14 @@ def test_request_ids_are_unique() -> None:
     propose_all(replica, put(), put())
     propose_all(replica, put())
     request_ids = [each.request_id for each in replica.attempts if each.request_id is not None]
-    assert 3 == len({(each.client, each.key) for each in request_ids})
-    assert 2 == len({each.client for each in request_ids})
+    assert len({(each.client, each.key) for each in request_ids}) == 3
+    assert len({each.client for each in request_ids}) == 2
 
 
 def test_request_id_of_client_deduplicates_between_nodes() -> None:
     replica = FakeReplica(("now", LOST))
     request_id = RequestId("ci", "key", b"asked", 0)
-    assert [LOST] == propose_all(replica, put(), timeout_s=0.001, request_id=request_id)
+    assert propose_all(replica, put(), timeout_s=0.001, request_id=request_id) == [LOST]
     state = replica.state
     (outcome,) = propose_all(replica, put("192.0.2.2"), request_id=request_id)
     assert isinstance(outcome, Committed)
@@ -194,7 +194,7 @@ def test_evicted_result_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     outcome = run_virtually(lambda: proposer.propose(Entry(put(), 1), 5.0))
     assert isinstance(outcome, Unknown)
     assert "no longer kept" in outcome.detail
-    assert 2 == len(replica.attempts)
+    assert len(replica.attempts) == 2
 
 
 def test_stale_first_attempt_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -207,13 +207,13 @@ def test_stale_first_attempt_is_repeated(monkeypatch: pytest.MonkeyPatch) -> Non
     outcome = run_virtually(lambda: proposer.propose(Entry(put("192.0.2.9"), 1), 5.0))
     assert isinstance(outcome, Committed)
     assert isinstance(outcome.result, Accepted)
-    assert 2 == len(replica.attempts)
+    assert len(replica.attempts) == 2
 
 
 def test_write_without_leader_is_refused_before_timeout() -> None:
     assert RetryPolicy(5.0).outcome_after(NO_LEADER, LEADERLESS_S - 0.1) is None
-    assert NO_LEADER == RetryPolicy(5.0).outcome_after(NO_LEADER, LEADERLESS_S)
-    assert NO_LEADER == RetryPolicy(1.0).outcome_after(NO_LEADER, 0.9)
+    assert RetryPolicy(5.0).outcome_after(NO_LEADER, LEADERLESS_S) == NO_LEADER
+    assert RetryPolicy(1.0).outcome_after(NO_LEADER, 0.9) == NO_LEADER
 
 
 OUTCOMES = st.sampled_from([LOST, NO_LEADER, NotCommitted("busy", ""), NotCommitted("stopped", "")])
@@ -238,4 +238,4 @@ def test_outcome_is_correct(script: list[tuple[Outcome, str]], ends_well: bool) 
     done = serial(replica.state) - before
     assert done == 1 if isinstance(final, Committed) else done <= 1
     if isinstance(final, NotCommitted):
-        assert 0 == done
+        assert done == 0

@@ -63,7 +63,7 @@ def test_same_rules_agree(settings: RaftSettings, monkeypatch: pytest.MonkeyPatc
     guard_start(settings, NO_KEYRING)
     check = check_data(settings, NO_KEYRING)
     assert 2 < check.index == check.compared_index
-    assert "" == check.doubt
+    assert check.doubt == ""
 
 
 def test_snapshot_leaves_too_little_to_compare(settings: RaftSettings, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,7 +85,7 @@ def test_changed_rule_is_refused(
         RaftError, match=r"This version \(9.0\) reads .* differently .* run that version"
     ) as raised:
         check(settings, NO_KEYRING)
-    assert (3, before) == (raised.value.exit_code, files(tmp_path))
+    assert (raised.value.exit_code, files(tmp_path)) == (3, before)
     (tmp_path / "checkpoint").unlink()
     check(settings, NO_KEYRING)
 

@@ -79,14 +79,14 @@ def _path(tmp_path: Path) -> Path:
 
 class TestFile:
     def test_valid_file(self, path: Path) -> None:
-        assert "prod at index 1 of 2023-11-14 22:13:20 UTC" == read_backup(path, "prod", None).source
+        assert read_backup(path, "prod", None).source == "prod at index 1 of 2023-11-14 22:13:20 UTC"
 
     def test_file_of_other_cluster_needs_option(self, path: Path) -> None:
         with pytest.raises(CannotRestore, match=r"from the cluster prod, but this is here.*--cluster prod"):
             read_backup(path, "here", None)
         with pytest.raises(CannotRestore, match="from the cluster prod, not other"):
             read_backup(path, "here", "other")
-        assert "prod" == read_backup(path, "here", "prod").header.cluster
+        assert read_backup(path, "here", "prod").header.cluster == "prod"
 
     def test_damaged_files(self, path: Path) -> None:
         complete = path.read_bytes()
@@ -120,7 +120,7 @@ def test_signed_zones_need_their_secret(path: Path) -> None:
     path.write_bytes(backup_of(cluster.state))
     with pytest.raises(CannotRestore, match=r"\[encryption\] secret is missing"):
         read_backup(path, "prod", None)
-    assert "prod" == read_backup(path, "prod", None, keyring).header.cluster
+    assert read_backup(path, "prod", None, keyring).header.cluster == "prod"
 
 
 class TestDataDirectory:
@@ -128,7 +128,7 @@ class TestDataDirectory:
         backup = read_backup(path, "prod", None)
         folder = tmp_path / "data" / "ns1"
         claim_data_dir(folder, backup)
-        assert 0o700 == folder.stat().st_mode & 0o777
+        assert folder.stat().st_mode & 0o777 == 0o700
         (folder / "journal").write_bytes(b"x")
         claim_data_dir(folder, backup)
         with pytest.raises(CannotRestore, match="the restore of another backup into"):
@@ -152,10 +152,10 @@ class TestDataDirectory:
 def test_serial_step() -> None:
     """It grows with the age of the backup, within RFC 1982."""
     day_ms = 86_400_000
-    assert SERIAL_STEP_MIN == serial_step(1_000, 1_000)
-    assert SERIAL_STEP_MIN == serial_step(day_ms, 0)
-    assert 8_640_000 == serial_step(0, day_ms)
-    assert SERIAL_STEP_MAX == serial_step(0, 10_000 * day_ms)
+    assert serial_step(1_000, 1_000) == SERIAL_STEP_MIN
+    assert serial_step(day_ms, 0) == SERIAL_STEP_MIN
+    assert serial_step(0, day_ms) == 8_640_000
+    assert serial_step(0, 10_000 * day_ms) == SERIAL_STEP_MAX
     assert SERIAL_STEP_MAX < 2**31
 
 
@@ -222,7 +222,7 @@ def contents(state: State) -> list[object]:
 class TestRestorer:
     def test_leader_restores(self, backup: BackupFile) -> None:
         log = Log()
-        assert [None] == run(restorer(LogClient(log, LEADER), backup))
+        assert run(restorer(LogClient(log, LEADER), backup)) == [None]
         assert contents(large()) == contents(log.state)
         kinds = [type(command) for _, command in log.proposed]
         assert StartRestore is kinds[0]
@@ -231,25 +231,25 @@ class TestRestorer:
     def test_only_leader_restores_if_all_nodes_have_the_file(self, backup: BackupFile) -> None:
         log = Log()
         clients = [LogClient(log, replace(FOLLOWER, node=name)) for name in ("ns2", "ns3")]
-        assert [None] * 3 == run(*(restorer(client, backup) for client in (LogClient(log, LEADER), *clients)))
+        assert run(*(restorer(client, backup) for client in (LogClient(log, LEADER), *clients))) == [None] * 3
         assert contents(large()) == contents(log.state)
-        assert {"ns1"} == {name for name, _ in log.proposed}
+        assert {name for name, _ in log.proposed} == {"ns1"}
 
     def test_follower_restores_if_leader_has_no_file(self, backup: BackupFile) -> None:
         log = Log()
         follower = replace(FOLLOWER, peers=LEADER.peers)
-        assert [None] == run(restorer(LogClient(log, follower), backup, lambda: 0.0))
+        assert run(restorer(LogClient(log, follower), backup, lambda: 0.0)) == [None]
         assert contents(large()) == contents(log.state)
 
     def test_follower_restores_if_leader_does_nothing(self, backup: BackupFile) -> None:
         log = Log()
-        assert [None] == run(restorer(LogClient(log, FOLLOWER), backup, count().__next__))
+        assert run(restorer(LogClient(log, FOLLOWER), backup, count().__next__)) == [None]
         assert contents(large()) == contents(log.state)
 
     def test_lost_outcomes(self, backup: BackupFile) -> None:
         log = Log()
         log.outcomes = [NotCommitted("no-leader", ""), Unknown("?"), NotCommitted("busy", "")]
-        assert [None] == run(restorer(LogClient(log, LEADER), backup))
+        assert run(restorer(LogClient(log, LEADER), backup)) == [None]
         assert contents(large()) == contents(log.state)
 
     def test_new_leader_continues(self, backup: BackupFile) -> None:
@@ -260,7 +260,7 @@ class TestRestorer:
             first = LogClient(log, LEADER)
             for _, command in complete.proposed[:count_]:
                 asyncio.run(first.propose(command))
-            assert [None] == run(restorer(LogClient(log, replace(LEADER, node="ns2")), backup))
+            assert run(restorer(LogClient(log, replace(LEADER, node="ns2")), backup)) == [None]
             assert _content(complete.state) == _content(log.state)
 
     def test_two_different_files(self, backup: BackupFile, tmp_path: Path) -> None:
@@ -283,7 +283,7 @@ class TestRestorer:
         (error,) = run(restorer(client, backup))
         assert isinstance(error, CannotRestore)
         assert "already been seeded" in str(error)
-        assert 1 == len(log.proposed)
+        assert len(log.proposed) == 1
 
     def test_cluster_with_writes_is_not_changed(self, backup: BackupFile) -> None:
         log = Log()

@@ -107,10 +107,11 @@ def test_the_configuration_signs_zones() -> None:
     scene = Scene(
         {ZONE: ZoneDnssecTable(algorithm="ed25519", nsec3=True)}, problem="ns2 has no [encryption] secret"
     )
-    assert [] == scene.run()
+    assert scene.run() == []
     scene.problem = ""
     assert SignZone in scene.run(60)
-    assert (15, True) == (scene.state.signing[ZONE].keys[0].algorithm, scene.state.signing[ZONE].nsec3)
+    assert scene.state.signing[ZONE].keys[0].algorithm == 15
+    assert scene.state.signing[ZONE].nsec3 is True
     assert SignZone not in scene.run(60)
 
 
@@ -121,7 +122,7 @@ def test_signatures_never_end() -> None:
     assert KeepSignatures in scene.run()
     scene.run(DAY_S)  # the CDS appears
     scene.run()
-    assert [] == scene.run(60)
+    assert scene.run(60) == []
     for _ in range(60):
         scene.run(DAY_S)
         scene.run(60)
@@ -133,7 +134,7 @@ def test_signatures_never_end() -> None:
         )
         assert scene.now_s + 9 * DAY_S < scene.state.signing[ZONE].valid_until_s <= end_s
     scene.role = replace(LEADER, role="follower")
-    assert [] == scene.run(DAY_S)
+    assert scene.run(DAY_S) == []
 
 
 def test_a_roll_over_follows_the_ds() -> None:
@@ -148,11 +149,11 @@ def test_a_roll_over_follows_the_ds() -> None:
     scene.ds = None
     scene.run(DAY_S)
     assert NoteDs not in scene.run(30 * DAY_S)
-    assert "replace-ds" == scene.state.signing[ZONE].step
+    assert scene.state.signing[ZONE].step == "replace-ds"
     scene.ds = frozenset({new.ds(ZONE)})
     for _ in range(5):
         scene.run(DAY_S)
-    assert ("signed", (new,)) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].keys)
+    assert (scene.state.signing[ZONE].step, scene.state.signing[ZONE].keys) == ("signed", (new,))
 
 
 def test_zones_below_a_signed_one_are_delegated() -> None:
@@ -187,7 +188,7 @@ def test_a_zone_below_a_delegation_has_its_ds_elsewhere() -> None:
     scene.do(RollKey(child, KEYRING.new_key(child), scene.now_s))
     for _ in range(5):
         scene.run(DAY_S)
-    assert "replace-ds" == scene.state.signing[child].step
+    assert scene.state.signing[child].step == "replace-ds"
 
 
 def test_a_ds_must_fit_the_key() -> None:
@@ -196,7 +197,7 @@ def test_a_ds_must_fit_the_key() -> None:
     ds = scene.sign().keys[0].ds(ZONE)
     scene.ds = frozenset({ds[:-1] + bytes((ds[-1] ^ 1,))})
     scene.run()
-    assert () == scene.state.signing[ZONE].ds_tags
+    assert scene.state.signing[ZONE].ds_tags == ()
 
 
 def test_the_signatures_stay_while_the_parent_zone_has_any_ds() -> None:
@@ -207,7 +208,7 @@ def test_the_signatures_stay_while_the_parent_zone_has_any_ds() -> None:
     scene.do(UnsignZone(ZONE, scene.now_s))
     for _ in range(3):
         scene.run(DAY_S)
-    assert "withdraw-ds" == scene.state.signing[ZONE].step
+    assert scene.state.signing[ZONE].step == "withdraw-ds"
     scene.ds = frozenset()
     for _ in range(3):
         scene.run(DAY_S)
@@ -229,7 +230,7 @@ def test_nothing_is_signed_without_an_agreed_time() -> None:
     scene = Scene()
     scene.sign()
     scene.role = replace(LEADER, clock=ClockStatus(is_agreed=False, is_disputed=True))
-    assert [] == scene.run(12 * DAY_S)
+    assert scene.run(12 * DAY_S) == []
     scene.role = LEADER
     assert KeepSignatures in scene.run()
 
@@ -246,7 +247,7 @@ def test_a_corrected_clock_is_noticed_at_once(error_s: int) -> None:
     assert findings(scene.state.zones[ZONE], scene.now_s)
     scene.clock_error_s = 0
     scene.run(1)
-    assert [] == findings(scene.state.zones[ZONE], scene.now_s)
+    assert findings(scene.state.zones[ZONE], scene.now_s) == []
 
 
 def test_new_signatures_have_the_time_at_which_they_are_made() -> None:
@@ -271,9 +272,9 @@ def test_a_large_zone_is_signed_in_parts() -> None:
     scene = Scene()
     records = [make_rrset(from_text(f"h{number}.example.org"), A, 60, [bytes(4)]) for number in range(600)]
     scene.do(ChangeZone(ZONE, tuple(map(PutRRset, records))))
-    assert "signing" == scene.sign().step
+    assert scene.sign().step == "signing"
     assert scene.run().count(KeepSignatures) > 3
-    assert "signed" == scene.state.signing[ZONE].step
+    assert scene.state.signing[ZONE].step == "signed"
     assert all(scene.state.zones[ZONE].get(each.name, RRSIG) for each in records)
 
 
@@ -289,9 +290,9 @@ def test_parts_are_small_while_others_write() -> None:
         return len(scene.proposed[-1].names)  # type: ignore[union-attr]
 
     sizes = [next_part(0), next_part(1), next_part(2), next_part(0)]
-    assert [BUSY_NAMES_MAX, BUSY_NAMES_MAX, SIGNED_NAMES_MAX - 2 * BUSY_NAMES_MAX, SIGNED_NAMES_MAX] == sizes
+    assert sizes == [BUSY_NAMES_MAX, BUSY_NAMES_MAX, SIGNED_NAMES_MAX - 2 * BUSY_NAMES_MAX, SIGNED_NAMES_MAX]
     scene.do(ChangeZone(ZONE, (PutRRset(make_rrset(from_text("other.example.org"), A, 60, [bytes(4)])),)))
-    assert BUSY_NAMES_MAX == next_part(0)
+    assert next_part(0) == BUSY_NAMES_MAX
     scene.run()
     assert all(scene.state.zones[ZONE].get(each.name, RRSIG) for each in records)
 
@@ -337,11 +338,11 @@ def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
     for other in (old, KEYRING.new_key(ZONE)):
         for _ in range(4):
             scene.run(DAY_S)
-        assert "replace-ds" == scene.state.signing[ZONE].step
+        assert scene.state.signing[ZONE].step == "replace-ds"
         scene.ds = frozenset({new.ds(ZONE), other.ds(ZONE)})
     for _ in range(3):
         scene.run(DAY_S)
-    assert "replace-ds" == scene.state.signing[ZONE].step
+    assert scene.state.signing[ZONE].step == "replace-ds"
     scene.ds = frozenset({new.ds(ZONE)})
     for _ in range(5):
         scene.run(DAY_S)
@@ -387,7 +388,7 @@ def test_ds_is_not_judged_by_the_step_from_before_the_query() -> None:
     scene = SlowParent(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
     scene.sign()
     assert NoteDs not in scene.run() + scene.run(60)
-    assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
+    assert (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s) == ("withdraw-ds", 0)
 
 
 def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
@@ -400,4 +401,4 @@ def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
     scene = BusyLog(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
     scene.sign()
     assert NoteDs in scene.run() + scene.run(60)
-    assert ("withdraw-ds", 0) == (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s)
+    assert (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s) == ("withdraw-ds", 0)

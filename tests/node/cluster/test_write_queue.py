@@ -93,26 +93,26 @@ def has_changed(outcome: Outcome) -> bool:
 
 def test_cheap_writes_are_committed_together(log: SharedLog) -> None:
     assert all(map(has_changed, log.run([cheap(number) for number in range(20)], node_count=1)))
-    assert [16, 4] == list(map(len, log.rounds))
+    assert list(map(len, log.rounds)) == [16, 4]
 
 
 def test_a_client_has_one_expensive_write_in_the_whole_cluster(log: SharedLog) -> None:
     entries = [expensive(number, f"alice/token{number}") for number in range(6)]
     assert all(map(has_changed, log.run(entries)))
-    assert [1] * 6 == list(map(len, log.rounds))
+    assert list(map(len, log.rounds)) == [1] * 6
 
 
 def test_clients_take_turns_on_a_node(log: SharedLog) -> None:
     log.run([expensive(0), expensive(1), expensive(2), expensive(3, "blog")], node_count=1)
-    assert ["shop", "blog", "shop", "shop"] == [entry.actor for (entry,) in log.rounds]
+    assert [entry.actor for (entry,) in log.rounds] == ["shop", "blog", "shop", "shop"]
 
 
 def test_a_write_whose_outcomes_are_lost_has_one_effect(log: SharedLog) -> None:
     losses = iter((True, False, True, False))  # the quick entry twice, then the long one twice
     log.lose_outcome = lambda _: next(losses)
     assert all(map(has_changed, log.run([expensive(0)])))
-    assert 1 == len(log.rounds)
-    assert [] == list(losses)
+    assert len(log.rounds) == 1
+    assert list(losses) == []
 
 
 def test_a_client_rests_after_a_long_entry_of_another_node(
@@ -130,7 +130,7 @@ def test_a_client_rests_after_a_long_entry_of_another_node(
 def test_a_postponed_entry_changes_nothing(log: SharedLog) -> None:
     applied = apply_entry(log.state, 9, Entry(expensive(0).command, 1, is_quick=True))
     assert isinstance(applied.result, Refused)
-    assert "postponed" == applied.result.code
+    assert applied.result.code == "postponed"
     assert snapshot.digest(log.state) == snapshot.digest(applied.state)
 
 
@@ -157,13 +157,13 @@ def test_optional_work_in_an_inner_budget_reaches_the_checkpoint(count_steps: Ca
         count_steps(CHECKPOINT_STEPS)
         assert not calls
         count_steps(1)
-    assert 1 == len(calls)
+    assert len(calls) == 1
 
 
 def test_the_time_of_an_entry_is_that_of_its_turn(log: SharedLog, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposer, "_now_s", lambda: len(log.rounds))
     log.run([expensive(number) for number in range(3)], node_count=1)
-    assert [1, 1_001, 2_001] == [entry.at_ms for (entry,) in log.rounds]
+    assert [entry.at_ms for (entry,) in log.rounds] == [1, 1_001, 2_001]
 
 
 def test_parts_in_a_batch_wait_as_long_as_an_import(log: SharedLog, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -50,42 +50,42 @@ def addresses(api: Api, type_: int = A, name: str = HOME) -> list[str]:
 
 
 def test_only_a_change_is_written(api: Api) -> None:
-    assert "good 192.0.2.7\n" == update(api, f"hostname={HOME}&myip=192.0.2.7&wildcard=NOCHG")
+    assert update(api, f"hostname={HOME}&myip=192.0.2.7&wildcard=NOCHG") == "good 192.0.2.7\n"
     index = api.cluster.state.index
-    assert "nochg 192.0.2.7\n" == update(api, f"hostname={HOME}&myip=192.0.2.7")
-    assert (index, ["192.0.2.7"]) == (api.cluster.state.index, addresses(api))
+    assert update(api, f"hostname={HOME}&myip=192.0.2.7") == "nochg 192.0.2.7\n"
+    assert (api.cluster.state.index, addresses(api)) == (index, ["192.0.2.7"])
 
 
 def test_ip_versions_are_independent(api: Api) -> None:
-    assert "good 192.0.2.7,2001:db8::7\n" == update(api, f"hostname={HOME}&myip=192.0.2.7,2001:db8::7")
-    assert "good 2001:db8::8\n" == update(api, f"hostname={HOME}&myip=&myipv6=2001:db8::8")
-    assert (["192.0.2.7"], ["2001:db8::8"]) == (addresses(api), addresses(api, AAAA))
+    assert update(api, f"hostname={HOME}&myip=192.0.2.7,2001:db8::7") == "good 192.0.2.7,2001:db8::7\n"
+    assert update(api, f"hostname={HOME}&myip=&myipv6=2001:db8::8") == "good 2001:db8::8\n"
+    assert (addresses(api), addresses(api, AAAA)) == (["192.0.2.7"], ["2001:db8::8"])
 
 
 def test_parameter_for_each_ip_version(api: Api) -> None:
     query = f"system=dyndns&hostname={HOME}&myipv4=192.0.2.6&myipv6=2001:db8::6"
-    assert "good 192.0.2.6,2001:db8::6\n" == update(api, query)
+    assert update(api, query) == "good 192.0.2.6,2001:db8::6\n"
 
 
 def test_default_is_address_of_client(api: Api) -> None:
     api.client_address = "198.51.100.7"
-    assert "badagent\n" == update(api, f"hostname={HOME}", Forwarded="for=192.0.2.9")
-    assert "badagent\n" == update(api, f"hostname={HOME}", Via="1.1 proxy")
-    assert "good 198.51.100.7\n" == update(api, f"hostname={HOME}&myip=")
-    assert ["198.51.100.7"] == addresses(api)
+    assert update(api, f"hostname={HOME}", Forwarded="for=192.0.2.9") == "badagent\n"
+    assert update(api, f"hostname={HOME}", Via="1.1 proxy") == "badagent\n"
+    assert update(api, f"hostname={HOME}&myip=") == "good 198.51.100.7\n"
+    assert addresses(api) == ["198.51.100.7"]
 
 
 @pytest.mark.parametrize("proxy", ["127.0.0.1", "::1", "::ffff:127.0.0.1"])
 def test_address_of_local_proxy_is_not_published(api: Api, proxy: str) -> None:
     """By default, nginx and HAProxy add no header that reveals them."""
     api.client_address = proxy
-    assert ("badagent\n", [], []) == (update(api, f"hostname={HOME}"), addresses(api), addresses(api, AAAA))
+    assert (update(api, f"hostname={HOME}"), addresses(api), addresses(api, AAAA)) == ("badagent\n", [], [])
 
 
 def test_address_of_node_is_not_published(api: Api) -> None:
     api.client_address = "198.51.100.1"
     url = f"http://198.51.100.1:7380/nic/update?hostname={HOME}"
-    assert ("badagent\n", []) == (api.get(url, headers=basic("qdns_router")).text, addresses(api))
+    assert (api.get(url, headers=basic("qdns_router")).text, addresses(api)) == ("badagent\n", [])
 
 
 def test_ttl_and_comment_stay(api: Api) -> None:
@@ -93,17 +93,17 @@ def test_ttl_and_comment_stay(api: Api) -> None:
     api.call("PUT", path, json={"ttl": 77, "rdatas": ["192.0.2.1"], "comment": "router"}, headers=admin)
     update(api, f"hostname={HOME}&myip=192.0.2.7")
     row = api.call("GET", path, headers=admin).json()
-    assert (77, "router", ["192.0.2.7"]) == (row["ttl"], row["comment"], row["rdatas"])
+    assert (row["ttl"], row["comment"], row["rdatas"]) == (77, "router", ["192.0.2.7"])
 
 
 def test_each_host_has_a_line(api: Api) -> None:
     hosts = f"other.example.org,{HOME},home,a..b,home.example.net"
-    assert "nohost\ngood 192.0.2.7\nnotfqdn\nnotfqdn\nnohost\n" == update(
-        api, f"hostname={hosts}&myip=192.0.2.7"
+    assert (
+        update(api, f"hostname={hosts}&myip=192.0.2.7") == "nohost\ngood 192.0.2.7\nnotfqdn\nnotfqdn\nnohost\n"
     )
-    assert [] == addresses(api, name="other.example.org")
+    assert addresses(api, name="other.example.org") == []
     query = f"hostname=a.example.org,{HOME},b.example.org&myip=192.0.2.7"
-    assert "good 192.0.2.7\nnochg 192.0.2.7\ngood 192.0.2.7\n" == update(api, query, "qdns_admin")
+    assert update(api, query, "qdns_admin") == "good 192.0.2.7\nnochg 192.0.2.7\ngood 192.0.2.7\n"
     assert ["192.0.2.7"] == addresses(api, name="a.example.org") == addresses(api, name="b.example.org")
 
 
@@ -126,7 +126,7 @@ def test_each_host_has_a_line(api: Api) -> None:
     ],
 )
 def test_bad_request_changes_nothing(api: Api, query: str, word: str) -> None:
-    assert (f"{word}\n", []) == (update(api, query), addresses(api))
+    assert (update(api, query), addresses(api)) == (f"{word}\n", [])
 
 
 @pytest.mark.parametrize("tokens", [(), TOKENS])
@@ -135,15 +135,15 @@ def test_token_is_required(cluster: FakeCluster, tokens: tuple[Token, ...], head
     """Any page can make a browser send a GET, also to loopback."""
     api = Api(cluster, tokens=tokens)
     response = api.call("GET", f"/nic/update?hostname={HOME}", headers=headers)
-    assert (401, "badauth\n", []) == (response.status_code, response.text, addresses(api))
+    assert (response.status_code, response.text, addresses(api)) == (401, "badauth\n", [])
     assert response.headers["WWW-Authenticate"].startswith("Basic ")
 
 
 def test_other_sites_and_head_change_nothing(api: Api) -> None:
-    assert "badauth\n" == update(api, f"hostname={HOME}&myip=192.0.2.7", **{"Sec-Fetch-Site": "cross-site"})
+    assert update(api, f"hostname={HOME}&myip=192.0.2.7", **{"Sec-Fetch-Site": "cross-site"}) == "badauth\n"
     path = f"/nic/update?hostname={HOME}&myip=192.0.2.7"
-    assert 400 == api.call("HEAD", path, headers=basic("qdns_router")).status_code
-    assert [] == addresses(api)
+    assert api.call("HEAD", path, headers=basic("qdns_router")).status_code == 400
+    assert addresses(api) == []
 
 
 @pytest.mark.parametrize("credentials", [{}, basic("qdns_router")])
@@ -151,12 +151,12 @@ def test_browser_gets_no_challenge_and_changes_nothing(api: Api, credentials: di
     """Over HTTP, the request for an image of another site has no header that names that site."""
     headers = {"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)", "Accept-Encoding": "gzip, deflate"}
     response = api.call("GET", f"/nic/update?hostname={HOME}&myip=192.0.2.7", headers=headers | credentials)
-    assert (403, "badauth\n", []) == (response.status_code, response.text, addresses(api))
+    assert (response.status_code, response.text, addresses(api)) == (403, "badauth\n", [])
     assert "WWW-Authenticate" not in response.headers
 
 
 def test_name_of_service_is_refused(api: Api) -> None:
-    assert "nohost\n" == update(api, "hostname=www.example.org&myip=192.0.2.7", "qdns_admin")
+    assert update(api, "hostname=www.example.org&myip=192.0.2.7", "qdns_admin") == "nohost\n"
 
 
 def test_no_success_without_quorum(api: Api) -> None:
@@ -164,13 +164,13 @@ def test_no_success_without_quorum(api: Api) -> None:
     update(api, f"hostname={HOME}&myip=192.0.2.7")
     api.cluster.refusal = NotCommitted("no-quorum", "")
     for address in ("192.0.2.7", "192.0.2.8"):
-        assert "911\n" == update(api, f"hostname={HOME}&myip={address}")
+        assert update(api, f"hostname={HOME}&myip={address}") == "911\n"
 
 
 def test_other_writes_refuse_repeated_parameter(api: Api) -> None:
     path = f"/v1/zones/example.org/rrsets/{HOME}/A?dry_run=true&dry_run=false"
     response = api.put(path, json={"ttl": 60, "rdatas": ["192.0.2.1"]}, headers=basic("qdns_admin"))
-    assert (400, []) == (response.status_code, addresses(api))
+    assert (response.status_code, addresses(api)) == (400, [])
 
 
 def test_own_port_serves_nothing_else(cluster: FakeCluster) -> None:
@@ -178,13 +178,13 @@ def test_own_port_serves_nothing_else(cluster: FakeCluster) -> None:
 
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         url = f"http://{server.addresses[1]}"
-        assert 200 == (await client.get("/v1/tokens")).status_code
+        assert (await client.get("/v1/tokens")).status_code == 200
         for headers in ({}, basic("any")):
-            assert "badauth\n" == (await client.get(url + UPDATE, headers=headers)).text
+            assert (await client.get(url + UPDATE, headers=headers)).text == "badauth\n"
         requests = {(route.method, route.pattern) for route in ROUTES} - {("GET", "/nic/update")}
         for method, path in (*requests, ("GET", "/nic/update/%2E%2E/%2E%2E/v1/tokens")):
             assert "serves only /nic/update" in (await client.request(method, url + path)).text, path
-        assert 405 == (await client.post(url + UPDATE)).status_code
+        assert (await client.post(url + UPDATE)).status_code == 405
 
     serve(cluster, work, TWO_PORTS, limit_s=60)
 
@@ -195,15 +195,15 @@ def test_strangers_on_own_port_take_nothing_from_the_api(cluster: FakeCluster) -
         # It has shown no token yet, so it would be the first to be closed.
         reader, writer = await asyncio.open_connection(*api)
         strangers = [await asyncio.open_connection(*dyndns) for _ in range(20)]
-        assert b"" == await strangers[0][0].read()
+        assert await strangers[0][0].read() == b""
         writer.write(b"GET /v1/zones HTTP/1.1\r\nHost: x\r\nX-API-Key: qdns_admin\r\n\r\n")
         assert b" 200 " in await reader.readline()
 
         url = f"http://{server.addresses[1]}{UPDATE}"
         guesses = [await client.get(url, headers=basic("wrong")) for _ in range(ATTEMPTS_MAX + 1)]
-        assert 429 == guesses[-1].status_code
-        assert 401 == (await client.get("/v1/zones", headers=basic("wrong"))).status_code
-        assert "good 192.0.2.7\n" == (await client.get(url, headers=basic("qdns_router"))).text
+        assert guesses[-1].status_code == 429
+        assert (await client.get("/v1/zones", headers=basic("wrong"))).status_code == 401
+        assert (await client.get(url, headers=basic("qdns_router"))).text == "good 192.0.2.7\n"
         for _, connection in (*strangers, (reader, writer)):
             connection.close()
 

@@ -43,8 +43,8 @@ def test_helixdns_example(cluster: FakeCluster) -> None:
         content=b"value=123.123.123.123",
         headers={"Content-Type": "application/x-www-form-urlencoded"},
     )
-    assert 201 == written.status_code
-    assert {
+    assert written.status_code == 201
+    assert written.json() == {
         "action": "set",
         "node": {
             "key": "/helix/com/example/foo/A",
@@ -52,9 +52,11 @@ def test_helixdns_example(cluster: FakeCluster) -> None:
             "createdIndex": 2,
             "modifiedIndex": 2,
         },
-    } == written.json()
-    assert ("2", "2", "3") == tuple(
-        written.headers[name] for name in ("x-etcd-index", "x-raft-index", "x-raft-term")
+    }
+    assert tuple(written.headers[name] for name in ("x-etcd-index", "x-raft-index", "x-raft-term")) == (
+        "2",
+        "2",
+        "3",
     )
     rrset = cluster.state.zones[from_text("example.com")].get(from_text("foo.example.com"), A)
     assert rrset is not None
@@ -64,7 +66,7 @@ def test_helixdns_example(cluster: FakeCluster) -> None:
 def test_name_without_zone(api: Api) -> None:
     """Outside development mode a name in no zone is not found, and the zones are named."""
     refused = set_(api, "/com/example/foo/A", "192.0.2.1")
-    assert (404, 100) == error(refused)
+    assert error(refused) == (404, 100)
     assert "foo.example.com is not in any zone" in refused.json()["cause"]
     assert "the zones are: example.org" in refused.json()["cause"]
 
@@ -72,17 +74,17 @@ def test_name_without_zone(api: Api) -> None:
 def test_get_set_delete(api: Api) -> None:
     """A key is read as it was set, a second set tells of the first, and a deleted key is gone."""
     set_(api, "/org/example/foo/A", "192.0.2.1")
-    assert ("get", "192.0.2.1") == (api.get(FOO).json()["action"], api.get(FOO).json()["node"]["value"])
+    assert (api.get(FOO).json()["action"], api.get(FOO).json()["node"]["value"]) == ("get", "192.0.2.1")
     again = set_(api, "/org/example/foo/A", "192.0.2.2")
-    assert (200, "192.0.2.1") == (again.status_code, again.json()["prevNode"]["value"])
+    assert (again.status_code, again.json()["prevNode"]["value"]) == (200, "192.0.2.1")
     deleted = api.call("DELETE", FOO)
-    assert (200, "delete", "192.0.2.2") == (
+    assert (
         deleted.status_code,
         deleted.json()["action"],
         deleted.json()["prevNode"]["value"],
-    )
-    assert (404, 100) == error(api.get(FOO))
-    assert (404, 100) == error(api.call("DELETE", FOO))
+    ) == (200, "delete", "192.0.2.2")
+    assert error(api.get(FOO)) == (404, 100)
+    assert error(api.call("DELETE", FOO)) == (404, 100)
 
 
 @pytest.mark.parametrize(
@@ -101,21 +103,21 @@ def test_get_set_delete(api: Api) -> None:
 )
 def test_values(api: Api, key: str, value: str, shown: str) -> None:
     """Values of each type are read and shown as HelixDNS does; labels may be written in any case."""
-    assert 201 == set_(api, key, value).status_code
+    assert set_(api, key, value).status_code == 201
     assert shown == api.get(f"{KEYS}{key}").json()["node"]["value"]
 
 
 def test_srv_and_soa_are_json(api: Api) -> None:
     """SRV values are a JSON list, protocol before service in the key; SOA values are a JSON object."""
     value = '[{"Priority":10,"Weight":60,"Port":5060,"Target":"sip.example.org."},{"priority":20,"weight":0,"port":5060,"target":"b.example.org."}]'
-    assert 201 == set_(api, "/org/example/_tcp/_sip/SRV", value).status_code
+    assert set_(api, "/org/example/_tcp/_sip/SRV", value).status_code == 201
     assert api.cluster.state.zones[ZONE].get(from_text("_sip._tcp.example.org"), 33) is not None
     shown = json.loads(api.get(f"{KEYS}/org/example/_tcp/_sip/SRV").json()["node"]["value"])
-    assert {"Priority": 10, "Weight": 60, "Port": 5060, "Target": "sip.example.org."} == shown[0]
+    assert shown[0] == {"Priority": 10, "Weight": 60, "Port": 5060, "Target": "sip.example.org."}
     soa = json.loads(api.get(f"{KEYS}/org/example/SOA").json()["node"]["value"])
-    assert ("ns1.example.org.", 60) == (soa["Ns"], soa["Minttl"])
+    assert (soa["Ns"], soa["Minttl"]) == ("ns1.example.org.", 60)
     soa |= {"Minttl": 30}
-    assert 200 == set_(api, "/org/example/SOA", json.dumps(soa)).status_code
+    assert set_(api, "/org/example/SOA", json.dumps(soa)).status_code == 200
     assert '"Minttl": 30' in api.get(f"{KEYS}/org/example/SOA").json()["node"]["value"]
 
 
@@ -154,29 +156,29 @@ def test_bad_keys_and_values(api: Api, key: str, value: str, status: int, code: 
 
 def test_other_roots(api: Api) -> None:
     """There is only keys below /helix."""
-    assert (404, 100) == error(api.get("/v2/keys/message"))
+    assert error(api.get("/v2/keys/message")) == (404, 100)
     assert "only keys below /helix" in api.put("/v2/keys/message", data={"value": "x"}).json()["cause"]
 
 
 def test_compare_and_swap(api: Api) -> None:
     """prevExist, prevValue and prevIndex are checked when the change is applied, with etcd's codes."""
     key = "/org/example/foo/A"
-    assert (404, 100) == error(set_(api, key, "192.0.2.1", prevExist="true"))
+    assert error(set_(api, key, "192.0.2.1", prevExist="true")) == (404, 100)
     created = set_(api, key, "192.0.2.1", prevExist="false")
-    assert (201, "create") == (created.status_code, created.json()["action"])
-    assert (412, 105) == error(set_(api, key, "192.0.2.9", prevExist="false"))
-    assert "update" == set_(api, key, "192.0.2.2", prevExist="true").json()["action"]
+    assert (created.status_code, created.json()["action"]) == (201, "create")
+    assert error(set_(api, key, "192.0.2.9", prevExist="false")) == (412, 105)
+    assert set_(api, key, "192.0.2.2", prevExist="true").json()["action"] == "update"
     lost = set_(api, key, "192.0.2.9", prevValue="192.0.2.1")
-    assert (412, 101, "[192.0.2.1 != 192.0.2.2]") == (*error(lost), lost.json()["cause"])
-    assert (412, 101) == error(set_(api, key, "192.0.2.9", prevValue="two"))
-    assert "compareAndSwap" == set_(api, key, "192.0.2.3", prevValue="192.0.2.2").json()["action"]
+    assert (*error(lost), lost.json()["cause"]) == (412, 101, "[192.0.2.1 != 192.0.2.2]")
+    assert error(set_(api, key, "192.0.2.9", prevValue="two")) == (412, 101)
+    assert set_(api, key, "192.0.2.3", prevValue="192.0.2.2").json()["action"] == "compareAndSwap"
     index = api.get(FOO).json()["node"]["modifiedIndex"]
-    assert (412, 101) == error(set_(api, key, "192.0.2.9", prevIndex="1"))
-    assert 200 == set_(api, key, "192.0.2.4", prevIndex=str(index)).status_code
-    assert (412, 101) == error(api.call("DELETE", f"{FOO}?prevValue=192.0.2.3"))
-    assert "compareAndDelete" == api.call("DELETE", f"{FOO}?prevValue=192.0.2.4").json()["action"]
-    assert (400, 203) == error(set_(api, key, "192.0.2.9", prevIndex="x"))
-    assert (400, 209) == error(set_(api, key, "192.0.2.9", prevExist="maybe"))
+    assert error(set_(api, key, "192.0.2.9", prevIndex="1")) == (412, 101)
+    assert set_(api, key, "192.0.2.4", prevIndex=str(index)).status_code == 200
+    assert error(api.call("DELETE", f"{FOO}?prevValue=192.0.2.3")) == (412, 101)
+    assert api.call("DELETE", f"{FOO}?prevValue=192.0.2.4").json()["action"] == "compareAndDelete"
+    assert error(set_(api, key, "192.0.2.9", prevIndex="x")) == (400, 203)
+    assert error(set_(api, key, "192.0.2.9", prevExist="maybe")) == (400, 209)
 
 
 def test_several_records(api: Api) -> None:
@@ -185,28 +187,30 @@ def test_several_records(api: Api) -> None:
     set_(api, "/org/example/foo/A/2", "192.0.2.1")
     set_(api, "/org/example/foo/A/blue", "192.0.2.5")
     node = api.get(FOO).json()["node"]
-    assert {"1": "192.0.2.9", "2": "192.0.2.1", "blue": "192.0.2.5"} == {
-        each["key"].rpartition("/")[2]: each["value"] for each in node["nodes"]
+    assert {each["key"].rpartition("/")[2]: each["value"] for each in node["nodes"]} == {
+        "1": "192.0.2.9",
+        "2": "192.0.2.1",
+        "blue": "192.0.2.5",
     }
     changed = set_(api, "/org/example/foo/A/1", "192.0.2.2")
-    assert (200, "192.0.2.9") == (changed.status_code, changed.json()["prevNode"]["value"])
-    assert "192.0.2.1" == api.get(f"{FOO}/2").json()["node"]["value"]
+    assert (changed.status_code, changed.json()["prevNode"]["value"]) == (200, "192.0.2.9")
+    assert api.get(f"{FOO}/2").json()["node"]["value"] == "192.0.2.1"
     rrset = api.cluster.state.zones[ZONE].get(from_text("foo.example.org"), A)
     assert rrset is not None
-    assert [1, 2, 5] == [rdata[3] for rdata in rrset.rdatas]
+    assert [rdata[3] for rdata in rrset.rdatas] == [1, 2, 5]
     api.call("DELETE", f"{FOO}/2")
-    assert (404, 100) == error(api.get(f"{FOO}/2"))
-    assert (403, 102) == error(set_(api, "/org/example/foo/A", "192.0.2.1"))
-    assert (403, 102) == error(api.call("DELETE", FOO))
-    assert (403, 108) == error(api.call("DELETE", f"{FOO}?dir=true"))
-    assert 200 == api.call("DELETE", f"{FOO}?recursive=true").status_code
-    assert (404, 100) == error(api.get(FOO))
+    assert error(api.get(f"{FOO}/2")) == (404, 100)
+    assert error(set_(api, "/org/example/foo/A", "192.0.2.1")) == (403, 102)
+    assert error(api.call("DELETE", FOO)) == (403, 102)
+    assert error(api.call("DELETE", f"{FOO}?dir=true")) == (403, 108)
+    assert api.call("DELETE", f"{FOO}?recursive=true").status_code == 200
+    assert error(api.get(FOO)) == (404, 100)
 
 
 def test_delete_last_record(api: Api) -> None:
     """The RRset goes with its last record, and so does the name."""
     set_(api, "/org/example/foo/A/1", "192.0.2.9")
-    assert 200 == api.call("DELETE", f"{FOO}/1").status_code
+    assert api.call("DELETE", f"{FOO}/1").status_code == 200
     assert from_text("foo.example.org") not in api.cluster.state.zones[ZONE].nodes
 
 
@@ -215,21 +219,21 @@ def test_records_without_keys_are_numbered(api: Api) -> None:
     name = from_text("foo.example.org")
     api.cluster.do(ChangeZone(ZONE, (PutRRset(make_rrset(name, A, 60, [b"\xc0\0\2\2", b"\xc0\0\2\1"])),)))
     nodes = api.get(FOO).json()["node"]["nodes"]
-    assert [("1", "192.0.2.1"), ("2", "192.0.2.2")] == [(each["key"][-1], each["value"]) for each in nodes]
+    assert [(each["key"][-1], each["value"]) for each in nodes] == [("1", "192.0.2.1"), ("2", "192.0.2.2")]
     set_(api, "/org/example/foo/A/2", "192.0.2.7")
     rrset = api.cluster.state.zones[ZONE].get(name, A)
     assert rrset is not None
-    assert ([1, 7], 60) == ([rdata[3] for rdata in rrset.rdatas], rrset.ttl)
+    assert ([rdata[3] for rdata in rrset.rdatas], rrset.ttl) == ([1, 7], 60)
 
 
 def test_concurrent_writers_keep_all_records(api: Api) -> None:
     """Two writers of different records at once both win: the loser of the race plans again."""
     other = make_rrset(from_text("foo.example.org"), A, 60, [b"\xc0\0\2\1", b"\xc0\0\2\2"])
     api.cluster.before = lambda: api.cluster.do(ChangeZone(ZONE, (PutRRset(other),))) and None
-    assert 201 == set_(api, "/org/example/foo/A/blue", "192.0.2.3").status_code
+    assert set_(api, "/org/example/foo/A/blue", "192.0.2.3").status_code == 201
     rrset = api.cluster.state.zones[ZONE].get(from_text("foo.example.org"), A)
     assert rrset is not None
-    assert [1, 2, 3] == [rdata[3] for rdata in rrset.rdatas]
+    assert [rdata[3] for rdata in rrset.rdatas] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("key", [FOO, f"{FOO}/x"])
@@ -238,16 +242,16 @@ def test_answer_describes_own_write(api: Api, key: str) -> None:
     name = from_text("foo.example.org")
     api.overtake(ChangeZone(ZONE, (DeleteRRset(name, A),)))
     answer = api.put(key, data={"value": "192.0.2.1"})
-    assert (201, "192.0.2.1") == (answer.status_code, answer.json()["node"]["value"])
+    assert (answer.status_code, answer.json()["node"]["value"]) == (201, "192.0.2.1")
 
 
 def test_post_adds(api: Api) -> None:
     """POST adds a record under a key that follows all others."""
     first = api.call("POST", FOO, data={"value": "192.0.2.2"})
     second = api.call("POST", FOO, data={"value": "192.0.2.1"})
-    assert (201, "create") == (first.status_code, first.json()["action"])
+    assert (first.status_code, first.json()["action"]) == (201, "create")
     assert first.json()["node"]["key"] < second.json()["node"]["key"]
-    assert 2 == len(api.get(FOO).json()["node"]["nodes"])
+    assert len(api.get(FOO).json()["node"]["nodes"]) == 2
 
 
 def test_listing(api: Api) -> None:
@@ -255,14 +259,14 @@ def test_listing(api: Api) -> None:
     set_(api, "/org/example/_tcp/_sip/SRV", "0 0 5060 sip.example.org.")
     set_(api, "/org/example/b/a/TXT", "x")
     node = api.get(f"{KEYS}/org/example").json()["node"]
-    assert [
+    assert [each["key"] for each in node["nodes"]] == [
         "/helix/org/example/NS",
         "/helix/org/example/SOA",
         "/helix/org/example/_tcp",
         "/helix/org/example/b",
         "/helix/org/example/www",
-    ] == [each["key"] for each in node["nodes"]]
-    assert ["/helix/org"] == [each["key"] for each in api.get(KEYS).json()["node"]["nodes"]]
+    ]
+    assert [each["key"] for each in api.get(KEYS).json()["node"]["nodes"]] == ["/helix/org"]
     found: list[str] = []
 
     def walk(node: dict[str, Any]) -> None:
@@ -275,29 +279,29 @@ def test_listing(api: Api) -> None:
     assert "/helix/org/example/b/a/TXT" in found
     assert "/helix/org/example/_tcp/_sip/SRV" in found
     assert "/helix/org/example/www/A/1" in found
-    assert (404, 100) == error(api.get(f"{KEYS}/org/example/nothing"))
+    assert error(api.get(f"{KEYS}/org/example/nothing")) == (404, 100)
 
 
 def test_delete_a_directory(api: Api) -> None:
     """A recursive delete takes all below in one entry and leaves the zone's own records."""
     for name in ("a", "a/b", "a/c/d", "e"):
         set_(api, f"/org/example/{name}/TXT", "x")
-    assert (403, 102) == error(api.call("DELETE", f"{KEYS}/org/example/a"))
+    assert error(api.call("DELETE", f"{KEYS}/org/example/a")) == (403, 102)
     index = api.cluster.state.index
-    assert 200 == api.call("DELETE", f"{KEYS}/org/example/a?recursive=true").status_code
+    assert api.call("DELETE", f"{KEYS}/org/example/a?recursive=true").status_code == 200
     assert index + 1 == api.cluster.state.index
-    assert (404, 100) == error(api.get(f"{KEYS}/org/example/a"))
-    assert 200 == api.get(f"{KEYS}/org/example/e/TXT").status_code
-    assert (403, 107) == error(api.call("DELETE", f"{KEYS}/org?recursive=true"))
+    assert error(api.get(f"{KEYS}/org/example/a")) == (404, 100)
+    assert api.get(f"{KEYS}/org/example/e/TXT").status_code == 200
+    assert error(api.call("DELETE", f"{KEYS}/org?recursive=true")) == (403, 107)
 
 
 def test_errors_of_raft(api: Api) -> None:
     """Without a leader a write fails at once with code 301."""
     api.cluster.refusal = NotCommitted("no-leader", "an election is going on")
     refused = set_(api, "/org/example/foo/A", "192.0.2.1")
-    assert (503, 301) == error(refused)
+    assert error(refused) == (503, 301)
     assert "not changed" in refused.json()["cause"]
-    assert (503, 301) == error(api.get(f"{FOO}?quorum=true"))
+    assert error(api.get(f"{FOO}?quorum=true")) == (503, 301)
 
 
 def test_watch(cluster: FakeCluster) -> None:
@@ -310,13 +314,13 @@ def test_watch(cluster: FakeCluster) -> None:
         await client.put(f"{KEYS}/org/example/bar/A", data={"value": "192.0.2.1"})
         await client.put(FOO, data={"value": "192.0.2.2"})
         change = (await waiting).json()
-        assert ("set", "192.0.2.2") == (change["action"], change["node"]["value"])
+        assert (change["action"], change["node"]["value"]) == ("set", "192.0.2.2")
         first = cluster.state.index - 1
         again = (await client.get(f"{KEYS}/org?recursive=true&wait=true&waitIndex={first}")).json()
-        assert ("/helix/org/example/bar/A", first) == (again["node"]["key"], again["node"]["modifiedIndex"])
+        assert (again["node"]["key"], again["node"]["modifiedIndex"]) == ("/helix/org/example/bar/A", first)
         await client.delete(FOO)
         gone = (await client.get(f"{FOO}?wait=true&waitIndex={first + 2}")).json()
-        assert ("delete", "192.0.2.2") == (gone["action"], gone["prevNode"]["value"])
+        assert (gone["action"], gone["prevNode"]["value"]) == ("delete", "192.0.2.2")
 
     serve(cluster, work)
 
@@ -326,8 +330,8 @@ def test_watch_old_index(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.zone.zone.HISTORY_DELTAS_MAX", 1)
     for number in range(3):
         set_(api, "/org/example/foo/A", f"192.0.2.{number}")
-    assert (400, 401) == error(api.get(f"{FOO}?wait=true&waitIndex=2"))
-    assert "192.0.2.2" == api.get(f"{FOO}?wait=true&waitIndex=4").json()["node"]["value"]
+    assert error(api.get(f"{FOO}?wait=true&waitIndex=2")) == (400, 401)
+    assert api.get(f"{FOO}?wait=true&waitIndex=4").json()["node"]["value"] == "192.0.2.2"
 
 
 @pytest.mark.parametrize("cause", ["large change", "batch", "import", "deleted zone"])
@@ -355,7 +359,7 @@ def test_watch_ignores_the_serial(api: Api) -> None:
     set_(api, "/org/example/foo/A", "192.0.2.1")
     api.cluster.do(ChangeZone(ZONE, (DeleteRRset(from_text("foo.example.org"), A),)))
     change = api.get(f"{KEYS}/org?recursive=true&wait=true&waitIndex=3").json()
-    assert ("delete", "/helix/org/example/foo/A") == (change["action"], change["node"]["key"])
+    assert (change["action"], change["node"]["key"]) == ("delete", "/helix/org/example/foo/A")
 
 
 labels = st.binary(min_size=1, max_size=63)
@@ -402,11 +406,11 @@ def test_etcdctl(cluster: FakeCluster) -> None:
         def ctl(*arguments: str) -> Any:
             return asyncio.to_thread(etcdctl, server, *arguments)
 
-        assert "123.123.123.123" == await ctl("set", "/helix/org/example/foo/A", "123.123.123.123")
-        assert "123.123.123.123" == await ctl("get", "/helix/org/example/foo/A")
+        assert await ctl("set", "/helix/org/example/foo/A", "123.123.123.123") == "123.123.123.123"
+        assert await ctl("get", "/helix/org/example/foo/A") == "123.123.123.123"
         assert "/helix/org/example/foo/A" in await ctl("ls", "--recursive", "/helix")
-        assert "192.0.2.1" == await ctl("update", "/helix/org/example/foo/A", "192.0.2.1")
-        assert "PrevNode.Value: 192.0.2.1" == await ctl("rm", "/helix/org/example/foo/A")
+        assert await ctl("update", "/helix/org/example/foo/A", "192.0.2.1") == "192.0.2.1"
+        assert await ctl("rm", "/helix/org/example/foo/A") == "PrevNode.Value: 192.0.2.1"
         assert "100" in await ctl("get", "/helix/org/example/foo/A")
         cluster.state = msgspec.structs.replace(cluster.state, members=(Member("ns1"),))  # at this server's URL
         assert "cluster is healthy" in await ctl("cluster-health")
@@ -423,8 +427,8 @@ def test_answer_ignores_later_writes(api: Api, key: str) -> None:
     answer = api.put(key, data={"value": "192.0.2.2", "ttl": "60"})
     written = api.cluster.state.index - 1
     node = answer.json()["node"]
-    assert ("192.0.2.2", written, 60) == (node["value"], node["modifiedIndex"], node["ttl"])
-    assert "192.0.2.1" == answer.json()["prevNode"]["value"]
+    assert (node["value"], node["modifiedIndex"], node["ttl"]) == ("192.0.2.2", written, 60)
+    assert answer.json()["prevNode"]["value"] == "192.0.2.1"
     assert str(written) == answer.headers["x-etcd-index"]
     lost = api.put(key, data={"value": "192.0.2.3", "prevIndex": str(written)})
     assert lost.status_code in (403, 412)
@@ -436,7 +440,7 @@ def test_compare_failed_shows_value(api: Api) -> None:
     name = from_text("foo.example.org")
     api.overtake(ChangeZone(ZONE, (PutRRset(make_rrset(name, A, 60, [b"\xc0\0\2\7"])),)))
     lost = api.put(FOO, data={"value": "192.0.2.9", "prevValue": "192.0.2.7"})
-    assert (412, 101, "[192.0.2.7 != 192.0.2.1]") == (*error(lost), lost.json()["cause"])
+    assert (*error(lost), lost.json()["cause"]) == (412, 101, "[192.0.2.7 != 192.0.2.1]")
 
 
 def test_concurrent_posts(api: Api) -> None:
@@ -448,9 +452,9 @@ def test_concurrent_posts(api: Api) -> None:
         api.cluster.do(ChangeZone(ZONE, (PutRRset(rrset),)))
 
     api.cluster.before = post_faster
-    assert 201 == api.call("POST", FOO, data={"value": "192.0.2.1"}).status_code
+    assert api.call("POST", FOO, data={"value": "192.0.2.1"}).status_code == 201
     values = [node["value"] for node in api.get(FOO).json()["node"]["nodes"]]
-    assert ["192.0.2.1", "192.0.2.2"] == sorted(values)
+    assert sorted(values) == ["192.0.2.1", "192.0.2.2"]
 
 
 def test_value_does_not_replace_directory(api: Api) -> None:
@@ -460,19 +464,19 @@ def test_value_does_not_replace_directory(api: Api) -> None:
     for method, form in (("PUT", {"value": "192.0.2.9"}), ("DELETE", {})):
         set_(api, "/org/example/foo/A", "192.0.2.1")
         api.cluster.before = lambda: api.cluster.do(several) and None
-        assert (403, 102) == error(api.call(method, FOO, data=form))
-        assert 2 == len(api.get(FOO).json()["node"]["nodes"])
+        assert error(api.call(method, FOO, data=form)) == (403, 102)
+        assert len(api.get(FOO).json()["node"]["nodes"]) == 2
         api.call("DELETE", f"{FOO}?recursive=true")
 
 
 def test_members(api: Api) -> None:
     """/v2/machines, /v2/members/leader and /v2/stats/self answer as python-etcd and etcdctl read them."""
     machines = api.get("/v2/machines").text
-    assert "http://127.0.0.1:7380, http://127.0.0.2:7380, http://127.0.0.3:7380" == machines
+    assert machines == "http://127.0.0.1:7380, http://127.0.0.2:7380, http://127.0.0.3:7380"
     leader = api.get("/v2/stats/self").json()["leaderInfo"]["leader"]
     assert (leader, leader) == ("ns1", api.get("/v2/members/leader").json()["id"])
     api.cluster.replica = replace(api.cluster.replica, leader=None)
-    assert (503, 301) == error(api.get("/v2/members/leader"))
+    assert error(api.get("/v2/members/leader")) == (503, 301)
 
 
 def test_watch_of_a_zone_that_was_deleted_long_ago(

@@ -53,14 +53,14 @@ def _timed() -> Timed:
 def test_key_with_a_ttl(timed: Timed) -> None:
     """E2: a key has a ttl and an absolute expiration; when that is over it is not found (100)."""
     written = set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
-    assert (201, 5) == (written.status_code, written.json()["node"]["ttl"])
-    assert "2023-11-14T22:13:25.000000000Z" == written.json()["node"]["expiration"]
+    assert (written.status_code, written.json()["node"]["ttl"]) == (201, 5)
+    assert written.json()["node"]["expiration"] == "2023-11-14T22:13:25.000000000Z"
     assert NOW_MS == 1_700_000_000_000
     timed.pass_time(1.5)
-    assert 4 == timed.node(FOO)["ttl"]
-    assert 2 == timed.cluster.state.zones[ZONE].nodes[from_text("foo.example.org")].rrsets[0].ttl
+    assert timed.node(FOO)["ttl"] == 4
+    assert timed.cluster.state.zones[ZONE].nodes[from_text("foo.example.org")].rrsets[0].ttl == 2
     timed.pass_time(3.5)
-    assert (404, 100) == error(timed.api.get(FOO))
+    assert error(timed.api.get(FOO)) == (404, 100)
 
 
 @pytest.mark.parametrize(
@@ -68,8 +68,8 @@ def test_key_with_a_ttl(timed: Timed) -> None:
 )
 def test_ttl_is_a_number_of_seconds(timed: Timed, ttl: str) -> None:
     """E2: no ttl of 0, below 0 or that is not a number (202)."""
-    assert (400, 202) == error(set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl=ttl))
-    assert (404, 100) == error(timed.api.get(FOO))
+    assert error(set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl=ttl)) == (400, 202)
+    assert error(timed.api.get(FOO)) == (404, 100)
 
 
 @pytest.mark.parametrize("fields", [{"ttl": "", "prevExist": "true"}, {}])
@@ -77,13 +77,13 @@ def test_remove_ttl(timed: Timed, fields: dict[str, str]) -> None:
     """E4: an empty ttl, or a plain write without one, lets the key stay."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     updated = set_(timed.api, "/org/example/foo/A", "192.0.2.1", **fields)
-    assert 200 == updated.status_code
+    assert updated.status_code == 200
     assert "ttl" not in updated.json()["node"]
     timed.pass_time(60)
-    assert "192.0.2.1" == timed.node(FOO)["value"]
+    assert timed.node(FOO)["value"] == "192.0.2.1"
     rrset = timed.cluster.state.zones[ZONE].get(from_text("foo.example.org"), A)
     assert rrset is not None
-    assert 5 == rrset.ttl
+    assert rrset.ttl == 5
 
 
 def test_refresh(timed: Timed) -> None:
@@ -93,63 +93,61 @@ def test_refresh(timed: Timed) -> None:
     for _ in range(5):
         timed.pass_time(4)
         refreshed = timed.put(FOO, ttl="5", refresh="true", prevExist="true")
-        assert (200, "update", 5) == (
+        assert (
             refreshed.status_code,
             refreshed.json()["action"],
             refreshed.json()["node"]["ttl"],
-        )
+        ) == (200, "update", 5)
         assert "192.0.2.1" == refreshed.json()["node"]["value"] == refreshed.json()["prevNode"]["value"]
     assert zone is timed.cluster.state.zones[ZONE]
     timed.pass_time(5)
-    assert (404, 100) == error(timed.put(FOO, ttl="5", refresh="true", prevExist="true"))
-    assert (404, 100) == error(timed.api.get(FOO))
+    assert error(timed.put(FOO, ttl="5", refresh="true", prevExist="true")) == (404, 100)
+    assert error(timed.api.get(FOO)) == (404, 100)
 
 
 def test_refresh_needs_a_ttl_and_no_value(timed: Timed) -> None:
     """E5: value and refresh at once is an error (212), so is a refresh without a ttl (213)."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
-    assert (400, 212) == error(timed.put(FOO, ttl="5", refresh="true", value="192.0.2.2"))
-    assert (400, 213) == error(timed.put(FOO, refresh="true"))
+    assert error(timed.put(FOO, ttl="5", refresh="true", value="192.0.2.2")) == (400, 212)
+    assert error(timed.put(FOO, refresh="true")) == (400, 213)
 
 
 def test_refresh_under_a_condition(timed: Timed) -> None:
     """E5, E8: a refresh can be bound to the value and the index."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
-    assert (412, 101) == error(timed.put(FOO, ttl="9", refresh="true", prevValue="192.0.2.9"))
-    assert 9 == timed.put(FOO, ttl="9", refresh="true", prevValue="192.0.2.1").json()["node"]["ttl"]
+    assert error(timed.put(FOO, ttl="9", refresh="true", prevValue="192.0.2.9")) == (412, 101)
+    assert timed.put(FOO, ttl="9", refresh="true", prevValue="192.0.2.1").json()["node"]["ttl"] == 9
     index = str(timed.node(FOO)["modifiedIndex"])
-    assert 7 == timed.put(FOO, ttl="7", refresh="true", prevIndex=index).json()["node"]["ttl"]
-    assert (412, 101) == error(timed.put(FOO, ttl="9", refresh="true", prevIndex="1"))
+    assert timed.put(FOO, ttl="7", refresh="true", prevIndex=index).json()["node"]["ttl"] == 7
+    assert error(timed.put(FOO, ttl="9", refresh="true", prevIndex="1")) == (412, 101)
 
 
 def test_refresh_adds_ttl(timed: Timed) -> None:
     """E5: a refresh gives a key that stays a ttl."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1")
-    assert 5 == timed.put(FOO, ttl="5", refresh="true").json()["node"]["ttl"]
+    assert timed.put(FOO, ttl="5", refresh="true").json()["node"]["ttl"] == 5
     timed.pass_time(6)
-    assert (404, 100) == error(timed.api.get(FOO))
+    assert error(timed.api.get(FOO)) == (404, 100)
 
 
 def test_directory_with_a_ttl(timed: Timed) -> None:
     """E6: a directory dies with all in it, however long its children were to live, and those that came later."""
     made = timed.put(HOST, ttl="30", dir="true")
-    assert (201, "set", True, 30) == (
-        made.status_code,
-        made.json()["action"],
-        made.json()["node"]["dir"],
-        made.json()["node"]["ttl"],
-    )
+    assert made.status_code == 201
+    assert made.json()["action"] == "set"
+    assert made.json()["node"]["dir"] is True
+    assert made.json()["node"]["ttl"] == 30
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="300")
     set_(timed.api, "/org/example/foo/bar/TXT", "x")
     timed.pass_time(10)
     refreshed = timed.put(HOST, ttl="30", dir="true", refresh="true", prevExist="true")
-    assert (200, "update") == (refreshed.status_code, refreshed.json()["action"])
+    assert (refreshed.status_code, refreshed.json()["action"]) == (200, "update")
     timed.pass_time(25)
-    assert (5, 265) == (timed.node(HOST)["ttl"], timed.node(FOO)["ttl"])
+    assert (timed.node(HOST)["ttl"], timed.node(FOO)["ttl"]) == (5, 265)
     timed.pass_time(5)
-    assert (404, 100) == error(timed.api.get(HOST))
-    assert (404, 100) == error(timed.put(HOST, ttl="30", dir="true", prevExist="true"))
-    assert 0 == len(timed.cluster.state.leases)
+    assert error(timed.api.get(HOST)) == (404, 100)
+    assert error(timed.put(HOST, ttl="30", dir="true", prevExist="true")) == (404, 100)
+    assert len(timed.cluster.state.leases) == 0
 
 
 def test_refresh_directory(timed: Timed) -> None:
@@ -159,41 +157,41 @@ def test_refresh_directory(timed: Timed) -> None:
     timed.pass_time(9)
     timed.put(HOST, ttl="30", dir="true", prevExist="true")
     timed.pass_time(1)
-    assert (404, 100) == error(timed.api.get(FOO))
-    assert {"key": "/helix/org/example/foo", "dir": True, "nodes": [], "ttl": 29} == {
+    assert error(timed.api.get(FOO)) == (404, 100)
+    assert {
         field: value for field, value in timed.node(HOST).items() if field in ("key", "dir", "nodes", "ttl")
-    }
+    } == {"key": "/helix/org/example/foo", "dir": True, "nodes": [], "ttl": 29}
 
 
 def test_create_directories(timed: Timed) -> None:
     """E6: one that is there is not a file (102); an empty one is listed, deleted with dir=true, not by mistake."""
-    assert 201 == timed.put(HOST, dir="true").status_code
-    assert (403, 102) == error(timed.put(HOST, dir="true"))
-    assert (403, 102) == error(timed.put(HOST, dir="true", ttl="30"))
-    assert (403, 102) == error(timed.put(HOST, dir="true", prevExist="false"))
-    assert (403, 102) == error(timed.put(HOST, dir="true", prevValue="x"))
-    assert (403, 107) == error(timed.put(KEYS, dir="true"))
+    assert timed.put(HOST, dir="true").status_code == 201
+    assert error(timed.put(HOST, dir="true")) == (403, 102)
+    assert error(timed.put(HOST, dir="true", ttl="30")) == (403, 102)
+    assert error(timed.put(HOST, dir="true", prevExist="false")) == (403, 102)
+    assert error(timed.put(HOST, dir="true", prevValue="x")) == (403, 102)
+    assert error(timed.put(KEYS, dir="true")) == (403, 107)
     assert "/helix/org/example/foo" in [each["key"] for each in timed.node(f"{KEYS}/org/example")["nodes"]]
     assert timed.put(f"{KEYS}/org/example/a/b/c", dir="true").is_success
-    assert ["/helix/org/example/a/b/c"] == [
-        each["key"] for each in timed.node(f"{KEYS}/org/example/a/b")["nodes"]
+    assert [each["key"] for each in timed.node(f"{KEYS}/org/example/a/b")["nodes"]] == [
+        "/helix/org/example/a/b/c"
     ]
-    assert (403, 102) == error(timed.api.call("DELETE", HOST))
-    assert 200 == timed.api.call("DELETE", f"{HOST}?dir=true").status_code
-    assert (404, 100) == error(timed.api.get(HOST))
-    assert 200 == timed.api.call("DELETE", f"{KEYS}/org/example/a?recursive=true").status_code
-    assert 0 == len(timed.cluster.state.leases)
+    assert error(timed.api.call("DELETE", HOST)) == (403, 102)
+    assert timed.api.call("DELETE", f"{HOST}?dir=true").status_code == 200
+    assert error(timed.api.get(HOST)) == (404, 100)
+    assert timed.api.call("DELETE", f"{KEYS}/org/example/a?recursive=true").status_code == 200
+    assert len(timed.cluster.state.leases) == 0
 
 
 def test_change_ttl_of_directory(timed: Timed) -> None:
     """E4, E6: what is a directory because something lies in it can be leased, and be freed of it."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1")
-    assert 200 == timed.put(HOST, dir="true", prevExist="true", ttl="30").status_code
-    assert 30 == timed.node(HOST)["ttl"]
+    assert timed.put(HOST, dir="true", prevExist="true", ttl="30").status_code == 200
+    assert timed.node(HOST)["ttl"] == 30
     freed = timed.put(HOST, dir="true", prevExist="true", ttl="")
     assert "ttl" not in freed.json()["node"]
     timed.pass_time(60)
-    assert "192.0.2.1" == timed.node(FOO)["value"]
+    assert timed.node(FOO)["value"] == "192.0.2.1"
 
 
 def test_ttl_of_single_records(timed: Timed) -> None:
@@ -201,32 +199,32 @@ def test_ttl_of_single_records(timed: Timed) -> None:
     set_(timed.api, "/org/example/foo/A/1", "192.0.2.1", ttl="10")
     set_(timed.api, "/org/example/foo/A/2", "192.0.2.2", ttl="20")
     posted = timed.api.call("POST", FOO, data={"value": "192.0.2.3", "ttl": "30"})
-    assert 30 == posted.json()["node"]["ttl"]
+    assert posted.json()["node"]["ttl"] == 30
     timed.pass_time(5)
-    assert [5, 15, 25] == [each["ttl"] for each in timed.node(FOO)["nodes"]]
+    assert [each["ttl"] for each in timed.node(FOO)["nodes"]] == [5, 15, 25]
     refreshed = timed.put(f"{FOO}/1", ttl="20", refresh="true", prevExist="true")
-    assert ("update", "192.0.2.1", 20) == (
+    assert (
         refreshed.json()["action"],
         refreshed.json()["node"]["value"],
         refreshed.json()["node"]["ttl"],
-    )
+    ) == ("update", "192.0.2.1", 20)
     timed.pass_time(15)
-    assert ["192.0.2.1", "192.0.2.3"] == [each["value"] for each in timed.node(FOO)["nodes"]]
-    assert (404, 100) == error(timed.put(f"{FOO}/2", ttl="20", refresh="true", prevExist="true"))
+    assert [each["value"] for each in timed.node(FOO)["nodes"]] == ["192.0.2.1", "192.0.2.3"]
+    assert error(timed.put(f"{FOO}/2", ttl="20", refresh="true", prevExist="true")) == (404, 100)
     set_(timed.api, "/org/example/foo/A/1", "192.0.2.1", ttl="")
     timed.pass_time(60)
-    assert ["192.0.2.1"] == [each["value"] for each in timed.node(FOO)["nodes"]]
+    assert [each["value"] for each in timed.node(FOO)["nodes"]] == ["192.0.2.1"]
 
 
 def test_ttl_of_rrset(timed: Timed) -> None:
     """E6: the directory of an RRset's records can be leased as a whole."""
     rrset = f"{KEYS}/org/example/foo/A"
-    assert (400, 209) == error(timed.put(rrset, dir="true", ttl="10"))
+    assert error(timed.put(rrset, dir="true", ttl="10")) == (400, 209)
     set_(timed.api, "/org/example/foo/A/1", "192.0.2.1")
-    assert (403, 102) == error(timed.put(rrset, dir="true", ttl="10"))
-    assert 10 == timed.put(rrset, dir="true", ttl="10", prevExist="true").json()["node"]["ttl"]
+    assert error(timed.put(rrset, dir="true", ttl="10")) == (403, 102)
+    assert timed.put(rrset, dir="true", ttl="10", prevExist="true").json()["node"]["ttl"] == 10
     timed.pass_time(10)
-    assert (404, 100) == error(timed.api.get(rrset))
+    assert error(timed.api.get(rrset)) == (404, 100)
 
 
 def test_watch_expiry(timed: Timed) -> None:
@@ -235,22 +233,20 @@ def test_watch_expiry(timed: Timed) -> None:
     timed.pass_time(5)
     index = timed.cluster.state.index
     told = timed.api.get(f"{FOO}?wait=true&waitIndex={index}").json()
-    assert ("expire", "/helix/org/example/foo/A", "192.0.2.1") == (
+    assert (
         told["action"],
         told["node"]["key"],
         told["prevNode"]["value"],
-    )
+    ) == ("expire", "/helix/org/example/foo/A", "192.0.2.1")
     timed.put(HOST, ttl="5", dir="true")
     set_(timed.api, "/org/example/foo/A", "192.0.2.1")
     timed.pass_time(5)
     index = timed.cluster.state.index
     for path in (FOO, HOST, f"{KEYS}/org"):
         told = timed.api.get(f"{path}?wait=true&recursive=true&waitIndex={index}").json()
-        assert ("expire", "/helix/org/example/foo", True) == (
-            told["action"],
-            told["node"]["key"],
-            told["node"]["dir"],
-        )
+        assert told["action"] == "expire"
+        assert told["node"]["key"] == "/helix/org/example/foo"
+        assert told["node"]["dir"] is True
 
 
 def test_watch_expiry_of_record(timed: Timed) -> None:
@@ -259,14 +255,14 @@ def test_watch_expiry_of_record(timed: Timed) -> None:
     set_(timed.api, "/org/example/foo/A/2", "192.0.2.2", ttl="5")
     timed.pass_time(5)
     told = timed.api.get(f"{FOO}?wait=true&waitIndex={timed.cluster.state.index}").json()
-    assert ("expire", "/helix/org/example/foo/A/2") == (told["action"], told["node"]["key"])
+    assert (told["action"], told["node"]["key"]) == ("expire", "/helix/org/example/foo/A/2")
 
 
 def test_lease_and_service(timed: Timed) -> None:
     """A service's records and the directory they are in cannot be leased."""
     www = f"{KEYS}/org/example/www"
-    assert (403, 106) == error(timed.put(www, dir="true", prevExist="true", ttl="30"))
-    assert (403, 106) == error(timed.put(f"{www}/A", refresh="true", ttl="30"))
+    assert error(timed.put(www, dir="true", prevExist="true", ttl="30")) == (403, 106)
+    assert error(timed.put(f"{www}/A", refresh="true", ttl="30")) == (403, 106)
 
 
 def test_self_registration(timed: Timed) -> None:
@@ -275,8 +271,8 @@ def test_self_registration(timed: Timed) -> None:
     set_(timed.api, "/org/example/web1/A", "192.0.2.1")
     set_(timed.api, "/org/example/_tcp/_http/SRV", "0 0 80 web1.example.org.", ttl="30")
     timed.pass_time(31)
-    assert (404, 100) == error(timed.api.get(f"{KEYS}/org/example/web1"))
-    assert (404, 100) == error(timed.api.get(f"{KEYS}/org/example/_tcp"))
+    assert error(timed.api.get(f"{KEYS}/org/example/web1")) == (404, 100)
+    assert error(timed.api.get(f"{KEYS}/org/example/_tcp")) == (404, 100)
 
 
 def test_v1_shows_leases(timed: Timed) -> None:
@@ -285,12 +281,12 @@ def test_v1_shows_leases(timed: Timed) -> None:
     assert timed.api.put(path, json={"rdatas": ["192.0.2.1"], "ttl": 60, "lease_s": 90}).is_success
     timed.pass_time(10)
     row = timed.api.get(path).json()
-    assert (90, 80.0, 45, []) == (row["lease_s"], row["lease_left_s"], row["ttl"], row["record_leases"])
+    assert (row["lease_s"], row["lease_left_s"], row["ttl"], row["record_leases"]) == (90, 80.0, 45, [])
     assert timed.api.call("PATCH", path, json={"add": ["192.0.2.2"], "lease_s": 20}).is_success
     row = timed.api.get(path).json()
-    assert [{"rdata": "192.0.2.2", "lease_s": 20, "lease_left_s": 20.0}] == row["record_leases"]
+    assert row["record_leases"] == [{"rdata": "192.0.2.2", "lease_s": 20, "lease_left_s": 20.0}]
     timed.pass_time(20)
-    assert ["192.0.2.1"] == timed.api.get(path).json()["rdatas"]
+    assert timed.api.get(path).json()["rdatas"] == ["192.0.2.1"]
     timed.pass_time(60)
-    assert 404 == timed.api.get(path).status_code
+    assert timed.api.get(path).status_code == 404
     assert 400 <= timed.api.put(path, json={"rdatas": ["192.0.2.1"], "lease_s": 0}).status_code < 500

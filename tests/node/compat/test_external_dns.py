@@ -32,8 +32,8 @@ def change(api: Api, **changes: list[dict[str, Any]]) -> int:
 
 def test_start(api: Api) -> None:
     """It compares the media type as text, and writes an empty list as null."""
-    assert "application/external.dns.webhook+json;version=1" == api.get("/external-dns").headers["content-type"]
-    assert [] == api.call("POST", "/external-dns/adjustendpoints", content="null\n").json()
+    assert api.get("/external-dns").headers["content-type"] == "application/external.dns.webhook+json;version=1"
+    assert api.call("POST", "/external-dns/adjustendpoints", content="null\n").json() == []
 
 
 @pytest.mark.parametrize(
@@ -54,16 +54,16 @@ def test_records_are_listed_as_adjusted(api: Api, type_: str, given: str, listed
     (desired,) = adjust(
         api, rrset("*.App.example.org", type_, given) | {"providerSpecific": [{"name": "alias"}]}
     )
-    assert [listed] == desired["targets"]
-    assert 204 == change(api, create=[desired])
+    assert desired["targets"] == [listed]
+    assert change(api, create=[desired]) == 204
     assert desired in api.get(RECORDS).json()
-    assert 204 == change(api, delete=[desired])
+    assert change(api, delete=[desired]) == 204
     assert before == api.get(RECORDS).json()
 
 
 def test_wrong_records_neither_block_nor_delete_others(api: Api) -> None:
     present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
-    assert 204 == change(api, create=[*present, rrset("a-example.org", "TXT", "owner")])
+    assert change(api, create=[*present, rrset("a-example.org", "TXT", "owner")]) == 204
     assert present == adjust(
         api,
         rrset("app.example.org", "A", "192.0.2.300"),
@@ -81,16 +81,16 @@ def notes() -> list[str]:
 def test_set_identifier_is_refused_and_blocks_no_others(api: Api) -> None:
     """Without its identifier, the standby would replace the primary."""
     present = adjust(api, rrset("app.example.org", "A", "192.0.2.1"))
-    assert 204 == change(api, create=present)
+    assert change(api, create=present) == 204
     other = adjust(api, rrset("other.example.org", "A", "192.0.2.3"))
-    assert [] == notes()
+    assert notes() == []
     standby = rrset("app.example.org", "A", "192.0.2.2") | {"setIdentifier": "standby"}
     new = rrset("new.example.org", "A", "192.0.2.2") | {"setIdentifier": "blue"}
-    assert [*present, *other] == adjust(api, standby, new, *other)
+    assert adjust(api, standby, new, *other) == [*present, *other]
     (note,) = notes()
     assert "app.example.org: setIdentifier is not supported" in note
     assert note.endswith("endpoints of a service (and 1 more)")
-    assert 422 == change(api, create=[new])
+    assert change(api, create=[new]) == 422
 
 
 @pytest.mark.parametrize(
@@ -115,12 +115,12 @@ def test_status_shows_what_is_left_out(api: Api, desired: dict[str, Any], is_kep
 def test_changes_apply_together(api: Api) -> None:
     old, new = (rrset("app.example.org", "A", each) for each in ("192.0.2.1", "192.0.2.2"))
     alias = rrset("app.example.org", "CNAME", "lb.example.net")
-    assert 204 == change(api, create=[old])
-    assert 204 == change(api, updateOld=[old], updateNew=[new])
+    assert change(api, create=[old]) == 204
+    assert change(api, updateOld=[old], updateNew=[new]) == 204
     before = api.get(RECORDS).json()
-    assert 503 == change(api, create=[rrset("b.example.org", "A", "192.0.2.3"), alias])
+    assert change(api, create=[rrset("b.example.org", "A", "192.0.2.3"), alias]) == 503
     assert before == api.get(RECORDS).json()
-    assert 204 == change(api, create=[alias], delete=[new])
+    assert change(api, create=[alias], delete=[new]) == 204
 
 
 def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
@@ -129,11 +129,11 @@ def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
     )
     api, auth = Api(cluster, tokens=(token,)), ("any", "secret")
     other = rrset("app.example.org", "A", "192.0.2.1")
-    assert 401 == api.get(RECORDS).status_code
+    assert api.get(RECORDS).status_code == 401
     assert [] == api.get(RECORDS, auth=auth).json() == adjust(api, other, auth=auth)
     assert "the token may not change it" in notes()[0]
-    assert 403 == api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code
-    assert 1 == len(adjust(api, rrset("own.example.org", "A", "192.0.2.1"), auth=auth))
+    assert api.call("POST", RECORDS, json={"create": [other]}, auth=auth).status_code == 403
+    assert len(adjust(api, rrset("own.example.org", "A", "192.0.2.1"), auth=auth)) == 1
 
 
 def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None:
@@ -144,7 +144,7 @@ def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None
     cluster.do(PutZone(signature.name, states.SETTINGS, (signature,)))
     cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("org"), ("127.0.0.1:1",))))
     apex = rrset("example.org", "A", "192.0.2.1")
-    assert ([], 204) == (
+    assert (
         adjust(api, rrset("app.signed.test", "A", "192.0.2.1")),
         change(api, create=[apex, rrset("a-example.org", "TXT", "owner")]),
-    )
+    ) == ([], 204)

@@ -28,28 +28,30 @@ NEW = from_text("new.example")
 def test_many_changes(api: Api) -> None:
     """Thousands of changes in one request are all made; of wrong ones the position is told."""
     many = [change("REPLACE", f"n{each}.example.org.", "A", "192.0.2.1") for each in range(1_200)]
-    assert 204 == patch(api, *many).status_code
-    assert ["192.0.2.1"] == records(api, "n1199.example.org.", "A")
+    assert patch(api, *many).status_code == 204
+    assert records(api, "n1199.example.org.", "A") == ["192.0.2.1"]
     refused = patch(api, *many[:1_100], {"name": 5, "type": "A"})
-    assert (422, True) == (refused.status_code, "/rrsets/1100/name" in refused.json()["error"])
+    assert refused.status_code == 422
+    assert "/rrsets/1100/name" in refused.json()["error"]
 
 
 def test_versions(api: Api) -> None:
     """Clients find version 1 and a server of release 4.9 named localhost."""
-    assert [{"url": "/api/v1", "version": 1}] == api.get("/api").json()
-    assert "localhost" == api.get("/api/v1/servers").json()[0]["id"]
-    assert "4.9.12" == api.get(SERVER).json()["version"]
-    assert [] == api.get(f"{SERVER}/config").json()
-    assert "uptime" == api.get(f"{SERVER}/statistics").json()[0]["name"]
-    assert [] == api.get(f"{ZONE_PATH}/cryptokeys").json()
+    assert api.get("/api").json() == [{"url": "/api/v1", "version": 1}]
+    assert api.get("/api/v1/servers").json()[0]["id"] == "localhost"
+    assert api.get(SERVER).json()["version"] == "4.9.12"
+    assert api.get(f"{SERVER}/config").json() == []
+    assert api.get(f"{SERVER}/statistics").json()[0]["name"] == "uptime"
+    assert api.get(f"{ZONE_PATH}/cryptokeys").json() == []
 
 
 def test_kinds_of_values(api: Api) -> None:
     """Lists are lists and texts are texts, as clients in Go insist."""
     zone = api.get(ZONE_PATH).json()
-    assert ("example.org.", "Native", [], "") == (zone["id"], zone["kind"], zone["masters"], zone["account"])
+    assert (zone["id"], zone["kind"], zone["masters"], zone["account"]) == ("example.org.", "Native", [], "")
     rrset = next(each for each in zone["rrsets"] if each["type"] == "SOA")
-    assert ([], False) == (rrset["comments"], rrset["records"][0]["disabled"])
+    assert rrset["comments"] == []
+    assert rrset["records"][0]["disabled"] is False
 
 
 @pytest.mark.parametrize(
@@ -66,7 +68,8 @@ def test_content_format(api: Api, type_: str, content: str, sentence: str) -> No
     refused = api.call(
         "PATCH", ZONE_PATH, json={"rrsets": [change("REPLACE", "a.example.org.", type_, content)]}
     )
-    assert (422, True) == (refused.status_code, sentence in refused.json()["error"])
+    assert refused.status_code == 422
+    assert sentence in refused.json()["error"]
 
 
 @pytest.mark.parametrize(
@@ -76,36 +79,36 @@ def test_ttl_in_quotes(api: Api, ttl: str, status: int) -> None:
     given = change("REPLACE", "a.example.org.", "A", "192.0.2.6") | {"ttl": ttl}
     assert status == api.call("PATCH", ZONE_PATH, json={"rrsets": [given]}).status_code
     if status == 204:
-        assert 300 == api.get("/v1/zones/example.org/rrsets/a.example.org/A").json()["ttl"]
+        assert api.get("/v1/zones/example.org/rrsets/a.example.org/A").json()["ttl"] == 300
 
 
 def test_long_text(api: Api) -> None:
     """A DKIM key in one string is taken and shown as it was sent; in DNS it is cut into strings of 255 bytes."""
     for text in (f'"{"k" * 399}\\" "', '"one" "two"', f'"{"k" * 200}" "{"k" * 200}"'):
         given = change("REPLACE", "a.example.org.", "TXT", text)
-        assert 204 == api.call("PATCH", ZONE_PATH, json={"rrsets": [given]}).status_code
-        assert [text] == records(api, "a.example.org.", "TXT")
+        assert api.call("PATCH", ZONE_PATH, json={"rrsets": [given]}).status_code == 204
+        assert records(api, "a.example.org.", "TXT") == [text]
     given = change("REPLACE", "a.example.org.", "TXT", f'"{"k" * 400}"')
     api.call("PATCH", ZONE_PATH, json={"rrsets": [given]})
     stored = api.get("/v1/zones/example.org/rrsets/a.example.org/TXT").json()["rdatas"]
-    assert [f'"{"k" * 255}" "{"k" * 145}"'] == stored
+    assert stored == [f'"{"k" * 255}" "{"k" * 145}"']
 
 
 def test_zone_ids(api: Api) -> None:
     """A zone is found with and without the final dot; a missing one is 404."""
     for text in ("example.org.", "example.org", "EXAMPLE.org."):
-        assert 200 == api.get(f"{SERVER}/zones/{text}").status_code
-    assert (404, {"error": "Not Found"}) == (
+        assert api.get(f"{SERVER}/zones/{text}").status_code == 200
+    assert (
         api.get(f"{SERVER}/zones/example.net.").status_code,
         api.get(f"{SERVER}/zones/example.net.").json(),
-    )
+    ) == (404, {"error": "Not Found"})
     api.call("POST", f"{SERVER}/zones", json={"name": "0/25.2.0.192.in-addr.arpa.", "kind": "Native"})
     for text in ("0=2F25.2.0.192.in-addr.arpa.", "0%2F25.2.0.192.in-addr.arpa"):
-        assert 200 == api.get(f"{SERVER}/zones/{text}").status_code
+        assert api.get(f"{SERVER}/zones/{text}").status_code == 200
     listed = api.get(f"{SERVER}/zones").json()
     assert "0=2F25.2.0.192.in-addr.arpa." in [zone["id"] for zone in listed]
-    assert ["example.org."] == [zone["name"] for zone in api.get(f"{SERVER}/zones?zone=example.org").json()]
-    assert [] == api.get(f"{SERVER}/zones?zone=example.net").json()
+    assert [zone["name"] for zone in api.get(f"{SERVER}/zones?zone=example.org").json()] == ["example.org."]
+    assert api.get(f"{SERVER}/zones?zone=example.net").json() == []
     assert "rrsets" not in api.get(f"{ZONE_PATH}?rrsets=false").json()
 
 
@@ -119,17 +122,17 @@ def test_create_and_delete(api: Api) -> None:
         "rrsets": [change("REPLACE", "www.example.net.", "A", "192.0.2.1")],
     }
     created = api.call("POST", f"{SERVER}/zones", json=body)
-    assert 201 == created.status_code
-    assert {"SOA", "NS", "A"} == {rrset["type"] for rrset in created.json()["rrsets"]}
+    assert created.status_code == 201
+    assert {rrset["type"] for rrset in created.json()["rrsets"]} == {"SOA", "NS", "A"}
     again = api.call("POST", f"{SERVER}/zones", json=body)
-    assert (409, {"error": "Conflict"}) == (again.status_code, again.json())
-    assert 204 == api.put(f"{SERVER}/zones/example.net.", json={"kind": "Native"}).status_code
+    assert (again.status_code, again.json()) == (409, {"error": "Conflict"})
+    assert api.put(f"{SERVER}/zones/example.net.", json={"kind": "Native"}).status_code == 204
     for part in ("notify", "rectify"):
-        assert 200 == api.put(f"{SERVER}/zones/example.net./{part}").status_code
+        assert api.put(f"{SERVER}/zones/example.net./{part}").status_code == 200
     exported = api.get(f"{SERVER}/zones/example.net./export").text
     assert "192.0.2.1" in exported
-    assert 204 == api.call("DELETE", f"{SERVER}/zones/example.net.").status_code
-    assert 404 == api.get(f"{SERVER}/zones/example.net.").status_code
+    assert api.call("DELETE", f"{SERVER}/zones/example.net.").status_code == 204
+    assert api.get(f"{SERVER}/zones/example.net.").status_code == 404
 
 
 def test_changes_are_atomic(api: Api) -> None:
@@ -140,29 +143,31 @@ def test_changes_are_atomic(api: Api) -> None:
         change("REPLACE", "a.example.org.", "A", "192.0.2.1", "192.0.2.2"),
         change("REPLACE", "b.example.org.", "TXT", '"x"'),
     )
-    assert (204, b"", index + 1) == (done.status_code, done.content, api.cluster.state.index)
-    assert ["192.0.2.1", "192.0.2.2"] == records(api, "a.example.org.", "A")
+    assert (done.status_code, done.content, api.cluster.state.index) == (204, b"", index + 1)
+    assert records(api, "a.example.org.", "A") == ["192.0.2.1", "192.0.2.2"]
     bad = patch(
         api,
         change("DELETE", "a.example.org.", "A"),
         change("REPLACE", "c.example.org.", "A", "192.0.2.300"),
     )
-    assert (422, True) == (bad.status_code, "192.0.2.300 is not an IPv4 address" in bad.json()["error"])
-    assert 2 == len(records(api, "a.example.org.", "A"))
+    assert bad.status_code == 422
+    assert "192.0.2.300 is not an IPv4 address" in bad.json()["error"]
+    assert len(records(api, "a.example.org.", "A")) == 2
     outside = patch(api, change("REPLACE", "a.example.net.", "A", "192.0.2.1"))
-    assert (422, True) == (outside.status_code, "not inside the zone" in outside.json()["error"])
-    assert 422 == patch(api, change("MERGE", "a.example.org.", "A", "192.0.2.1")).status_code
+    assert outside.status_code == 422
+    assert "not inside the zone" in outside.json()["error"]
+    assert patch(api, change("MERGE", "a.example.org.", "A", "192.0.2.1")).status_code == 422
 
 
 def test_extend_and_prune(api: Api) -> None:
     """EXTEND and PRUNE change single records, so that two clients on one name lose nothing."""
     patch(api, change("EXTEND", "a.example.org.", "TXT", '"one"'))
     patch(api, change("EXTEND", "a.example.org.", "TXT", '"two"'))
-    assert ['"one"', '"two"'] == records(api, "a.example.org.", "TXT")
+    assert records(api, "a.example.org.", "TXT") == ['"one"', '"two"']
     patch(api, change("PRUNE", "a.example.org.", "TXT", '"one"'))
-    assert ['"two"'] == records(api, "a.example.org.", "TXT")
+    assert records(api, "a.example.org.", "TXT") == ['"two"']
     patch(api, {"changetype": "DELETE", "name": "a.example.org.", "type": "TXT", "records": None})
-    assert [] == records(api, "a.example.org.", "TXT")
+    assert records(api, "a.example.org.", "TXT") == []
 
 
 def test_disabled_and_comments(api: Api) -> None:
@@ -171,7 +176,8 @@ def test_disabled_and_comments(api: Api) -> None:
     given["records"] = [{"content": "192.0.2.1", "disabled": True}]
     patch(api, given)
     rrset = api.get(f"{ZONE_PATH}?rrset_name=a.example.org.").json()["rrsets"][0]
-    assert (True, "moving") == (rrset["records"][0]["disabled"], rrset["comments"][0]["content"])
+    assert rrset["records"][0]["disabled"] is True
+    assert rrset["comments"][0]["content"] == "moving"
 
 
 def test_one_disabled_record(api: Api) -> None:
@@ -179,24 +185,24 @@ def test_one_disabled_record(api: Api) -> None:
     name = "a.example.org."
     given = change("REPLACE", name, "TXT", r'"on\;"')
     given["records"].append({"content": '"off"', "disabled": True})
-    assert 204 == patch(api, given).status_code
+    assert patch(api, given).status_code == 204
 
     def stored() -> tuple[Any, ...]:
         row = api.get(f"/v1/zones/example.org/rrsets/{name}/TXT").json()
         return row["rdatas"], row["disabled"], row.get("disabled_rdatas")
 
-    assert (['"on;"'], False, ['"off"']) == stored()
+    assert stored() == (['"on;"'], False, ['"off"'])
     serial = api.cluster.state.zones[ZONE].serial
     text = api.get(f"{ZONE_PATH}/export").text
     assert '; qdns-disabled: a 60 IN TXT "off"' in text
     assert api.put("/v1/zones/example.org/file", content=text, headers={"Content-Type": "text/dns"}).is_success
     assert serial == api.cluster.state.zones[ZONE].serial
     patch(api, change("EXTEND", name, "TXT", '"new"'))
-    assert ['"new"', '"off"', r'"on\;"'] == records(api, name, "TXT")
+    assert records(api, name, "TXT") == ['"new"', '"off"', r'"on\;"']
     patch(api, change("PRUNE", name, "TXT", '"new"', '"on;"'))
-    assert (['"off"'], True, None) == stored()
+    assert stored() == (['"off"'], True, None)
     patch(api, change("EXTEND", name, "TXT", '"token"'))
-    assert (['"token"'], False, ['"off"']) == stored()
+    assert stored() == (['"token"'], False, ['"off"'])
 
 
 @pytest.mark.parametrize(
@@ -250,13 +256,13 @@ def test_fields_without_effect_are_refused(api: Api, method: str, body: dict[str
         refused = api.call(method, f"{SERVER}/zones", json={"name": "new.example.", **body})
     else:
         refused = api.call(method, ZONE_PATH, json=body)
-    assert (422, index) == (refused.status_code, api.cluster.state.index)
+    assert (refused.status_code, api.cluster.state.index) == (422, index)
     assert word in refused.json()["error"]
 
 
 def test_zone_can_be_sent_back(api: Api) -> None:
     zone, index = api.get(f"{ZONE_PATH}?rrsets=false").json(), api.cluster.state.index
-    assert (204, index) == (api.put(ZONE_PATH, json=zone).status_code, api.cluster.state.index)
+    assert (api.put(ZONE_PATH, json=zone).status_code, api.cluster.state.index) == (204, index)
 
 
 def test_soa_edit_api_is_the_serial_policy(api: Api) -> None:
@@ -267,7 +273,7 @@ def test_soa_edit_api_is_the_serial_policy(api: Api) -> None:
 
 def test_nsec3(api: Api) -> None:
     body = {"name": "new.example.", "nameservers": ["ns.example."], "dnssec": True, "nsec3param": "1 0 0 -"}
-    assert "1 0 0 -" == api.call("POST", f"{SERVER}/zones", json=body).json()["nsec3param"]
+    assert api.call("POST", f"{SERVER}/zones", json=body).json()["nsec3param"] == "1 0 0 -"
 
 
 @pytest.mark.parametrize(
@@ -275,28 +281,28 @@ def test_nsec3(api: Api) -> None:
 )
 def test_delete_then_replace_at_the_apex(api: Api, type_: str, content: str) -> None:
     """Between the two requests of Terraform, DNS still has the records."""
-    assert 204 == patch(api, change("DELETE", "example.org.", type_)).status_code
-    assert [] == records(api, "example.org.", type_)
+    assert patch(api, change("DELETE", "example.org.", type_)).status_code == 204
+    assert records(api, "example.org.", type_) == []
     assert (
         "served until it is replaced"
         in api.get(f"/v1/zones/example.org/rrsets/example.org/{type_}").json()["comment"]
     )
-    assert 204 == patch(api, change("REPLACE", "example.org.", type_, content)).status_code
-    assert [content] == records(api, "example.org.", type_)
-    assert "" == api.get(f"/v1/zones/example.org/rrsets/example.org/{type_}").json()["comment"]
+    assert patch(api, change("REPLACE", "example.org.", type_, content)).status_code == 204
+    assert records(api, "example.org.", type_) == [content]
+    assert api.get(f"/v1/zones/example.org/rrsets/example.org/{type_}").json()["comment"] == ""
 
 
 def test_name_servers_from_another_interface_end_the_deletion(api: Api) -> None:
     patch(api, change("DELETE", "example.org.", "NS"))
     api.cluster.do(PutZone(ZONE, ZoneSettings((NEW,), NEW)))
     (row,) = api.get(f"{ZONE_PATH}?rrset_name=example.org.&rrset_type=NS").json()["rrsets"]
-    assert ("new.example.", []) == (row["records"][0]["content"], row["comments"])
+    assert (row["records"][0]["content"], row["comments"]) == ("new.example.", [])
 
 
 def test_metadata_is_limited_and_ends_with_its_zone(api: Api) -> None:
     path = f"{SERVER}/zones/new.example."
     api.call("POST", f"{SERVER}/zones", json={"name": "new.example."})
-    assert 200 == api.put(f"{path}/metadata/X-A", json={"metadata": ["a" * 1500]}).status_code
+    assert api.put(f"{path}/metadata/X-A", json={"metadata": ["a" * 1500]}).status_code == 200
     assert "bytes of metadata" in api.put(f"{path}/metadata/X-B", json={"metadata": ["b" * 1500]}).text
     assert "allow_transfer" in api.put(f"{path}/metadata/ALLOW-AXFR-FROM", json={"metadata": ["::/0"]}).text
     api.call("DELETE", path)
@@ -329,13 +335,14 @@ def test_rrset_of_service(api: Api) -> None:
     """A service's RRset lists withdrawn endpoints as disabled; writing back what was read is no change."""
     api.cluster.vote("192.0.2.11", False)
     rrset = api.get(f"{ZONE_PATH}?rrset_name=www.example.org.&rrset_type=A").json()["rrsets"][0]
-    assert [("192.0.2.10", False), ("192.0.2.11", True)] == [
-        (record["content"], record["disabled"]) for record in rrset["records"]
+    assert [(record["content"], record["disabled"]) for record in rrset["records"]] == [
+        ("192.0.2.10", False),
+        ("192.0.2.11", True),
     ]
-    assert "decided by the health of the service www.example.org" == rrset["comments"][0]["content"]
+    assert rrset["comments"][0]["content"] == "decided by the health of the service www.example.org"
     index = api.cluster.state.index
     rrset["ttl"] = 5
-    assert 204 == patch(api, rrset | {"changetype": "REPLACE"}).status_code
+    assert patch(api, rrset | {"changetype": "REPLACE"}).status_code == 204
     assert index == api.cluster.state.index
 
 
@@ -344,10 +351,10 @@ def test_service_with_a_host_name_shows_its_addresses(api: Api) -> None:
     first = (("lb.cloud.example", ("192.0.2.77",)),)
     api.cluster.do(PutEndpoint(WWW, Endpoint(HostName("lb.cloud.example")), first_addresses=first))
     rrset = api.get(f"{ZONE_PATH}?rrset_name=www.example.org.&rrset_type=A").json()["rrsets"][0]
-    assert ["192.0.2.10", "192.0.2.11", "192.0.2.77"] == [record["content"] for record in rrset["records"]]
+    assert [record["content"] for record in rrset["records"]] == ["192.0.2.10", "192.0.2.11", "192.0.2.77"]
     refused = patch(api, change("REPLACE", "www.example.org.", "A", "192.0.2.10"))
     assert "belongs to the service" in refused.json()["error"]
-    assert 204 == patch(api, {"name": "www.example.org.", "type": "A", "changetype": "DELETE"}).status_code
+    assert patch(api, {"name": "www.example.org.", "type": "A", "changetype": "DELETE"}).status_code == 204
 
 
 @pytest.mark.parametrize(
@@ -391,29 +398,27 @@ def test_unauthorized_is_plain_text(cluster: FakeCluster) -> None:
     """A wrong key is answered in plain text, as clients expect; on an open loopback any key will do."""
     api = Api(cluster, trusted_loopback=False)
     refused = api.get("/api/v1/servers", headers={"X-API-Key": "x"})
-    assert (401, "Unauthorized", True) == (
-        refused.status_code,
-        refused.text,
-        refused.headers["content-type"].startswith("text/plain"),
-    )
-    assert 200 == Api(cluster).get("/api/v1/servers", headers={"X-API-Key": "x"}).status_code
+    assert refused.status_code == 401
+    assert refused.text == "Unauthorized"
+    assert refused.headers["content-type"].startswith("text/plain")
+    assert Api(cluster).get("/api/v1/servers", headers={"X-API-Key": "x"}).status_code == 200
 
 
 def test_search(api: Api) -> None:
     """Records are found by a pattern of their name or content."""
     patch(api, change("REPLACE", "mail.example.org.", "MX", "10 mx.example.net."))
     found = api.get(f"{SERVER}/search-data?q=*mx.example*&max=5").json()
-    assert [("mail.example.org.", "MX", "example.org.")] == [
-        (each["name"], each["type"], each["zone_id"]) for each in found
+    assert [(each["name"], each["type"], each["zone_id"]) for each in found] == [
+        ("mail.example.org.", "MX", "example.org.")
     ]
-    assert 422 == api.get(f"{SERVER}/search-data").status_code
+    assert api.get(f"{SERVER}/search-data").status_code == 422
 
 
 def test_search_reads_a_large_zone_to_its_end(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     row = {"name": "a.example.org.", "type": "A", "ttl": 1, "records": [], "comments": []}
     last = row | {"records": [{"content": "192.0.2.7", "disabled": False}]}
     monkeypatch.setattr("node.compat.powerdns.search.iter_rrset_rows", lambda *_: [row] * 100_001 + [last])
-    assert ["192.0.2.7"] == [match["content"] for match in api.get(f"{SERVER}/search-data?q=192.0.2.7").json()]
+    assert [match["content"] for match in api.get(f"{SERVER}/search-data?q=192.0.2.7").json()] == ["192.0.2.7"]
 
 
 def test_search_is_bounded(api: Api) -> None:
@@ -429,12 +434,12 @@ def test_search_is_bounded(api: Api) -> None:
     )
     longest = api.get(f"{SERVER}/search-data?q={'*' + '%3F' * 254}")
     refused = api.get(f"{SERVER}/search-data?q={'*' + '%3F' * 255}")
-    assert (200, 422) == (longest.status_code, refused.status_code)
-    assert {"error": "q has 256 characters; the limit is 255 (use a shorter pattern)"} == refused.json()
+    assert (longest.status_code, refused.status_code) == (200, 422)
+    assert refused.json() == {"error": "q has 256 characters; the limit is 255 (use a shorter pattern)"}
     near, far = (
         api.get(f"{SERVER}/search-data?object_type=record&q=*{word}*").json() for word in ("near", "far")
     )
-    assert (["text.example.org."], []) == ([each["name"] for each in near], [each["name"] for each in far])
+    assert ([each["name"] for each in near], [each["name"] for each in far]) == (["text.example.org."], [])
 
 
 OCTODNS = os.environ.get("OCTODNS_SYNC") or shutil.which("octodns-sync")
@@ -487,7 +492,7 @@ def test_octodns(cluster: FakeCluster, tmp_path: Path) -> None:
             text=True,
             timeout=60,
         )
-        assert 0 == done.returncode, done.stderr[-3000:]
+        assert done.returncode == 0, done.stderr[-3000:]
         return done.stderr + done.stdout
 
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
@@ -513,11 +518,11 @@ def test_answer_ignores_later_writes(api: Api, later: Command) -> None:
         f"{SERVER}/zones",
         json={"name": "new.example.", "kind": "Native", "nameservers": ["ns1.example."]},
     )
-    assert 201 == answer.status_code
+    assert answer.status_code == 201
     assert "TXT" not in [rrset["type"] for rrset in answer.json()["rrsets"]]
 
 
 def test_automatic_hints(api: Api) -> None:
     content = "1 . ipv4hint=auto ipv6hint=auto"
-    assert 204 == patch(api, change("REPLACE", "www.example.org.", "HTTPS", content)).status_code
-    assert [content] == records(api, "www.example.org.", "HTTPS")
+    assert patch(api, change("REPLACE", "www.example.org.", "HTTPS", content)).status_code == 204
+    assert records(api, "www.example.org.", "HTTPS") == [content]

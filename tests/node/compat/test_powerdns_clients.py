@@ -81,16 +81,16 @@ def as_go_reads(zone: dict[str, Any]) -> dict[str, Any]:
     assert 0 < zone["serial"] <= INT32_MAX
     assert all(isinstance(each, str) for key in ("masters", "master_tsig_key_ids") for each in zone[key])
     for rrset in zone.get("rrsets", []):
-        assert [str, str, int] == [type(rrset[key]) for key in ("name", "type", "ttl")]
+        assert [type(rrset[key]) for key in ("name", "type", "ttl")] == [str, str, int]
         for each in rrset["records"]:
-            assert [str, bool] == [type(each[key]) for key in ("content", "disabled")]
+            assert [type(each[key]) for key in ("content", "disabled")] == [str, bool]
     return zone
 
 
 def external_dns(api: Api, *changes: dict[str, Any], status: int = 204) -> Any:
     """Change records as it does: list the zones, then send a whole zone back with the changes as its RRsets."""
     (zone,) = (as_go_reads(each) for each in ask(api, "GET", ZONES))
-    assert "example.org." == zone["name"]
+    assert zone["name"] == "example.org."
     sent = {key: value for key, value in zone.items() if value and key in GO_ZONE}  # what is empty is left out
     return ask(api, "PATCH", f"{ZONES}/{zone['id']}", sent | {"rrsets": list(changes)}, status)
 
@@ -106,24 +106,24 @@ def test_external_dns(api: Api) -> None:
         "records": [{"content": OWNER}],
     }
     external_dns(api, txt, web | {"changetype": "REPLACE", "ttl": 300, "records": [{"content": "192.0.2.7"}]})
-    assert ([OWNER], ["192.0.2.7"]) == (
+    assert (
         contents(api, txt["name"], "TXT"),
         contents(api, "web.example.org.", "A"),
-    )
+    ) == ([OWNER], ["192.0.2.7"])
     external_dns(api, web | {"changetype": "REPLACE", "ttl": 60, "records": [{"content": "192.0.2.8"}]})
     zone = as_go_reads(ask(api, "GET", f"{ZONES}/example.org."))
     (rrset,) = (each for each in zone["rrsets"] if each["name"] == "web.example.org.")
-    assert (60, ["192.0.2.8"]) == (rrset["ttl"], [each["content"] for each in rrset["records"]])
+    assert (rrset["ttl"], [each["content"] for each in rrset["records"]]) == (60, ["192.0.2.8"])
     external_dns(api, web | {"changetype": "DELETE", "records": [{"content": "192.0.2.8"}]})
     external_dns(api, {key: txt[key] for key in ("name", "type", "records")} | {"changetype": "DELETE"})
-    assert ([], []) == (contents(api, txt["name"], "TXT"), contents(api, "web.example.org.", "A"))
+    assert (contents(api, txt["name"], "TXT"), contents(api, "web.example.org.", "A")) == ([], [])
 
 
 def test_external_dns_targets(api: Api) -> None:
     """It sends a host name outside of the zone as ALIAS."""
     alias = {"name": "lb.example.org.", "type": "ALIAS", "changetype": "REPLACE", "ttl": 300}
     external_dns(api, alias | {"records": [{"content": "lb.example.net."}]})
-    assert ["lb.example.net."] == contents(api, "lb.example.org.", "ALIAS")
+    assert contents(api, "lb.example.org.", "ALIAS") == ["lb.example.net."]
 
 
 # --- terraform, provider powerdns ------------------------------------------------------------------
@@ -150,11 +150,14 @@ def test_terraform(api: Api) -> None:
         "soa_edit_api": "",
     }
     made = ask(api, "POST", ZONES, zone, 201)
-    assert "tf.test." == made["id"]
+    assert made["id"] == "tf.test."
     assert "error" in ask(api, "POST", ZONES, zone, 409)
     read = as_go_reads(ask(api, "GET", f"{ZONES}/{made['id']}"))
-    assert ("tf.test.", "Native", "", "") == tuple(
-        read[key] for key in ("name", "kind", "soa_edit_api", "account")
+    assert tuple(read[key] for key in ("name", "kind", "soa_edit_api", "account")) == (
+        "tf.test.",
+        "Native",
+        "",
+        "",
     )
     (servers,) = (each for each in read["rrsets"] if (each["name"], each["type"]) == ("tf.test.", "NS"))
     assert zone["nameservers"] == [each["content"] for each in servers["records"]]
@@ -163,9 +166,9 @@ def test_terraform(api: Api) -> None:
     rrset = {"name": "web.tf.test.", "type": "A", "changetype": "REPLACE", "ttl": 60, "records": [value]}
     ask(api, "PATCH", path, {"rrsets": [rrset]}, 204)
     again = ask(api, "GET", path)["rrsets"]
-    assert [(60, "192.0.2.7")] == [
+    assert [
         (each["ttl"], each["records"][0]["content"]) for each in again if each["name"] == "web.tf.test."
-    ]
+    ] == [(60, "192.0.2.7")]
     wrong = rrset | {"records": [value | {"content": "192.0.2.300"}]}
     assert "192.0.2.300 is not an IPv4 address" in ask(api, "PATCH", path, {"rrsets": [wrong]}, 422)["error"]
     ask(
@@ -201,7 +204,7 @@ def test_secondary_zone(api: Api) -> None:
         "soa_edit_api": "",
     }
     assert body.items() <= ask(api, "POST", ZONES, body, 201).items()
-    assert ("192.0.2.1:53",) == api.cluster.state.secondary_zones[name].spec.primaries
+    assert api.cluster.state.secondary_zones[name].spec.primaries == ("192.0.2.1:53",)
     ask(api, "PUT", f"{path}/axfr-retrieve")
     assert api.cluster.state.secondary_zones[name].forced
     ask(
@@ -216,7 +219,7 @@ def test_secondary_zone(api: Api) -> None:
         FinishRefresh(name, api.cluster.state.index, api.cluster.state.zones[name].serial, 5, records)
     )
     ask(api, "PUT", path, {"kind": "Master", "masters": []}, 204)
-    assert ("Master", "admin") == tuple(ask(api, "GET", path)[key] for key in ("kind", "account"))
+    assert tuple(ask(api, "GET", path)[key] for key in ("kind", "account")) == ("Master", "admin")
     assert name not in api.cluster.state.secondary_zones
 
 
@@ -230,11 +233,11 @@ def page(api: Api, zone: str) -> list[dict[str, Any]]:
     """Return the RRsets as its table of records has them: a comment beside each record, without times."""
     rrsets = [each for each in ask(api, "GET", f"{ZONES}/{zone}")["rrsets"] if each["records"]]
     for each in rrsets:
-        assert {"name", "type", "ttl", "records", "comments"} == set(each)
+        assert set(each) == {"name", "type", "ttl", "records", "comments"}
         assert all({"content", "disabled"} == set(record) for record in each["records"])
         for comment in each["comments"]:
             comment.pop("modified_at", None)
-            assert {"content", "account"} == set(comment)
+            assert set(comment) == {"content", "account"}
         each["comments"] += [dict(EMPTY) for _ in range(len(each["records"]) - len(each["comments"]))]
     return rrsets
 
@@ -284,7 +287,7 @@ def test_powerdns_admin_zones(api: Api) -> None:
         {"account": "x"},
     ):
         ask(api, "PUT", f"{ZONES}/pda.test", settings, 204)
-    assert [] == ask(api, "GET", f"{ZONES}/pda.test/cryptokeys")
+    assert ask(api, "GET", f"{ZONES}/pda.test/cryptokeys") == []
     ask(api, "DELETE", f"{ZONES}/pda.test", status=204)
 
 
@@ -293,20 +296,20 @@ def test_powerdns_admin_accounts(api: Api) -> None:
     path = f"{ZONES}/pda.test"
     ask(api, "POST", ZONES, {"name": "pda.test.", "account": "acme"}, 201)
     save(api, "pda.test", [*page(api, "pda.test"), row("web.pda.test.", "A", "192.0.2.7")])
-    assert ["", "acme"] == [each["account"] for each in ask(api, "GET", ZONES)]
+    assert [each["account"] for each in ask(api, "GET", ZONES)] == ["", "acme"]
     for body, expected in (
         ({"account": "other"}, "other"),
         ({"kind": "Native"}, "other"),
         ({"account": ""}, ""),
     ):
         ask(api, "PUT", path, body, 204)
-        assert expected == ask(api, "GET", path)["account"]
+        assert ask(api, "GET", path)["account"] == expected
 
 
 def test_powerdns_admin_template_without_name_servers(api: Api) -> None:
     ask(api, "POST", ZONES, {"name": "pda.test.", "nameservers": []}, 201)
     save(api, "pda.test", [row("web.pda.test.", "A", "192.0.2.7")])
-    assert {"SOA", "A"} == {each["type"] for each in page(api, "pda.test")}
+    assert {each["type"] for each in page(api, "pda.test")} == {"SOA", "A"}
 
 
 @pytest.mark.parametrize("missing", ["records", "comments"])
@@ -328,11 +331,11 @@ def test_powerdns_admin_records(api: Api) -> None:
         row("mail.example.org.", "MX", "10 mx.example.net."),
         row("text.example.org.", "TXT", '"one two"'),
     ]
-    assert 3 == len(save(api, zone, wanted))
-    assert [] == save(api, zone, wanted)
+    assert len(save(api, zone, wanted)) == 3
+    assert save(api, zone, wanted) == []
     wanted = [each for each in wanted if each["type"] != "TXT"] + [row("mail.example.org.", "A", "192.0.2.9")]
-    assert ["DELETE text.example.org. TXT", "REPLACE mail.example.org. A"] == save(api, zone, wanted)
-    assert [] == save(api, zone, wanted)
+    assert save(api, zone, wanted) == ["DELETE text.example.org. TXT", "REPLACE mail.example.org. A"]
+    assert save(api, zone, wanted) == []
 
 
 def test_powerdns_admin_soa(api: Api) -> None:
@@ -342,7 +345,7 @@ def test_powerdns_admin_soa(api: Api) -> None:
     before = api.cluster.state.zones[ZONE].serial
     sent = save(api, "example.org", [*opened, row("web.example.org.", "A", "192.0.2.7")])
     assert "REPLACE example.org. SOA" in sent
-    assert ["192.0.2.7"] == contents(api, "web.example.org.", "A")
+    assert contents(api, "web.example.org.", "A") == ["192.0.2.7"]
     assert api.cluster.state.zones[ZONE].serial > before
 
 
@@ -350,7 +353,7 @@ def test_powerdns_admin_reads(api: Api) -> None:
     """Its pages of settings and of the search find lists with these keys."""
     assert isinstance(ask(api, "GET", f"{SERVER}/config"), list)
     statistics = ask(api, "GET", f"{SERVER}/statistics")
-    assert [True] == [each["value"].isdigit() for each in statistics if each["name"] == "uptime"]
+    assert [each["value"].isdigit() for each in statistics if each["name"] == "uptime"] == [True]
     ask(
         api,
         "PATCH",
@@ -360,15 +363,15 @@ def test_powerdns_admin_reads(api: Api) -> None:
     )
     found = ask(api, "GET", f"{SERVER}/search-data?object_type=all&q=*example.org*")
     kinds = {each["object_type"] for each in found}
-    assert {"zone", "record", "comment"} == kinds
+    assert kinds == {"zone", "record", "comment"}
     for each in found:
         assert {"object_type", "name", "zone_id"} <= set(each)
         assert each["object_type"] != "record" or {"type", "content", "ttl", "disabled", "zone"} <= set(each)
     only = ask(api, "GET", f"{SERVER}/search-data?object_type=zone&q=*example.org*")
-    assert [("zone", "example.org.")] == [(each["object_type"], each["name"]) for each in only]
-    assert {"record"} == {
+    assert [(each["object_type"], each["name"]) for each in only] == [("zone", "example.org.")]
+    assert {
         each["object_type"] for each in ask(api, "GET", f"{SERVER}/search-data?object_type=record&q=*web*")
-    }
+    } == {"record"}
     assert "error" in ask(api, "GET", f"{SERVER}/search-data?object_type=other&q=*", status=422)
 
 
@@ -380,6 +383,6 @@ def test_external_dns_creates_before_it_deletes(api: Api, old: str, new: str) ->
     )
     steps = (("REPLACE", old), ("REPLACE", new), ("DELETE", old))
     replies = [powerdns.patch(api, powerdns.change(word, name, type_, data[type_])) for word, type_ in steps]
-    assert [204, 204, 204] == [reply.status_code for reply in replies], replies[1].text
+    assert [reply.status_code for reply in replies] == [204, 204, 204], replies[1].text
     assert f"{old} is replaced" in replies[1].headers["Qdns-Warning"]
     assert ([], [data[new]]) == (powerdns.records(api, name, old), powerdns.records(api, name, new))

@@ -37,34 +37,36 @@ def warnings(api: Api) -> list[str]:
 @pytest.mark.parametrize("type_", ["NS", "SOA"])
 def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
     deleted = patch(api, change("DELETE", APEX, type_))
-    assert (204, True) == (deleted.status_code, f"{type_} records" in deleted.headers["Qdns-Warning"])
-    assert ["apex_deleted"] == problems(api)
-    assert 1 == len(warnings(api))
+    assert deleted.status_code == 204
+    assert f"{type_} records" in deleted.headers["Qdns-Warning"]
+    assert problems(api) == ["apex_deleted"]
+    assert len(warnings(api)) == 1
     path = f"/v1/zones/example.org/rrsets/@/{type_}"
     row = api.get(path).json()
     # ``qdns record set`` sends the comment back.
     assert api.put(path, json={key: row[key] for key in ("rdatas", "comment")}).is_success
-    assert ([], [], "") == (problems(api), warnings(api), api.get(path).json()["comment"])
+    assert (problems(api), warnings(api), api.get(path).json()["comment"]) == ([], [], "")
     assert records(api, APEX, type_)
 
 
 def test_deleted_name_servers_do_not_come_back(api: Api) -> None:
     delete, extend = change("DELETE", APEX, "NS"), change("EXTEND", APEX, "NS", "new.example.net.")
     replaced = patch(api, delete, extend)
-    assert (204, False) == (replaced.status_code, "deleted" in replaced.headers["Qdns-Warning"])
-    assert ["new.example.net."] == records(api, APEX, "NS")
-    assert 204 == patch(api, delete).status_code
-    assert 204 == patch(api, change("PRUNE", APEX, "NS", "other.example.net.")).status_code
-    assert [] == records(api, APEX, "NS")
+    assert replaced.status_code == 204
+    assert "deleted" not in replaced.headers["Qdns-Warning"]
+    assert records(api, APEX, "NS") == ["new.example.net."]
+    assert patch(api, delete).status_code == 204
+    assert patch(api, change("PRUNE", APEX, "NS", "other.example.net.")).status_code == 204
+    assert records(api, APEX, "NS") == []
 
 
 def test_comment_does_not_undo_other_changes(api: Api) -> None:
     patch(api, change("REPLACE", NAME, "TXT", '"a"'))
-    assert 422 == patch(api, change("EXTEND", NAME, "TXT", '"b"'), ONLY_COMMENT).status_code
+    assert patch(api, change("EXTEND", NAME, "TXT", '"b"'), ONLY_COMMENT).status_code == 422
     faster = ChangeZone(ZONE, (AddRdatas(make_rrset(from_text(NAME), TXT, 60, [b"\1c"])),))
     api.cluster.before = lambda: api.cluster.do(faster)
-    assert 204 == patch(api, ONLY_COMMENT).status_code
-    assert ['"a"', '"c"'] == records(api, NAME, "TXT")
+    assert patch(api, ONLY_COMMENT).status_code == 204
+    assert records(api, NAME, "TXT") == ['"a"', '"c"']
     assert "why" in api.get(ZONE_PATH).text
 
 
@@ -79,12 +81,14 @@ def test_metadata_ends_with_a_catalog(api: Api) -> None:
     api.cluster.do(CATALOG.put(Catalog(catalog), 0))
     assert api.put(f"{SERVER}/zones/catalog.invalid./metadata/X-A", json={"metadata": ["a"]}).is_success
     api.cluster.do(CATALOG.delete(catalog, force=True))
-    assert (False, False) == (catalog in api.cluster.state.zones, catalog in api.cluster.state.zone_metadata)
+    assert catalog not in api.cluster.state.zones
+    assert catalog not in api.cluster.state.zone_metadata
 
 
 def test_comments_of_an_rrset_have_a_limit(api: Api) -> None:
     refused = patch(api, change("REPLACE", NAME, "TXT", '"a"', comments=[{"content": "c" * 60_000}] * 5))
-    assert (422, True) == (refused.status_code, "comments" in refused.text)
+    assert refused.status_code == 422
+    assert "comments" in refused.text
 
 
 def with_comment(**comment: Any) -> dict[str, Any]:
@@ -186,7 +190,8 @@ def test_metadata_without_an_equivalent_is_refused(api: Api, kind: str, reason: 
     path, body = f"{ZONE_PATH}/metadata", {"kind": kind, "metadata": ["a"]}
     for method, url in (("POST", path), ("PUT", f"{path}/{kind}"), ("DELETE", f"{path}/{kind}")):
         response = api.call(method, url, json=None if method == "DELETE" else body)
-        assert (response.status_code, reason in response.text) == (422, True)
+        assert response.status_code == 422
+        assert reason in response.text
     assert api.get(f"{path}/{kind}").json()["metadata"] == []
 
 

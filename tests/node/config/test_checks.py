@@ -77,7 +77,8 @@ def test_kinds_of_checks(text: str, check: Check) -> None:
 def test_errors_of_checks(text: str, column: int, expected: str) -> None:
     ((line, position, message),) = errors_of(service(text))
     assert expected in message
-    assert (11, True) == (line, position >= column)
+    assert line == 11
+    assert position >= column
 
 
 def test_rules() -> None:
@@ -110,14 +111,16 @@ def test_flap_limit_and_failback() -> None:
 def test_ttl_min_and_separate_families() -> None:
     text = "ttl = 300\nttl_min = 10\nseparate_families = true\n"
     service_ = accepted(service('"{}:1"', text)).services[0]
-    assert (300, 10, True) == (service_.ttl, service_.ttl_min, service_.separate_families)
+    assert service_.ttl == 300
+    assert service_.ttl_min == 10
+    assert service_.separate_families is True
     assert "ttl_min must be" in errors_of(service('"{}:1"', "ttl_min = 10\n"))[0][2]
 
 
 def test_settings_of_prober() -> None:
     config = accepted(service('"{}:1"') + '[checks]\nca_file = "ca.pem"\nreferences = ["192.0.2.53:53"]\n')
-    assert ["/usr/lib/qdns/queue", "{}"] == config.checks.exec["queue"].argv
-    assert ["192.0.2.53:53"] == config.checks.references
+    assert config.checks.exec["queue"].argv == ["/usr/lib/qdns/queue", "{}"]
+    assert config.checks.references == ["192.0.2.53:53"]
     assert config.base / "ca.pem" == config.checks.ca_file
 
 
@@ -133,13 +136,14 @@ def test_credentials_reach_the_prober(tmp_path: Path) -> None:
     config = accepted(service(WITH_CREDENTIALS, f'{CREDENTIALS}user = "me"\npassword = "file:{secret}"\n'))
     assert Check("http", 80, credentials="shop") == config.services[0].check
     source = credential_sources(config.checks.credentials, {})["shop"]
-    assert "Basic bWU6aHVudGVyMg==" == source.read().authorization
+    assert source.read().authorization == "Basic bWU6aHVudGVyMg=="
 
 
 def test_paths_of_credentials_belong_to_the_node() -> None:
     config = accepted(service(WITH_CREDENTIALS, CREDENTIALS + PASSWORD))
     path = config.checks.credentials["shop"].password.path()
-    assert (True, f"{config.node.name}.password") == (path.is_absolute(), path.name)
+    assert path.is_absolute() is True
+    assert path.name == f"{config.node.name}.password"
 
 
 @pytest.mark.parametrize(

@@ -16,14 +16,15 @@ def test_each_node_has_its_own_files(tmp_path: Path) -> None:
     config = accepted(TLS + 'revoked = "tls/revoked"\n' + THREE + API, node="ns2", base=tmp_path)
     tls = config.cluster.tls
     assert tls is not None
-    assert (tmp_path / "tls/ca.pem", tmp_path / "tls/ns2.pem") == (tls.ca, tls.cert)
-    assert (f"file:{tmp_path}/tls/ns2.key", tmp_path / "tls/revoked") == (tls.key.reference, tls.revoked)
+    assert (tls.ca, tls.cert) == (tmp_path / "tls/ca.pem", tmp_path / "tls/ns2.pem")
+    assert (tls.key.reference, tls.revoked) == (f"file:{tmp_path}/tls/ns2.key", tmp_path / "tls/revoked")
 
 
 def test_tls_or_secret_is_required_off_loopback() -> None:
-    assert [] == errors_of(TLS + THREE + API, node="ns1")
+    assert errors_of(TLS + THREE + API, node="ns1") == []
     ((line, _, message),) = errors_of(THREE + API, node="ns1")
-    assert (3, True) == (line, "[cluster] tls or secret is required" in message)
+    assert line == 3
+    assert "[cluster] tls or secret is required" in message
 
 
 @pytest.mark.parametrize(
@@ -35,14 +36,15 @@ def test_tls_or_secret_is_required_off_loopback() -> None:
 )
 def test_key_must_be_a_file_reference(key: str, expected: str) -> None:
     ((line, _, message),) = errors_of(TLS.replace("file:tls/{node}.key", key) + MINIMAL)
-    assert (4, True) == (line, expected in message)
+    assert line == 4
+    assert expected in message
 
 
 def test_missing_certificate_is_an_error() -> None:
     ((_, _, message),) = errors_of('[cluster.tls]\nca = "ca.pem"\nkey = "file:k"\n' + MINIMAL)
-    assert 'missing required key "cert" in cluster.tls' == message
+    assert message == 'missing required key "cert" in cluster.tls'
 
 
 def test_warning_for_shared_certificate() -> None:
     ((_, _, message),) = warnings_of(TLS.replace("tls/{node}.pem", "tls/all.pem") + THREE + API, node="ns1")
-    assert "tls/all.pem is the same for every node, but each node needs its own" == message
+    assert message == "tls/all.pem is the same for every node, but each node needs its own"

@@ -48,13 +48,13 @@ def complete(tmp_path):
 
 def test_addresses_of_nodes(complete):
     config, _ = complete
-    assert ["ns1", "ns2", "ns3"] == [node.name for node in config.nodes]
-    assert "https://10.0.1.1:7380" == config.nodes[1].api
-    assert "ns3" == config.node.name
-    assert ("[2001:db8::3]:7300", "[::]:7300") == (config.node.raft, config.node.bind)
-    assert "https://[2001:db8::3]:7380" == config.node.api
-    assert ("[2001:db8::3]:53", "[::1]:53") == config.node.dns
-    assert "[2001:db8::3]:7380" == config.node.api_listen
+    assert [node.name for node in config.nodes] == ["ns1", "ns2", "ns3"]
+    assert config.nodes[1].api == "https://10.0.1.1:7380"
+    assert config.node.name == "ns3"
+    assert (config.node.raft, config.node.bind) == ("[2001:db8::3]:7300", "[::]:7300")
+    assert config.node.api == "https://[2001:db8::3]:7380"
+    assert config.node.dns == ("[2001:db8::3]:53", "[::1]:53")
+    assert config.node.api_listen == "[2001:db8::3]:7380"
     assert config.base / "run/ns3.sock" == config.api.socket
     tls = ApiTlsTable(
         config.base / "tls/ns3-api.pem",
@@ -62,67 +62,69 @@ def test_addresses_of_nodes(complete):
         config.base / "tls/api-ca.pem",
     )
     assert tls == config.api.tls
-    assert ("10.0.0.1:53", "[::1]:53") == config.nodes[0].dns
+    assert config.nodes[0].dns == ("10.0.0.1:53", "[::1]:53")
 
 
 def test_durations_and_percentages(complete):
     config, _ = complete
     health = config.service_defaults
-    assert 5000 == config.raft.snapshot_every
+    assert config.raft.snapshot_every == 5000
     assert Path("/var/lib/quorumdns") == config.data_dir
-    assert (7, 1400) == (config.dns.default_ttl, config.dns.udp_payload)
-    assert (5000, 2000, 1000, 3, 4, 40) == (
+    assert (config.dns.default_ttl, config.dns.udp_payload) == (7, 1400)
+    assert (
         health.interval_ms,
         health.timeout_ms,
         health.recheck_ms,
         health.rise,
         health.fall,
         health.fail_open.minimum,
-    )
-    assert ("warning", "json") == (config.log.level, config.log.format)
+    ) == (5000, 2000, 1000, 3, 4, 40)
+    assert (config.log.level, config.log.format) == ("warning", "json")
 
 
 def test_zones(complete):
     config, _ = complete
     zone = config.zones[0]
-    assert ["ns1.example.com.", "ns2.example.com.", "ns3.example.com."] == list(
-        map(to_text, zone.settings.nameservers)
-    )
-    assert "host\\.master.example.com." == to_text(zone.settings.contact)
+    assert list(map(to_text, zone.settings.nameservers)) == [
+        "ns1.example.com.",
+        "ns2.example.com.",
+        "ns3.example.com.",
+    ]
+    assert to_text(zone.settings.contact) == "host\\.master.example.com."
     signing = ZoneDnssecTable(True, "ed25519", ["192.0.2.1:53", "[2001:db8::1]:5353"])
     assert {zone.zone: signing} == config.signed_zones
-    assert (3600, 30) == (zone.settings.default_ttl, zone.settings.negative_ttl)
+    assert (zone.settings.default_ttl, zone.settings.negative_ttl) == (3600, 30)
     by_key = {(each.name, each.type): each for each in zone.rrsets}
-    assert 300 == by_key[from_text("example.com"), MX].ttl
-    assert 3600 == by_key[from_text("mail.example.com"), A].ttl
+    assert by_key[from_text("example.com"), MX].ttl == 300
+    assert by_key[from_text("mail.example.com"), A].ttl == 3600
 
 
 def test_zone_settings_from_soa_in_zone_file(complete):
     config, _ = complete
     zone = config.zones[1]
-    assert "hostmaster.example.org." == to_text(zone.settings.contact)
-    assert (7200, 900, 1_209_600, 300) == (
+    assert to_text(zone.settings.contact) == "hostmaster.example.org."
+    assert (
         zone.settings.refresh_s,
         zone.settings.retry_s,
         zone.settings.expire_s,
         zone.settings.negative_ttl,
-    )
+    ) == (7200, 900, 1_209_600, 300)
     assert from_text("ns2.example.net") == zone.settings.nameservers[0]
-    assert {SOA, NS, A, CNAME} == {each.type for each in zone.rrsets}
+    assert {each.type for each in zone.rrsets} == {SOA, NS, A, CNAME}
 
 
 def test_services(complete):
     www, api, db = complete[0].services
     assert Check(kind="https", port=443, path="/health") == www.check
-    assert ("192.0.2.10", "192.0.2.11", "2001:db8::12") == tuple(each.address for each in www.endpoints)
-    assert (5000, 2000, 1000, 3, 4, 40) == (
+    assert tuple(each.address for each in www.endpoints) == ("192.0.2.10", "192.0.2.11", "2001:db8::12")
+    assert (
         www.interval_ms,
         www.timeout_ms,
         www.recheck_ms,
         www.rise,
         www.fall,
         www.fail_open.minimum,
-    )
+    ) == (5000, 2000, 1000, 3, 4, 40)
     assert (
         Check(
             kind="https",
@@ -137,7 +139,7 @@ def test_services(complete):
         )
         == api.check
     )
-    assert ("active-standby", 1000, 300, 250, 1, 2, 0) == (
+    assert (
         api.mode,
         api.interval_ms,
         api.timeout_ms,
@@ -145,9 +147,9 @@ def test_services(complete):
         api.rise,
         api.fall,
         api.fail_open.minimum,
-    )
+    ) == ("active-standby", 1000, 300, 250, 1, 2, 0)
     assert Endpoint("192.0.2.20", "fra", 1, 3) == api.endpoints[0]
-    assert ("ns2", "ns3") == api.endpoints[1].probe_from
+    assert api.endpoints[1].probe_from == ("ns2", "ns3")
     assert Check(kind="tcp", port=6379, send="PING\r\n", expect="PONG") == db.check
     assert (from_text("example.org"), 7) == (db.zone, db.ttl)
 
@@ -155,44 +157,46 @@ def test_services(complete):
 def test_push_targets(complete):
     config, environ = complete
     knot, other = config.targets
-    assert ("knot-eu", "rfc2136", "203.0.113.10:5353", "all", "push-knot", 2000) == (
+    assert (
         knot.name,
         knot.kind,
         knot.server,
         knot.records,
         knot.tsig,
         knot.min_interval_ms,
-    )
-    assert ("203.0.113.11", "203.0.113.11:53", "services") == (
+    ) == ("knot-eu", "rfc2136", "203.0.113.10:5353", "all", "push-knot", 2000)
+    assert (
         other.name,
         other.server,
         other.records,
-    )
+    ) == ("203.0.113.11", "203.0.113.11:53", "services")
     key = config.tsig[0]
-    assert ("push-knot", "hmac-sha512", 88) == (key.name, key.algorithm, len(key.secret.read(environ)))
+    assert (key.name, key.algorithm, len(key.secret.read(environ))) == ("push-knot", "hmac-sha512", 88)
 
 
 def test_dns_access_lists(complete):
     config, environ = complete
     dns, key = config.dns, config.tsig[2]
-    assert (("[2001:db8::3]:853",), "ns3.prod", "ours") == (config.node.dns_tls, dns.nsid, dns.version)
-    assert [("ns-xfr", None), ("", "10.0.0.0/8")] == [
-        (each.key, each.network and str(each.network)) for each in dns.allow_transfer
+    assert (config.node.dns_tls, dns.nsid, dns.version) == (("[2001:db8::3]:853",), "ns3.prod", "ours")
+    assert [(each.key, each.network and str(each.network)) for each in dns.allow_transfer] == [
+        ("ns-xfr", None),
+        ("", "10.0.0.0/8"),
     ]
-    assert ["certbot", ""] == [each.key for each in dns.allow_update]
-    assert ("203.0.113.53:53", "[2001:db8::53]:5353 key:ns-xfr") == config.specs["cluster settings"][
-        0
-    ].also_notify
-    assert (["192.0.2.53:53"], 2, 86_400_000) == (dns.forward, len(dns.forward_for), dns.serve_stale_for)
-    assert (20, 3, 25, 48, 1) == (
+    assert [each.key for each in dns.allow_update] == ["certbot", ""]
+    assert config.specs["cluster settings"][0].also_notify == (
+        "203.0.113.53:53",
+        "[2001:db8::53]:5353 key:ns-xfr",
+    )
+    assert (dns.forward, len(dns.forward_for), dns.serve_stale_for) == (["192.0.2.53:53"], 2, 86_400_000)
+    assert (
         dns.rate_limit.responses_per_second,
         dns.rate_limit.slip,
         dns.rate_limit.ipv4_prefix,
         dns.rate_limit.ipv6_prefix,
         len(dns.rate_limit.exempt),
-    )
-    assert 3 == dns.udp_workers
-    assert [b"\x0a" * 16, b"\x0b" * 16] == [each.read_cookie_secret(environ) for each in dns.cookie_secret]
+    ) == (20, 3, 25, 48, 1)
+    assert dns.udp_workers == 3
+    assert [each.read_cookie_secret(environ) for each in dns.cookie_secret] == [b"\x0a" * 16, b"\x0b" * 16]
     assert key.grant[0].covers(from_text("_acme-challenge.www.example.com"), TXT)
     assert not key.grant[0].covers(from_text("_acme-challenge.www.example.com"), A)
     assert key.grant[1].covers(from_text("a.b.dyn.example.com"), A)
@@ -201,73 +205,76 @@ def test_dns_access_lists(complete):
 def test_dns_defaults_are_restrictive():
     """Rate limit on; no zone transfers, no forwarding, no version."""
     dns = accepted("").dns
-    assert "auto" == dns.udp_workers
-    assert (50, 2, 24, 56) == (
+    assert dns.udp_workers == "auto"
+    assert (
         dns.rate_limit.responses_per_second,
         dns.rate_limit.slip,
         dns.rate_limit.ipv4_prefix,
         dns.rate_limit.ipv6_prefix,
-    )
+    ) == (50, 2, 24, 56)
     private = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"]
-    assert ["127.0.0.0/8", "::1/128", *private] == [str(each) for each in dns.rate_limit.exempt]
-    assert ["127.0.0.0/8", "::1/128"] == [str(each.network) for each in dns.allow_transfer]
-    assert ([], "", "node1", True) == (dns.forward, dns.version, dns.nsid, dns.cookies)
-    assert (None, None) == (dns.allow_update, dns.serve_stale_for)
+    assert [str(each) for each in dns.rate_limit.exempt] == ["127.0.0.0/8", "::1/128", *private]
+    assert [str(each.network) for each in dns.allow_transfer] == ["127.0.0.0/8", "::1/128"]
+    assert dns.forward == []
+    assert dns.version == ""
+    assert dns.nsid == "node1"
+    assert dns.cookies is True
+    assert (dns.allow_update, dns.serve_stale_for) == (None, None)
     assert accepted("[dns]\nrate_limit = false\n").dns.rate_limit is None
 
 
 def test_secrets_are_read_on_demand(complete):
     config, environ = complete
     assert CLUSTER_SECRET.encode() == config.cluster.secret.read(environ)
-    assert b"0123456789abcdef0123" == config.api.tokens[0].token.read(environ)
-    assert ["records:write", "read"] == config.api.tokens[0].scopes
+    assert config.api.tokens[0].token.read(environ) == b"0123456789abcdef0123"
+    assert config.api.tokens[0].scopes == ["records:write", "read"]
     assert "0123456789abcdef" not in repr(config)
-    assert () == config.warnings
+    assert config.warnings == ()
 
 
 def test_seed(complete):
     config, _ = complete
     seed = config.seed()
-    assert (3, 2, 3, 2) == (
+    assert (
         len(seed.members),
         len(seed.zones),
         len(seed.services),
         sum(command.kind == "target" for command in seed.objects),
-    )
-    assert ("ns1", "10.0.0.1:7300", "https://10.0.0.1:7380", "fra") == (
+    ) == (3, 2, 3, 2)
+    assert (
         seed.members[0].name,
         seed.members[0].raft,
         seed.members[0].api,
         seed.members[0].site,
-    )
+    ) == ("ns1", "10.0.0.1:7300", "https://10.0.0.1:7380", "fra")
 
 
 def test_example_file():
     configs = [load(ROOT / "cluster.toml", {}, name) for name in ("ns1", "ns2", "ns3")]
-    assert ["127.0.0.1", "127.0.0.2", "127.0.0.3"] == [host_of(each.node.dns[0]) for each in configs]
-    assert 1 == len({tuple(each.shared_hashes.items()) for each in configs})
-    assert [()] * 3 == [each.warnings for each in configs]
-    assert 3 == len({each.data_dir for each in configs})
+    assert [host_of(each.node.dns[0]) for each in configs] == ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+    assert len({tuple(each.shared_hashes.items()) for each in configs}) == 1
+    assert [each.warnings for each in configs] == [()] * 3
+    assert len({each.data_dir for each in configs}) == 3
 
 
 def test_service_and_push_target_without_zone():
     push = '[[push]]\ntype = "rfc2136"\nserver = "192.0.2.53"\nzones = ["example.com"]\n'
     config = accepted(SERVICE + push)
-    assert ("node1", "127.0.0.1:7300", "http://127.0.0.1:7380") == (
+    assert (
         config.node.name,
         config.node.raft,
         config.node.api,
-    )
-    assert () == config.node.dns
+    ) == ("node1", "127.0.0.1:7300", "http://127.0.0.1:7380")
+    assert config.node.dns == ()
     assert from_text("example.com") == config.services[0].zone
 
 
 def test_empty_file():
-    assert "node1" == accepted("").node.name
+    assert accepted("").node.name == "node1"
 
 
 def test_default_dns_address_is_loopback():
-    assert ("127.0.0.1:53",) == accepted(MINIMAL.split("[dns]")[0]).node.dns
+    assert accepted(MINIMAL.split("[dns]")[0]).node.dns == ("127.0.0.1:53",)
 
 
 def test_service_is_in_longest_zone():
@@ -285,12 +292,12 @@ def test_service_is_in_longest_zone():
 )
 def test_default_data_directory(environ, expected, monkeypatch):
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    assert expected == str(accepted("", environ).data_dir)
+    assert str(accepted("", environ).data_dir) == expected
 
 
 def test_log_settings_from_environment():
     config = accepted('[log]\nlevel = "error"\n', {"QDNS_LOG_LEVEL": "debug", "QDNS_LOG_FORMAT": "json"})
-    assert ("debug", "json") == (config.log.level, config.log.format)
+    assert (config.log.level, config.log.format) == ("debug", "json")
 
 
 def test_shared_hash_ignores_local_settings():

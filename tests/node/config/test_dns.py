@@ -137,7 +137,7 @@ BROKEN = {
 def test_errors_have_a_position(case):
     text, line, column, fragment = BROKEN[case]
     errors = errors_of(text, ENVIRON)
-    assert [(line, column)] == [error[:2] for error in errors], errors
+    assert [error[:2] for error in errors] == [(line, column)], errors
     assert fragment in errors[0][2]
 
 
@@ -151,7 +151,7 @@ error: there is no [[tsig]] key named "certbt"
 2 | allow_update = ["key:certbt"]
   |                 ^^^^^^^^^^^^
   = help: did you mean "certbot"? one of: certbot"""
-    assert expected == caught.value.render().split("\n\n")[0]
+    assert caught.value.render().split("\n\n")[0] == expected
 
 
 def test_warnings_for_unused_settings():
@@ -171,7 +171,7 @@ def test_certificate_without_matching_key(tmp_path):
     (error,) = errors_of(text, {}, base=tmp_path)
     assert "do not match or are not valid" in error[2]
     (tmp_path / "other.key").replace(tmp_path / "key.pem")
-    assert [] == errors_of(text, {}, base=tmp_path)
+    assert errors_of(text, {}, base=tmp_path) == []
     (tmp_path / "key.pem").chmod(0o644)
     assert "others can read it" in errors_of(text, {}, base=tmp_path)[0][2]
 
@@ -184,6 +184,6 @@ def test_access_lists_are_part_of_the_shared_hash():
 
 def test_classes_warn_of_secondaries() -> None:
     classes = MINIMAL + '[[classes]]\nname = "office"\nnetworks = "10.0.0.1"\n'
-    assert ("10.0.0.1/32",) == accepted(classes).specs["classes"][0].networks
+    assert accepted(classes).specs["classes"][0].networks == ("10.0.0.1/32",)
     for more, expected in (("", False), ('[[catalogs]]\nname = "catalog.invalid"', True)):
-        assert expected == ("one-answer" in [each.code for each in accepted(classes + more).warnings])
+        assert ("one-answer" in [each.code for each in accepted(classes + more).warnings]) == expected

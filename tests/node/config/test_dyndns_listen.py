@@ -20,7 +20,7 @@ def test_port_of_the_api_is_refused() -> None:
 def test_port_counts_as_one_of_a_node_and_should_have_tls() -> None:
     config = loads('[api]\ndyndns_listen = "0.0.0.0:8245"', {})
     assert "0.0.0.0:8245" in configured_listeners(config)
-    assert ["clear-text"] == [warning.code for warning in config.warnings]
+    assert [warning.code for warning in config.warnings] == ["clear-text"]
 
 
 @pytest.mark.parametrize(
@@ -30,4 +30,4 @@ def test_port_counts_as_one_of_a_node_and_should_have_tls() -> None:
 def test_joining_machine_listens_on_its_own_address(host: str, expected: str) -> None:
     machine = LocalMachine("ns2", "192.0.2.2:7300", 7380, None, "", Path("data"), has_runtime_directory=True)
     text = for_machine({"cluster": {}, "api": {"dyndns_listen": f"{host}:8245"}}, machine, 53, "voter", ())
-    assert f"{expected}:8245" == tomllib.loads(text)["api"]["dyndns_listen"]
+    assert tomllib.loads(text)["api"]["dyndns_listen"] == f"{expected}:8245"

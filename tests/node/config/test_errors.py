@@ -185,7 +185,7 @@ BROKEN = {
 def test_errors_have_a_position(case):
     text, line, column, fragment = BROKEN[case]
     errors = errors_of(text, {"LOCAL_NODE": "ns1"} if text.startswith('[[nodes]]\nname = "ns') else {})
-    assert [(line, column)] == [error[:2] for error in errors], errors
+    assert [error[:2] for error in errors] == [(line, column)], errors
     assert fragment in errors[0][2]
 
 
@@ -205,7 +205,7 @@ def test_all_errors_are_reported_at_once():
     zone = BROKEN["a zone without name servers"][0]
     messages = " | ".join(message for _, _, message in errors_of("\n".join([*parts, zone, service])))
     fragments = [BROKEN[name][3] for name in cases if name != "a service without a zone"]
-    assert [] == [fragment for fragment in fragments if fragment not in messages]
+    assert [fragment for fragment in fragments if fragment not in messages] == []
 
 
 def test_rendered_error():
@@ -219,7 +219,7 @@ error: unknown key "fdqn" in services[0]
 2 | fdqn = "x"
   | ^^^^
   = help: did you mean "fqdn"?"""
-    assert expected == caught.value.render().split("\n\n")[1]
+    assert caught.value.render().split("\n\n")[1] == expected
 
 
 def test_errors_as_json():
@@ -236,13 +236,13 @@ def test_errors_as_json():
         "message": "dns.default_ttl: must be at least 1",
         "suggestion": "",
     }
-    assert [expected] == json.loads(to_json(caught.value.diagnostics))
+    assert json.loads(to_json(caught.value.diagnostics)) == [expected]
 
 
 def test_warning_for_even_number_of_nodes():
     config = accepted(NODES, {}, "ns1")
-    assert [(4, "2 voters tolerate 0 failures, the same as 1")] == [
-        (w.line, w.message) for w in config.warnings
+    assert [(w.line, w.message) for w in config.warnings] == [
+        (4, "2 voters tolerate 0 failures, the same as 1")
     ]
 
 
@@ -252,21 +252,21 @@ def test_warning_for_too_many_probes():
         "".join(service.replace("www", f"w{n}") for n in range(2))
         + '[health]\ninterval = "100ms"\ntimeout = "50ms"\n'
     )
-    assert ["every node would run 5000 probes per second"] == [
-        message.partition(";")[0] for _, _, message in warnings_of(MINIMAL + many)
+    assert [message.partition(";")[0] for _, _, message in warnings_of(MINIMAL + many)] == [
+        "every node would run 5000 probes per second"
     ]
 
 
 def test_warning_for_push_without_services():
     push = '[[push]]\ntype = "rfc2136"\nserver = "192.0.2.53"\nzones = ["example.org"]\n'
     expected = [(13, 9, "these zones have no services, so nothing is pushed")]
-    assert expected == warnings_of(MINIMAL + SERVICE + push)
+    assert warnings_of(MINIMAL + SERVICE + push) == expected
 
 
 def test_seed_is_validated_by_state_machine():
     inner = '[[zones]]\nname = "a.example.com"\nnameservers = ["ns1.example.com"]\n'
     text = MINIMAL + inner + SERVICE.replace("www", "www.a") + 'zone = "example.com"\n'
-    assert [(9, 1)] == [error[:2] for error in errors_of(text)]
+    assert [error[:2] for error in errors_of(text)] == [(9, 1)]
 
 
 @pytest.mark.parametrize(("voters", "warnings"), [(3, []), (4, ["4 voters tolerate 1 failure, the same as 3"])])

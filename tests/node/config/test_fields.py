@@ -20,7 +20,7 @@ from node.util.field_types import parse_duration_ms, parse_percent
     ],
 )
 def test_durations(text, expected):
-    assert expected == parse_duration_ms(text)
+    assert parse_duration_ms(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_invalid_durations(text):
 
 
 def test_percentages():
-    assert (0, 50, 100) == (parse_percent("0%"), parse_percent("50%"), parse_percent("100%"))
+    assert (parse_percent("0%"), parse_percent("50%"), parse_percent("100%")) == (0, 50, 100)
 
 
 @pytest.mark.parametrize("text", ["101%", "50", "-1%", "0.5%"])
@@ -52,7 +52,7 @@ def test_invalid_percentages(text):
     ],
 )
 def test_addresses(text, default, expected):
-    assert expected == join(*parse_endpoint(text, default))
+    assert join(*parse_endpoint(text, default)) == expected
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_invalid_addresses(text):
     ],
 )
 def test_api_urls(text, expected):
-    assert expected == parse_api_url(text)
+    assert parse_api_url(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,11 @@ def test_invalid_api_urls(text):
 
 
 def test_is_loopback_and_is_any():
-    assert [True, True, True, False, False] == [
-        is_loopback(each) for each in ("127.0.0.9", "::1", "localhost", "0.0.0.0", "ns1.example.com")
+    assert [is_loopback(each) for each in ("127.0.0.9", "::1", "localhost", "0.0.0.0", "ns1.example.com")] == [
+        True,
+        True,
+        True,
+        False,
+        False,
     ]
-    assert [True, True, False, False] == [is_any(each) for each in ("0.0.0.0", "::", "127.0.0.1", "localhost")]
+    assert [is_any(each) for each in ("0.0.0.0", "::", "127.0.0.1", "localhost")] == [True, True, False, False]

@@ -46,7 +46,7 @@ def _resolver(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_node_with_a_name_listens_without_a_lookup(keys: str, host: str, api: str) -> None:
     node = accepted(f'{SHARED}[[nodes]]\nname = "n1"\n{keys}\n', ENVIRON).node
-    assert (f"{host}:7300", f"{host}:7380", (f"{host}:53",)) == (node.bind, node.api_listen, node.dns)
+    assert (node.bind, node.api_listen, node.dns) == (f"{host}:7300", f"{host}:7380", (f"{host}:53",))
     assert api == node.api
 
 
@@ -90,5 +90,5 @@ def test_zones_of_the_file_give_addresses_for_the_first_start() -> None:
     zone = f'[[zones]]\nname = "example.com"\nnameservers = ["ns1.example.com"]\nrecords = "{records}"\n'
     settings = node_settings(accepted(THREE + zone, ENVIRON, "n1"), ENVIRON)
     expected = {"ns1.example.com": ("192.0.2.1",), "ns2.example.com": ("192.0.2.2", "2001:db8::2")}
-    assert expected == settings.raft.address_hints
+    assert settings.raft.address_hints == expected
     assert {"192.0.2.1", "192.0.2.2"} <= settings.secrets.tables.dns.notify.own_addresses

@@ -27,7 +27,7 @@ def test_webhook(tmp_path) -> None:
 def test_script_and_mail(monkeypatch) -> None:
     script = accepted(notify('type = "script"', 'argv = ["/bin/page", "a b"]', 'services = "*.Example.com."'))
     assert Script(("/bin/page", "a b")) == notifier_settings(script, {}).receivers["ops"].channel
-    assert ("*.example.com",) == script.notify[0].services
+    assert script.notify[0].services == ("*.example.com",)
     lines = (
         'type = "mail"',
         'server = "[2001:db8::1]"',
@@ -66,17 +66,17 @@ def test_errors_of_receivers(lines, message) -> None:
 def test_receivers_have_unique_names() -> None:
     text = notify('type = "script"', 'argv = ["x"]')
     second = text.removeprefix(MINIMAL)
-    assert ["another receiver has this name"] == [each[2] for each in errors_of(text + second)]
+    assert [each[2] for each in errors_of(text + second)] == ["another receiver has this name"]
 
 
 def test_warning_for_unencrypted_mail() -> None:
     lines = ('type = "mail"', 'tls = "none"', 'sender = "a@b"', 'to = "a@b"')
     assert any("not encrypted" in each[2] for each in warnings_of(notify(*lines, 'server = "m.test"')))
-    assert [] == warnings_of(notify(*lines, 'server = "127.0.0.1:25"'))
+    assert warnings_of(notify(*lines, 'server = "127.0.0.1:25"')) == []
 
 
 def test_receiver_without_secret_is_omitted() -> None:
     text = notify('type = "webhook"', 'url = "env:NOT_SET"') + (
         '[[notify]]\nname = "page"\ntype = "script"\nargv = ["x"]\n'
     )
-    assert ["page"] == list(notifier_settings(accepted(text), {}).receivers)
+    assert list(notifier_settings(accepted(text), {}).receivers) == ["page"]

@@ -37,7 +37,7 @@ def test_provider_settings(kind, monkeypatch):
         )
     )
     target = config.targets[0]
-    assert ("there", kind, "https://dns.example.net/api", "there", "name", "all", 2000) == (
+    assert (
         target.name,
         target.kind,
         target.url,
@@ -45,7 +45,7 @@ def test_provider_settings(kind, monkeypatch):
         target.ownership,
         target.records,
         target.min_interval_ms,
-    )
+    ) == ("there", kind, "https://dns.example.net/api", "there", "name", "all", 2000)
     settings = node_settings(config)
     assert {token_key(target): "hunter2hunter2"} == settings.secrets.tables.push.tokens
     assert "hunter2" not in repr(settings) + repr(settings.secrets) + repr(config)
@@ -55,15 +55,18 @@ def test_default_names_of_targets():
     one = f'[[push]]\ntype = "desec"\ntoken = "env:ONE"\n{ZONES}'
     two = f'[[push]]\ntype = "desec"\ntoken = "env:TWO"\n{ZONES}'
     config = accepted(MINIMAL + SERVICE + one + two)
-    assert ["desec", "desec#2"] == [each.name for each in config.targets]
-    assert {"desec": "env:ONE", "desec#2": "env:TWO"} == {
-        name: str(secret) for name, secret in config.push_tokens.items()
+    assert [each.name for each in config.targets] == ["desec", "desec#2"]
+    assert {name: str(secret) for name, secret in config.push_tokens.items()} == {
+        "desec": "env:ONE",
+        "desec#2": "env:TWO",
     }
 
 
 def test_rfc2136_settings():
     target = accepted(push('type = "rfc2136"', 'server = "192.0.2.53"', "fence = true")).targets[0]
-    assert (True, "192.0.2.53:53", "") == (target.fence, target.server, target.token)
+    assert target.fence is True
+    assert target.server == "192.0.2.53:53"
+    assert target.token == ""
 
 
 @pytest.mark.parametrize(
@@ -95,13 +98,13 @@ def test_rfc2136_settings():
     ],
 )
 def test_missing_and_unsupported_keys(lines, expected):
-    assert [True] == [expected in message for message in messages(*lines)]
+    assert [expected in message for message in messages(*lines)] == [True]
 
 
 def test_error_has_position_of_key():
     lines = MINIMAL.count("\n") + SERVICE.count("\n")
     text = push('type = "gandi"', 'token = "env:T"', "fence = true")
-    assert [(lines + 4, 9)] == [(line, column) for line, column, _ in errors_of(text)]
+    assert [(line, column) for line, column, _ in errors_of(text)] == [(lines + 4, 9)]
 
 
 def test_warning_for_unencrypted_token():
@@ -114,6 +117,6 @@ def test_warning_for_unencrypted_token():
 def test_a_target_never_holds_or_writes_its_token():
     written = {"name": "far", "type": "desec", "zones": ["a.test"], "token": "s3cret"}
     target = validation.read(Target, written, validation.DocumentErrors())
-    assert "far" == target.token
+    assert target.token == "far"
     assert "s3cret" not in repr(target)
     assert "token" not in to_data(target)

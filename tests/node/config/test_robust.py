@@ -53,9 +53,9 @@ def check_errors(source):
     """All errors have a position in the text, and can be rendered."""
     error = error_of(source)
     lines = source.text.count("\n") + 1
-    assert [] == [
+    assert [
         each for each in error.diagnostics if each.file == source.name and not 0 <= each.line <= lines
-    ]
+    ] == []
     assert bool(error.diagnostics) == any(each.level == "error" for each in error.diagnostics)
     assert bool(error.diagnostics) == bool(error.render())
     assert len(error.diagnostics) == len(json.loads(to_json(error.diagnostics)))
@@ -187,7 +187,7 @@ def test_data_of_any_shape(data):
 def test_load_time_is_linear():
     text = MINIMAL + "".join(SERVICE.replace("www", f"w{n}") for n in range(500))
     started = time.process_time()
-    assert 500 == len(accepted(text).services)
+    assert len(accepted(text).services) == 500
     with pytest.raises(ConfigError):
         loads(text + "ttl = 0\n", {})
     assert time.process_time() - started < 30
@@ -222,7 +222,7 @@ def test_load_time_is_linear():
 )
 def test_compare_tells_how_changes_take_effect(change, expected):
     difference = compare(accepted(MINIMAL), accepted(MINIMAL + change))
-    assert expected == difference
+    assert difference == expected
     assert bool(change) == bool(difference)
 
 
@@ -259,7 +259,7 @@ def test_compare_reports_every_setting():
             for name in part.__struct_fields__
             if name != "tls"
         }
-    assert [] == [name for name, other in changed.items() if not compare(config, other)]
+    assert [name for name, other in changed.items() if not compare(config, other)] == []
 
 
 def test_certificate_of_the_api_needs_a_reload_but_its_ca_a_restart():

@@ -51,25 +51,25 @@ def errors_in(path, environ=None):
 
 def test_documented_example():
     config = load(None, {"CONF": str(SEED), "LOCAL_NODE": "127.0.0.1:3334"})
-    assert ("n2", "127.0.0.1:4334", "http://127.0.0.1:3334") == (
+    assert (
         config.node.name,
         config.node.raft,
         config.node.api,
-    )
-    assert ("127.0.0.1:3334", ()) == (config.node.api_listen, config.node.dns)
+    ) == ("n2", "127.0.0.1:4334", "http://127.0.0.1:3334")
+    assert (config.node.api_listen, config.node.dns) == ("127.0.0.1:3334", ())
     assert f"[main] config overridden by envvar CONF: {SEED}" in config.notes
     assert config.is_rrdnsd
 
 
 def test_local_node_of_file():
     config = load(SEED, {})
-    assert ("n1", "file") == (config.node.name, config.node_source)
+    assert (config.node.name, config.node_source) == ("n1", "file")
 
 
 def test_nodes_on_one_machine_have_own_data_directories():
     environ = {"STATE_DIRECTORY": "/state"}
     directories = {load(SEED, environ | {"LOCAL_NODE": f"127.0.0.1:333{n}"}).data_dir for n in (3, 4, 5)}
-    assert 3 == len(directories)
+    assert len(directories) == 3
 
 
 def test_defaults_of_rrdnsd():
@@ -78,18 +78,18 @@ def test_defaults_of_rrdnsd():
     assert config_of(service, node_count=3).period_s == pytest.approx(1.0, abs=0.002)
     assert service.timeout_ms == 500
     assert service.check == Check(kind="http", port=8778, follow_redirects=False, expect_status=((200, 399),))
-    assert (5, ("127.0.0.1", "127.0.0.2")) == (service.ttl, tuple(each.address for each in service.endpoints))
+    assert (service.ttl, tuple(each.address for each in service.endpoints)) == (5, ("127.0.0.1", "127.0.0.2"))
 
 
 def test_resolvers_become_push_targets(write_with):
     config = load(write_with(update_resolvers=["127.0.0.1:5454", "[::1]:5454"], update_method="nsupdate"), {})
-    assert ["127.0.0.1:5454", "[::1]:5454"] == [each.server for each in config.targets]
-    assert {"rfc2136"} == {each.kind for each in config.targets}
-    assert [1, 1] == [len(each.zones) for each in config.targets]
+    assert [each.server for each in config.targets] == ["127.0.0.1:5454", "[::1]:5454"]
+    assert {each.kind for each in config.targets} == {"rfc2136"}
+    assert [len(each.zones) for each in config.targets] == [1, 1]
 
 
 def test_no_resolver(write_with):
-    assert () == load(write_with(update_resolvers=[]), {}).targets
+    assert load(write_with(update_resolvers=[]), {}).targets == ()
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_no_resolver(write_with):
 def test_credentials_become_tsig_key(write_with, credentials, name, algorithm):
     config = load(write_with(update_credentials=credentials), {})
     (key,) = config.tsig
-    assert (name, algorithm, b"c2VjcmV0") == (key.name, key.algorithm, key.secret.read({}))
+    assert (key.name, key.algorithm, key.secret.read({})) == (name, algorithm, b"c2VjcmV0")
     assert name == config.targets[0].tsig
     origins = dump_with_origin(config, {})
     assert "c2VjcmV0" not in repr((config, origins))
@@ -134,7 +134,7 @@ def test_dynu(write_with, tmp_path, is_converted):
 
     with fake.running() as url, mock.patch.object(Dynu, "url", url):
         asyncio.run(push())
-    assert ["192.0.2.1"] == list(fake.rrsets["www.example.org", "A"][1])
+    assert list(fake.rrsets["www.example.org", "A"][1]) == ["192.0.2.1"]
 
 
 @pytest.mark.parametrize(
@@ -185,14 +185,14 @@ def test_optional_keys(write_with):
     config = load(
         write_with(services=[service], enable_fail_open=True, loglevel="warn", api={"enabled": False}), {}
     )
-    assert (5000 // 3, 50) == (config.services[0].interval_ms, config.services[0].fail_open.minimum)
-    assert "warning" == config.log.level
+    assert (config.services[0].interval_ms, config.services[0].fail_open.minimum) == (5000 // 3, 50)
+    assert config.log.level == "warning"
     assert any("the API stays on" in each.message for each in config.warnings)
 
 
 def test_warning_for_https(write_with):
     config = load(write_with(nodes_protocol="https"), {})
-    assert "https://127.0.0.1:3333" == config.node.api
+    assert config.node.api == "https://127.0.0.1:3333"
     assert any("use a TLS proxy or set [api] tls" in each.message for each in config.warnings)
 
 
@@ -223,14 +223,15 @@ def test_comment_keys_are_ignored(write_with):
 )
 def test_errors_have_json_path(write_with, keys, path, fragment):
     error = errors_in(write_with(**keys))[0]
-    assert (path, True) == (path_text(error.path), fragment in error.message), error
+    assert path_text(error.path) == path, error
+    assert fragment in error.message, error
     assert not path or error.line
 
 
 def test_host_name_becomes_an_endpoint(write_with):
     service = SERVICE | {"ipaddrs": ["127.0.0.1", "LB.example.net."]}
     config = load(write_with(services=[service]), {"LOCAL_NODE": "127.0.0.1:3334"})
-    assert ["127.0.0.1", "lb.example.net"] == [endpoint.key for endpoint in config.services[0].endpoints]
+    assert [endpoint.key for endpoint in config.services[0].endpoints] == ["127.0.0.1", "lb.example.net"]
 
 
 def test_error_after_conversion_has_position(write_with):
@@ -238,7 +239,7 @@ def test_error_after_conversion_has_position(write_with):
     path = write_with(services=[service])
     line = next(n for n, each in enumerate(path.read_text().split("\n"), 1) if "127.0.0.300" in each)
     (error,) = errors_in(path)
-    assert (line, ("services", 0, "ipaddrs", 1)) == (error.line, error.path)
+    assert (error.line, error.path) == (line, ("services", 0, "ipaddrs", 1))
 
 
 @pytest.mark.parametrize(
@@ -263,28 +264,28 @@ def test_converted_file_is_equivalent():
         reloaded.service_defaults,
         reloaded.shared_hashes,
     )
-    assert "127.0.0.1:3333" == converted.local_node
+    assert converted.local_node == "127.0.0.1:3333"
     assert "# comment: three nodes, one service\n" in converted.text
 
 
 def test_converted_credentials_are_in_a_separate_file(write_with):
     converted = convert(read(write_with(update_credentials="k:c2VjcmV0")), "keys/push")
-    assert b"c2VjcmV0" == converted.credentials
+    assert converted.credentials == b"c2VjcmV0"
     assert "c2VjcmV0" not in converted.text + repr(converted)
-    assert "file:keys/push" == tomli.loads(converted.text)["tsig"][0]["secret"]
+    assert tomli.loads(converted.text)["tsig"][0]["secret"] == "file:keys/push"
 
 
 def test_converted_file_refers_to_required_secrets(write_with):
     nodes = ["10.0.0.1:3333", "10.0.0.2:3333", "10.0.0.3:3333"]
     converted = convert(read(write_with(nodes=nodes, local_node="10.0.0.2:3333")))
-    assert ("QDNS_RAFT_SECRET", "QDNS_ADMIN_TOKEN") == converted.to_provide
+    assert converted.to_provide == ("QDNS_RAFT_SECRET", "QDNS_ADMIN_TOKEN")
     environ = dict.fromkeys(converted.to_provide, CLUSTER_SECRET) | {"LOCAL_NODE": converted.local_node}
-    assert "n2" == loads(converted.text, environ).node.name
+    assert loads(converted.text, environ).node.name == "n2"
 
 
 def test_comment_cannot_inject_settings(write_with):
     converted = convert(read(write_with(_x="a\n[log]\rlevel = 1\x00\x7f")))
-    assert "info" == tomli.loads(converted.text)["log"]["level"]
+    assert tomli.loads(converted.text)["log"]["level"] == "info"
 
 
 def test_invalid_json_is_not_converted(write_with):

@@ -17,7 +17,7 @@ EXAMPLES = ("tests/node/config/data/complete.toml", "cluster.toml", "tests/node/
 @pytest.mark.parametrize("path", EXAMPLES)
 def test_examples_are_valid(path: str) -> None:
     errors = VALIDATOR.iter_errors(tomli.loads(Path(path).read_text("utf-8")))
-    assert [] == [f"{each.instance_path}: {each.message}" for each in errors]
+    assert [f"{each.instance_path}: {each.message}" for each in errors] == []
 
 
 @pytest.mark.parametrize(
@@ -30,5 +30,5 @@ def test_invalid_files(text: str) -> None:
 
 def test_defaults_have_format_of_file() -> None:
     tables = SCHEMA["$defs"]
-    assert "2s" == tables["HealthSettings"]["properties"]["interval"]["default"]
-    assert ["127.0.0.0/8", "::1"] == tables["DnsTable"]["properties"]["allow_transfer"]["default"]
+    assert tables["HealthSettings"]["properties"]["interval"]["default"] == "2s"
+    assert tables["DnsTable"]["properties"]["allow_transfer"]["default"] == ["127.0.0.0/8", "::1"]

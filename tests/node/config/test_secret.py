@@ -25,7 +25,7 @@ def test_kinds_of_references(tmp_path):
         secret_of(each, tmp_path).read(environ)
         for each in ("env:S", "file:s", f"file:{tmp_path}/s", "credential:s")
     ]
-    assert [b"hush"] * 4 == values
+    assert values == [b"hush"] * 4
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o777])
@@ -43,7 +43,7 @@ def test_file_readable_by_others_is_rejected(tmp_path, mode):
 def test_private_file_is_accepted(tmp_path, mode):
     (tmp_path / "s").write_text(CLUSTER_SECRET)
     (tmp_path / "s").chmod(mode)
-    assert () == accepted('[cluster]\nsecret = "file:s"\n', base=tmp_path).warnings
+    assert accepted('[cluster]\nsecret = "file:s"\n', base=tmp_path).warnings == ()
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,9 @@ def test_missing_secret(tmp_path, reference, fragment):
 def test_warning_for_missing_secret(tmp_path):
     """The machine that checks a file may not have its secrets."""
     ((line, column, message),) = warnings_of('[cluster]\nsecret = "env:NOT_SET"\n')
-    assert (2, 10, True) == (line, column, "NOT_SET" in message)
+    assert line == 2
+    assert column == 10
+    assert "NOT_SET" in message
 
 
 @pytest.mark.parametrize("text", ["hush", "env:", "env:a b", "credential:../x", "evn:x", "file:"])
@@ -98,7 +100,7 @@ def test_repr_hides_secrets(tmp_path):
 def test_invalid_tsig_secrets(value, level, fragment):
     """RFC 8945 section 4.2, RFC 2104 section 3."""
     values = errors_of(TSIG, {"K": value}) if level == "error" else warnings_of(TSIG, {"K": value})
-    assert [(3, 10)] == [each[:2] for each in values]
+    assert [each[:2] for each in values] == [(3, 10)]
     assert fragment in values[0][2]
 
 

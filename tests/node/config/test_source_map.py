@@ -59,8 +59,8 @@ def test_position_of_value(path, value):
 def test_position_of_table_and_of_unknown_path():
     index = Index(TEXT)
     header = index.key_span(("list", 1, "missing"))
-    assert "[[list]]" == TEXT[header.start : header.end]
-    assert (16, 1) == index.position(header.start)
+    assert TEXT[header.start : header.end] == "[[list]]"
+    assert index.position(header.start) == (16, 1)
     assert Index("").value_span(("a",)) is None
 
 
@@ -100,7 +100,7 @@ def test_toml_text_at_position_parses_to_value(data):
     index = Index(text)
     for path, value in leaves(parsed):
         span = index.values[path]
-        assert {"x": value} == tomli.loads(f"x = {text[span.start : span.end]}")
+        assert tomli.loads(f"x = {text[span.start : span.end]}") == {"x": value}
 
 
 @given(st.dictionaries(_keys, _values, max_size=4))

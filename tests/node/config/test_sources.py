@@ -17,9 +17,9 @@ NODES = "".join(f'[[nodes]]\nname = "ns{n}"\nraft = "127.0.0.{n}:7300"\n' for n 
 def test_order_of_config_files(tmp_path):
     default = tmp_path / "cluster.toml"
     default.write_text("")
-    assert ("a.toml", "") == (str(find("a.toml", {"CONF": "b.toml"}, [default])[0]), "")
+    assert (str(find("a.toml", {"CONF": "b.toml"}, [default])[0]), "") == ("a.toml", "")
     path, note = find(None, {"CONF": "b.toml"}, [default])
-    assert ("b.toml", "[main] config overridden by envvar CONF: b.toml") == (str(path), note)
+    assert (str(path), note) == ("b.toml", "[main] config overridden by envvar CONF: b.toml")
     assert default == find(None, {}, [tmp_path / "no", default])[0]
 
 
@@ -45,7 +45,9 @@ def test_invalid_toml(tmp_path, content, line, column, fragment):
     with pytest.raises(ConfigError) as caught:
         load(path, {})
     error = caught.value.diagnostics[0]
-    assert (line, column, True) == (error.line, error.column, fragment in error.message), error
+    assert error.line == line, error
+    assert error.column == column, error
+    assert fragment in error.message, error
 
 
 @pytest.mark.parametrize("name", ["missing.toml", ".", "a\x00b"])
@@ -89,14 +91,14 @@ def test_node_from_flag_or_environment(flag, environ, expected, source):
 
 
 def test_node_from_environment_is_logged():
-    assert ("[main] local_node overridden by envvar LOCAL_NODE: ns3",) == accepted(
-        NODES, {"LOCAL_NODE": "ns3"}
-    ).notes
+    assert accepted(NODES, {"LOCAL_NODE": "ns3"}).notes == (
+        "[main] local_node overridden by envvar LOCAL_NODE: ns3",
+    )
 
 
 def test_node_from_own_address():
     nodes = accepted(NODES, {}, "ns1").nodes
-    assert "ns2" == choose(nodes, None, {}, is_own=lambda address: address == "127.0.0.2")[0].name
+    assert choose(nodes, None, {}, is_own=lambda address: address == "127.0.0.2")[0].name == "ns2"
 
 
 @pytest.mark.parametrize("own", [set(), {"127.0.0.1", "127.0.0.3"}])
@@ -113,8 +115,8 @@ def test_config_check_on_other_machine(tmp_path):
     )
     environ = {"S": CLUSTER_SECRET, "STATE_DIRECTORY": str(tmp_path)}
     config = load(path, environ, needs_node=False)
-    assert ("ns1", "unknown") == (config.node.name, config.node_source)
-    assert ["no-own-address"] == [each.code for each in config.warnings]
+    assert (config.node.name, config.node_source) == ("ns1", "unknown")
+    assert [each.code for each in config.warnings] == ["no-own-address"]
     with pytest.raises(ConfigError, match="does not match a node in this file"):
         load(path, environ, "ns9", needs_node=False)
 
@@ -126,7 +128,8 @@ def test_unknown_node_suggestion():
 
 
 def test_is_assigned():
-    assert (True, False) == (is_assigned("127.0.0.1"), is_assigned("203.0.113.77"))
+    assert is_assigned("127.0.0.1") is True
+    assert is_assigned("203.0.113.77") is False
 
 
 # --- where values came from -----------------------------------------------------------------------
@@ -137,23 +140,23 @@ def test_origin_of_settings(tmp_path):
     path.write_text(MINIMAL)
     environ = {"QDNS_LOG_LEVEL": "debug", "STATE_DIRECTORY": "/state"}
     origins = {each.path: each for each in dump_with_origin(load(path, environ), environ)}
-    assert ('"debug"', "environment", "QDNS_LOG_LEVEL") == (
+    assert (
         origins["log.level"].value,
         origins["log.level"].source,
         origins["log.level"].where,
-    )
-    assert ('["127.0.0.1:9000"]', "file", f"{path}:5") == (
+    ) == ('"debug"', "environment", "QDNS_LOG_LEVEL")
+    assert (
         origins["dns.listen"].value,
         origins["dns.listen"].source,
         origins["dns.listen"].where,
-    )
-    assert ('"2s"', "default") == (origins["health.interval"].value, origins["health.interval"].source)
-    assert '"/state/node1"' == origins["raft.data_dir"].value
-    assert ('"node1"', "default", "the only node") == (
+    ) == ('["127.0.0.1:9000"]', "file", f"{path}:5")
+    assert (origins["health.interval"].value, origins["health.interval"].source) == ('"2s"', "default")
+    assert origins["raft.data_dir"].value == '"/state/node1"'
+    assert (
         origins["node"].value,
         origins["node"].source,
         origins["node"].where,
-    )
+    ) == ('"node1"', "default", "the only node")
 
 
 @pytest.mark.parametrize(
@@ -167,7 +170,7 @@ def test_path_of_webhook_url_is_hidden(tmp_path, written, shown):
     path = tmp_path / "cluster.toml"
     path.write_text(f'{MINIMAL}[[notify]]\nname = "hook"\ntype = "webhook"\nurl = "{written}"\n')
     config = load(path, {})
-    assert [shown] == [each.value for each in dump_with_origin(config, {}) if each.path == "notify[0].url"]
+    assert [each.value for each in dump_with_origin(config, {}) if each.path == "notify[0].url"] == [shown]
 
 
 @pytest.mark.parametrize(("key", "target"), [("dns", "{}:53/example.com?type=TXT"), ("grpc", "{}:50051/shop")])
@@ -176,7 +179,7 @@ def test_target_of_a_check_is_read_as_its_kind(tmp_path, key, target):
     service = '[[services]]\nfqdn = "www.example.com"\nendpoints = ["192.0.2.1"]\n'
     path.write_text(f'{MINIMAL}{service}healthcheck.{key} = "{target}"\n')
     shown = {row.path: row.value for row in dump_with_origin(load(path, {}), {})}
-    assert f'"{target}"' == shown[f"services[0].healthcheck.{key}"]
+    assert shown[f"services[0].healthcheck.{key}"] == f'"{target}"'
 
 
 def test_possible_secrets_are_hidden(tmp_path):
@@ -192,6 +195,6 @@ expect_body = "hunter2"
     rows = dump_with_origin(load(path, {}), {})
     shown = {each.path: each.value for each in rows}
     assert "hunter2" not in repr(rows)
-    assert '"https://{}:443/(hidden)"' == shown["services[1].healthcheck.url"]
-    assert '"http://{}:80/(hidden)"' == shown["services[0].healthcheck.parts[0]"]
-    assert '"192.0.2.1"' == shown["services[0].endpoints[0]"]
+    assert shown["services[1].healthcheck.url"] == '"https://{}:443/(hidden)"'
+    assert shown["services[0].healthcheck.parts[0]"] == '"http://{}:80/(hidden)"'
+    assert shown["services[0].endpoints[0]"] == '"192.0.2.1"'

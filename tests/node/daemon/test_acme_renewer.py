@@ -63,12 +63,12 @@ def _order(monkeypatch: pytest.MonkeyPatch) -> Mock:
 def test_backoff_outlasts_restarts(voter: Voter) -> None:
     for _ in range(30):
         assert "cannot reach the CA: timed out" in voter.restart(after_s=120)
-    assert 5 == voter.fetch.call_count
+    assert voter.fetch.call_count == 5
     voter.restart(name="other.example.com")
-    assert 6 == voter.fetch.call_count
+    assert voter.fetch.call_count == 6
     (voter.data_dir / "acme-backoff").unlink()
     voter.restart(name="other.example.com")
-    assert 7 == voter.fetch.call_count
+    assert voter.fetch.call_count == 7
 
 
 def test_retry_after_is_obeyed(voter: Voter) -> None:
@@ -99,7 +99,7 @@ def test_no_validation_while_a_server_lags(voter: Voter, order: Mock, monkeypatc
     assert "ns2: it is behind" in voter.restart()
     order.finish.assert_not_called()
     changes = [call.args[0].changes[0] for call in voter.cluster.propose.call_args_list]
-    assert [AddRdatas, RemoveRdatas] == list(map(type, changes))
+    assert list(map(type, changes)) == [AddRdatas, RemoveRdatas]
 
 
 def test_unreachable_server_stops_no_order(voter: Voter, order: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,7 +156,7 @@ def test_interrupted_order_leaves_a_lease_and_a_pause(voter: Voter, order: Mock)
     with pytest.raises(asyncio.CancelledError):
         voter.restart()
     (lease,) = voter.cluster.propose.call_args.args[0].leases
-    assert (b"\x05proof", ORDER_S_MAX) == (lease.key.rdata, lease.ttl_s)
+    assert (lease.key.rdata, lease.ttl_s) == (b"\x05proof", ORDER_S_MAX)
     assert "was interrupted" in voter.restart()
 
 
@@ -177,7 +177,7 @@ def test_expired_certificate_is_critical(voter: Voter, order: Mock) -> None:
     asyncio.run(renewer.check())
     voter.now_s += 100 * 86_400
     asyncio.run(renewer.check())
-    assert ["critical"] == [fault.severity for fault in faults.present()]
+    assert [fault.severity for fault in faults.present()] == ["critical"]
 
 
 def test_stored_certificate(tmp_path: Path, order: Mock) -> None:
@@ -186,5 +186,5 @@ def test_stored_certificate(tmp_path: Path, order: Mock) -> None:
     wrong = issue_server_certificate(create_ca("public"), "public", ["other.example.com"])
     with pytest.raises(AcmeError, match="other names"):
         store.save_certificate(wrong.certificate + wrong.key, time.time())
-    assert 60 == round((store.load_certificate().renew_at_s - time.time()) / 86_400)
-    assert 0 == AcmeStore(tmp_path, "https://production.example", [HOST]).load_certificate().renew_at_s
+    assert round((store.load_certificate().renew_at_s - time.time()) / 86_400) == 60
+    assert AcmeStore(tmp_path, "https://production.example", [HOST]).load_certificate().renew_at_s == 0

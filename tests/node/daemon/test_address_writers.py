@@ -44,16 +44,16 @@ def test_scopes_count_as_soon_as_they_change(scopes, count):
         {},
     )
     writers = AddressWriters(cluster, file, lambda: grants)
-    assert [] == writable(writers)
+    assert writable(writers) == []
     file.tokens = (Token("ci", "", scopes),)
     assert [*NAMES[:count]] == writable(writers)
     file.tokens = ()
-    assert [] == writable(writers)
+    assert writable(writers) == []
     cluster.state = replace(cluster.state, users=Map(alice=UserState("alice", scopes)))
     assert [*NAMES[:count]] == writable(writers)
     sign_on = SimpleNamespace(spec=SimpleNamespace(roles=[OidcRole("customers", scopes)]))
     cluster.state = replace(cluster.state, users=Map())
-    assert [] == writable(writers)
+    assert writable(writers) == []
     cluster.state = replace(cluster.state, oidc=Map({SINGLE_KEY: sign_on}))
     assert [*NAMES[:count]] == writable(writers)
 
@@ -62,11 +62,11 @@ def test_tsig_keys_and_primaries_count():
     state = with_zones("a.test", "b.test", secondary_zones=Map({from_text("b.test"): None}))
     grants = {from_text("key"): (grant_from_text("*.fra.a.test A"), grant_from_text("**.a.test TXT"))}
     writers = AddressWriters(SimpleNamespace(state=state, keyring=None), FileSettings(), lambda: grants)
-    assert ["in.fra.a.test", "www.b.test"] == writable(writers)
+    assert writable(writers) == ["in.fra.a.test", "www.b.test"]
 
 
 def test_writers_of_a_zone_do_not_count_for_the_zones_below_it():
     state = with_zones("test", "a.test", "fra.a.test", "b.test", secondary_zones=Map({from_text("test"): None}))
     file = FileSettings([Token("ci", "", ("write zone=a.test",))])
     writers = AddressWriters(SimpleNamespace(state=state, keyring=None), file, dict)
-    assert ["www.a.test"] == writable(writers)
+    assert writable(writers) == ["www.a.test"]

@@ -48,7 +48,7 @@ def test_entries_are_committed_while_a_coroutine_blocks(monkeypatch: pytest.Monk
         await until(blocks.is_set)
         await context.cluster.propose(PutZone(from_text("new.test"), SETTINGS), timeout_s=60)
         has_committed.set()
-        assert 200 == (await asking).status_code
+        assert (await asking).status_code == 200
 
     monkeypatch.setattr(find_route("GET", "/v1/nodes")[0], "handler", block)
     with_node(monkeypatch, act)

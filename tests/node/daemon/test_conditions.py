@@ -64,9 +64,9 @@ def test_node_without_its_address_finds_its_name_in_its_data(tmp_path: Path, dat
     text += "".join(f'[[nodes]]\nname = "ns{n}"\nraft = "203.0.113.{n}:7300"\n' for n in (1, 2, 3))
     with pytest.raises(ConfigError) as caught:
         loads(text, {}, base=tmp_path)
-    assert ["no-own-address"] == [item.code for item in caught.value.diagnostics if item.level == "error"]
+    assert [item.code for item in caught.value.diagnostics if item.level == "error"] == ["no-own-address"]
     WalJournal(tmp_path / data_dir.format(node="ns2") / "journal", "lab", "ns2").close()
-    assert "ns2" == loads(text, {}, base=tmp_path).node.name
+    assert loads(text, {}, base=tmp_path).node.name == "ns2"
 
 
 def test_entry_is_not_skipped_for_lack_of_memory(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -77,7 +77,7 @@ def test_entry_is_not_skipped_for_lack_of_memory(monkeypatch: pytest.MonkeyPatch
     machine = Machine(lambda _: None)
     with pytest.raises(MemoryError):
         machine.apply(1, b"")
-    assert (0, None) == (machine.state.index, machine.skipped)
+    assert (machine.state.index, machine.skipped) == (0, None)
 
 
 @pytest.mark.parametrize(

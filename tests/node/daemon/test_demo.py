@@ -29,7 +29,7 @@ def test_fail_and_recover() -> None:
         return lines
 
     ok, broken = b"HTTP/1.1 200 OK", b"HTTP/1.1 503 Service Unavailable"
-    assert [ok, broken, ok, ok] == asyncio.run(main())
+    assert asyncio.run(main()) == [ok, broken, ok, ok]
 
 
 def test_service_is_valid() -> None:

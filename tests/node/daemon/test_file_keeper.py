@@ -25,7 +25,9 @@ def test_newest_contents_come_back_with_their_mode(tmp_path: Path) -> None:
         keeper.check_files()
     shutil.rmtree(tmp_path / "data")
     keeper.check_files()
-    assert ("renewed", 0o640, False) == (key.read_text(), key.stat().st_mode & 0o777, absent.exists())
+    assert key.read_text() == "renewed"
+    assert key.stat().st_mode & 0o777 == 0o640
+    assert not absent.exists()
     assert "file_damaged" in [fault.code for fault in faults.present()]
     faults.end_all("file_damaged")
 
@@ -37,10 +39,10 @@ def test_file_is_written_again_only_if_it_stays_empty(tmp_path: Path) -> None:
     keeper.check_files()
     key.write_text("")
     keeper.check_files()
-    assert "" == key.read_text()
+    assert key.read_text() == ""
     os.utime(key, (0, 0))
     keeper.check_files()
-    assert "secret" == key.read_text()
+    assert key.read_text() == "secret"
     faults.end_all("file_damaged")
 
 

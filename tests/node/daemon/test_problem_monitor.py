@@ -83,16 +83,16 @@ class Watched:
 def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> None:
     watched = Watched(cluster)
     watched.run()
-    assert ({}, []) == (watched.findings.counts, watched.received)
+    assert (watched.findings.counts, watched.received) == ({}, [])
     faults.begin(TABLE)
     watched.run()
     status = read_status(cluster.context(), peers(cluster))
-    assert ("degraded", "ns1: the answer table has failed") == (status["health"], status["problems"][0]["text"])
-    assert {("answers_slow", "warning"): 1} == watched.findings.counts
+    assert (status["health"], status["problems"][0]["text"]) == ("degraded", "ns1: the answer table has failed")
+    assert watched.findings.counts == {("answers_slow", "warning"): 1}
     faults.end(TABLE.code)
     watched.run()
-    assert {} == watched.findings.counts
-    assert [("problem.started", "answers_slow ns1"), ("problem.ended", "answers_slow ns1")] == watched.received
+    assert watched.findings.counts == {}
+    assert watched.received == [("problem.started", "answers_slow ns1"), ("problem.ended", "answers_slow ns1")]
 
 
 def test_node_that_is_down_is_in_the_event_list(cluster: FakeCluster) -> None:
@@ -112,28 +112,28 @@ def test_failed_check_is_a_problem_and_ends_no_other(
     watched.run()
     monkeypatch.setattr(problem_monitor, "find_own_problems", lambda *_: 1 / 0)
     watched.run()
-    assert [
+    assert watched.received == [
         ("problem.started", "answers_slow ns1"),
         ("problem.started", "check_failed ns1"),
-    ] == watched.received
+    ]
 
 
 def test_problem_of_a_replica_is_sent_and_shown_by_the_leader(cluster: FakeCluster) -> None:
     with_replicas(cluster)
     replica = Watched(cluster, node="r0", cluster__status=lambda: replace(cluster.replica, role="learner"))
     replica.run()
-    assert ([], []) == (replica.asked, replica.received)
+    assert (replica.asked, replica.received) == ([], [])
     faults.begin(TABLE)
     replica.run()
-    assert [("problem.started", "answers_slow r0")] == replica.received
+    assert replica.received == [("problem.started", "answers_slow r0")]
     row = as_json(monitor_row(cluster.context(node="r0", findings=replica.findings)))
     faults.end(TABLE.code)
 
     leader = Watched(cluster)
     leader.answers["r0"] = leader.answers["r1"] = PeerAnswer(row)
     leader.run()
-    assert 1 == leader.received.count(("problem.started", "answers_slow r0"))
-    assert [] == leader.monitor._of_replicas["r1"], "a replica speaks only of itself"
+    assert leader.received.count(("problem.started", "answers_slow r0")) == 1
+    assert leader.monitor._of_replicas["r1"] == [], "a replica speaks only of itself"
     cluster.replica = replace(cluster.replica, role="follower")
     leader.run()
     assert ("problem.ended", "answers_slow r0") not in leader.received
@@ -149,7 +149,7 @@ def test_push_target_that_is_behind() -> None:
     decided(cluster).now_ms += 60_000
     watched = Watched(cluster)
     watched.run()
-    assert [("problem.started", "push_behind knot")] == watched.received
+    assert watched.received == [("problem.started", "push_behind knot")]
 
 
 def test_setting_without_effect_in_a_service_that_is_up(cluster: FakeCluster) -> None:
@@ -160,7 +160,7 @@ def test_setting_without_effect_in_a_service_that_is_up(cluster: FakeCluster) ->
     cluster.state = structs.replace(cluster.state, services=services)
     watched = Watched(cluster)
     watched.run()
-    assert [("problem.started", "setting_without_effect www.example.org")] == watched.received
+    assert watched.received == [("problem.started", "setting_without_effect www.example.org")]
 
 
 def test_task_that_dies_is_critical() -> None:
@@ -172,7 +172,7 @@ def test_task_that_dies_is_critical() -> None:
 
     asyncio.run(main())
     (fault,) = faults.present()
-    assert ("task_failed", "critical") == (fault.code, fault.severity)
+    assert (fault.code, fault.severity) == ("task_failed", "critical")
     assert "the task that renews signatures has stopped" in fault.text
     assert "a secret" not in fault.text
 
@@ -186,10 +186,10 @@ def test_logged_exceptions_are_problems() -> None:
 
     structlog.configure(processors=[logs._report_exception, structlog.processors.KeyValueRenderer()])
     structlog.get_logger().error("certificate.refused")
-    assert [] == faults.present()
+    assert faults.present() == []
     structlog.get_logger().exception("lease.failed")
     asyncio.run(main())
-    assert ["internal_error"] * 2 == [fault.code for fault in faults.present()]
+    assert [fault.code for fault in faults.present()] == ["internal_error"] * 2
     assert '"lease.failed"' in faults.present()[0].text
 
 
@@ -198,9 +198,9 @@ def test_internal_error_ends_by_itself() -> None:
     own = Faults(lambda: now_s)
     own.note_internal_error("lease.failed")
     own.begin(TABLE)
-    assert 2 == len(own.present())
+    assert len(own.present()) == 2
     now_s += INTERNAL_ERROR_S
-    assert [TABLE] == own.present()
+    assert own.present() == [TABLE]
 
 
 def test_links_prefer_working_nodes_with_a_public_certificate(cluster: FakeCluster) -> None:

@@ -82,9 +82,9 @@ def test_pending_requests_are_answered_at_shutdown() -> None:
             _, log = node.communicate(timeout=60)
         finally:
             node.kill()
-    assert [503, 503, 200] == [answer.status_code for answer in answers]
-    assert ["stopped", "stopped"] == [answer.json()["code"] for answer in answers[:2]]
-    assert 0 == node.returncode
+    assert [answer.status_code for answer in answers] == [503, 503, 200]
+    assert [answer.json()["code"] for answer in answers[:2]] == ["stopped", "stopped"]
+    assert node.returncode == 0
     assert "Traceback" not in log
 
 
@@ -171,4 +171,4 @@ def test_first_node_without_its_volume_is_started_again(
     monkeypatch.setattr(start_guards, "created_mark", lambda _config: tmp_path)
     with pytest.raises(StartError, match="not mounted") as caught:
         start_guards.refuse_second_cluster(config)
-    assert EXIT_TRY_AGAIN == caught.value.exit_code
+    assert caught.value.exit_code == EXIT_TRY_AGAIN

@@ -86,4 +86,4 @@ def test_each_reason_is_logged_once(monkeypatch: pytest.MonkeyPatch) -> None:
     reasons = iter(["no majority", "no majority", "a restore", ""])
     with structlog.testing.capture_logs() as lines:
         asyncio.run(log_wait(lambda: next(reasons)))
-    assert ["no majority", "a restore"] == [line["detail"] for line in lines]
+    assert [line["detail"] for line in lines] == ["no majority", "a restore"]

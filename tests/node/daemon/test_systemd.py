@@ -33,10 +33,11 @@ def test_status_line() -> None:
     cluster = FakeCluster()
     cluster.do(SEED)
     cluster.vote("192.0.2.10", True)
-    assert "follower, 2/3 nodes, 1 of 3 endpoints up" == status_line(cluster.state, replica(), DEFAULT_TAGS)
+    assert status_line(cluster.state, replica(), DEFAULT_TAGS) == "follower, 2/3 nodes, 1 of 3 endpoints up"
     alone = replica(has_quorum=False, role="candidate")
-    assert "candidate, 2/3 nodes, no quorum, 1 of 3 endpoints up" == status_line(
-        cluster.state, alone, DEFAULT_TAGS
+    assert (
+        status_line(cluster.state, alone, DEFAULT_TAGS)
+        == "candidate, 2/3 nodes, no quorum, 1 of 3 endpoints up"
     )
     members = (RaftMember("ns1", "127.0.0.1:7300", "replica"),)
     of_replica = replica(role="learner", voters=("ns2", "ns3"), members=members)

@@ -44,7 +44,7 @@ def test_one_failure_is_one_line(api: Api) -> None:
     api.cluster.vote("192.0.2.10", True)
     before = sentences(api, "/activity")
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
-    assert ["www.example.org: 192.0.2.10 is down", *before] == sentences(api, "/activity")
+    assert sentences(api, "/activity") == ["www.example.org: 192.0.2.10 is down", *before]
     assert "nodes: HTTP 503)" in api.get("/activity").text
 
 
@@ -62,8 +62,9 @@ def test_failures_in_one_log_entry_get_a_line_each(cluster: FakeCluster) -> None
         for number, (name, before, after) in enumerate(changes)
     ]
     events.append(Event(9, 3, NOW_MS, "service.down", "c."))
-    assert ["c: 192.0.2.1 is down. c has no healthy endpoint", "b: 192.0.2.1 is down"] == [
-        line.text for line in activity_lines(cluster.state, reversed(events))
+    assert [line.text for line in activity_lines(cluster.state, reversed(events))] == [
+        "c: 192.0.2.1 is down. c has no healthy endpoint",
+        "b: 192.0.2.1 is down",
     ]
 
 
@@ -72,10 +73,10 @@ def test_activity_filters_and_undo(api: Api) -> None:
     add_record(api.cluster, "new", "alice")
     index, added = api.cluster.state.index, ["alice added an A record at new.example.org"]
     assert added == sentences(api, "/activity?q=Alice") == sentences(api, "/activity?q=alice&topic=zones")
-    assert ["www.example.org: 192.0.2.10 is down"] == sentences(api, "/activity?topic=health")
+    assert sentences(api, "/activity?topic=health") == ["www.example.org: 192.0.2.10 is down"]
     assert added == sentences(api, "/activity?q=new.example")
     assert "Nothing matches" in api.get("/activity?q=alice&topic=health").text
-    assert 400 == api.get("/activity?topic=weather").status_code
+    assert api.get("/activity?topic=weather").status_code == 400
     assert f'href="/undo/{index}"' in api.get("/activity").text
     send(api, f"/undo/{index}")
     assert sentences(api, "/activity")[0].endswith("undid a change: deleted an A record at new.example.org")
@@ -97,9 +98,9 @@ def test_all_events(api: Api) -> None:
     for number in range(120):
         api.cluster.vote("192.0.2.10", number % 2 == 0, "ns1")
     path = "/activity/events?kind=vote.*"
-    assert 100 == api.get(path).text.count(">vote.cast</th>")
-    assert 20 == api.get(older_link(api, path)).text.count(">vote.cast</th>")
-    assert 400 == api.get("/activity/events?before=x").status_code
+    assert api.get(path).text.count(">vote.cast</th>") == 100
+    assert api.get(older_link(api, path)).text.count(">vote.cast</th>") == 20
+    assert api.get("/activity/events?before=x").status_code == 400
 
 
 def test_a_wrong_audit_filter_is_explained_in_the_list(api: Api) -> None:
@@ -113,7 +114,8 @@ def test_a_client_of_one_zone_sees_only_that(cluster: FakeCluster, path: str) ->
     add_record(cluster, "new", "alice")
     add_record(cluster, "new", "mallory", other)
     shown = with_token(cluster, "write zone=example.org").get(path, headers=bearer()).text
-    assert ("alice" in shown, "mallory" in shown) == (True, False)
+    assert "alice" in shown
+    assert "mallory" not in shown
 
 
 @pytest.mark.parametrize(
@@ -129,7 +131,7 @@ def test_a_client_of_one_zone_sees_only_that(cluster: FakeCluster, path: str) ->
 )
 def test_sync_badge(changes: dict[str, Any], expected: str) -> None:
     leader = NodeStatus("ns1", state="ready", quorum=True, applied_index=9, lag_entries=0, state_digest="a")
-    assert expected == sync_badge(replace(leader, **changes), leader)[0]
+    assert sync_badge(replace(leader, **changes), leader)[0] == expected
 
 
 def ticks(api: Api) -> list[bool]:
@@ -143,29 +145,29 @@ def change_signing(api: Api, **changes: Any) -> None:
 
 
 def test_dnssec_steps(api: Api) -> None:
-    assert [False, False, False] == ticks(api)
+    assert ticks(api) == [False, False, False]
     commit(api, DNSSEC, dnssec="sign")
-    assert [True, False, False] == ticks(api)
+    assert ticks(api) == [True, False, False]
     assert re.search(r"Add the DS below after [-\d]+ \d\d:\d\d UTC", text(api.get(DNSSEC).text))
     change_signing(api, next_s=0)
-    assert [True, True, False] == ticks(api)
+    assert ticks(api) == [True, True, False]
     tag = api.cluster.state.signing[ZONE].ds_key.tag
     change_signing(api, ds_tags=(tag ^ 1,), ds_s=NOW_MS // 1000)
-    assert [True, True, False] == ticks(api)
+    assert ticks(api) == [True, True, False]
     assert "Resolvers may reject this zone." in api.get(DNSSEC).text
     commit(api, DNSSEC, dnssec="ds-seen", tag=str(tag))
-    assert [True, True, True] == ticks(api)
+    assert ticks(api) == [True, True, True]
 
     commit(api, DNSSEC, dnssec="roll")
-    assert [False, False, False] == ticks(api)
+    assert ticks(api) == [False, False, False]
     change_signing(api, step="replace-ds", next_s=0)
-    assert [True, False, False] == ticks(api)
+    assert ticks(api) == [True, False, False]
     commit(api, DNSSEC, dnssec="ds-seen", tag=str(api.cluster.state.signing[ZONE].ds_key.tag))
-    assert [True, True, False] == ticks(api)
+    assert ticks(api) == [True, True, False]
 
     commit(api, DNSSEC, dnssec="unsign")
     assert "Remove the DS at your registrar" in api.get(DNSSEC).text
-    assert [False, False, False] == ticks(api)
+    assert ticks(api) == [False, False, False]
 
 
 @pytest.mark.parametrize(

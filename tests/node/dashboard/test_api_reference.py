@@ -31,10 +31,10 @@ def test_route_shows_scope_parameters_and_fields(api: Api) -> None:
 
 
 def test_unknown_route_is_not_found(api: Api) -> None:
-    assert 404 == api.get("/api-reference?route=nothing").status_code
+    assert api.get("/api-reference?route=nothing").status_code == 404
 
 
 def test_needs_a_login(api: Api) -> None:
     """Each request parses the whole description, which is too much work to do for strangers."""
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN)).raise_for_status()
-    assert 401 == api.get("/api-reference").status_code
+    assert api.get("/api-reference").status_code == 401

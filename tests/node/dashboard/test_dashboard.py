@@ -60,8 +60,8 @@ PAGES = (
 def test_pages_are_complete_and_small(api: Api, path: str) -> None:
     """Each has one heading, a command that tells the same, nothing inline, and a first load below 40 kB."""
     page = api.get(path)
-    assert 200 == page.status_code
-    assert 1 == page.text.count("<h1")
+    assert page.status_code == 200
+    assert page.text.count("<h1") == 1
     assert "<code>qdns " in page.text
     assert page.headers["content-security-policy"].startswith("default-src 'none'; script-src 'self'")
     assert not re.search(
@@ -69,7 +69,7 @@ def test_pages_are_complete_and_small(api: Api, path: str) -> None:
     )
     files = set(re.findall(r'(?:href|src)="(/static/[^"]+)"', page.text))
     weight = sum(len(gzip.compress(each.content)) for each in [page, *map(api.get, sorted(files))])
-    assert 40_000 > weight
+    assert weight < 40_000
     labels = set(re.findall(r'<label[^>]* for="([^"]+)"', page.text))
     assert labels <= set(re.findall(r' id="([^"]+)"', page.text))
     ids = re.findall(r' id="([^"]+)"', page.text)
@@ -80,25 +80,25 @@ def test_override_forms(api: Api) -> None:
     """Drain, force, fail over and back: with reason and end, and what was committed is told on the page."""
     api.cluster.vote("192.0.2.10", True)
     sent = send(api, SERVICE, action="drain", endpoint="192.0.2.10", reason="CHG-1", **{"for": "1h"})
-    assert 303 == sent.status_code
+    assert sent.status_code == 303
     page = api.get(sent.headers["location"])
     assert "Undo" in text(page.text)
     override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
-    assert ("drain", "CHG-1", "local") == (override["kind"], override["reason"], override["author"])
-    assert "2023-11-14T23:13:20.000Z" == override["until_at"]
+    assert (override["kind"], override["reason"], override["author"]) == ("drain", "CHG-1", "local")
+    assert override["until_at"] == "2023-11-14T23:13:20.000Z"
     assert "Undrain" in page.text
     for action, kind in (("undrain", None), ("force-up", "up"), ("unforce", None), ("force-down", "down")):
-        assert 303 == send(api, SERVICE, action=action, endpoint="192.0.2.10", reason="r").status_code
+        assert send(api, SERVICE, action=action, endpoint="192.0.2.10", reason="r").status_code == 303
         override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
         assert kind == (override and override["kind"])
     api.cluster.vote("192.0.2.10", True)  # the undrain has made it new
-    assert 303 == send(api, SERVICE, action="failover", endpoint="192.0.2.10", reason="r").status_code
+    assert send(api, SERVICE, action="failover", endpoint="192.0.2.10", reason="r").status_code == 303
     overrides = [each["override"] for each in api.get("/v1/services/www.example.org").json()["endpoints"]]
-    assert [None, "down", "down"] == [each and each["kind"] for each in overrides]
-    assert 303 == send(api, SERVICE, action="failback", reason="r").status_code
-    assert 303 == send(api, SERVICE, action="maintenance", reason="r", **{"for": "15m"}).status_code
+    assert [each and each["kind"] for each in overrides] == [None, "down", "down"]
+    assert send(api, SERVICE, action="failback", reason="r").status_code == 303
+    assert send(api, SERVICE, action="maintenance", reason="r", **{"for": "15m"}).status_code == 303
     assert "In maintenance until" in text(api.get(SERVICE).text)
-    assert 303 == send(api, SERVICE, action="maintained", reason="r").status_code
+    assert send(api, SERVICE, action="maintained", reason="r").status_code == 303
 
 
 def test_form_errors(api: Api) -> None:
@@ -111,17 +111,15 @@ def test_form_errors(api: Api) -> None:
         ({"action": "drain", "endpoint": "192.0.2.10", "reason": "r", "for": "0s"}, "greater than 0"),
     ):
         refused = send(api, SERVICE, **more)
-        assert (True, True) == (
-            refused.status_code >= 400,
-            sentence in text(refused.text).replace("&#39;", "'"),
-        )
+        assert refused.status_code >= 400
+        assert sentence in text(refused.text).replace("&#39;", "'")
     assert index == api.cluster.state.index
     for address in ("192.0.2.10", "192.0.2.11"):
         send(api, SERVICE, action="drain", endpoint=address, reason="r")
     last = send(api, SERVICE, action="drain", endpoint="2001:db8::12", reason="r")
-    assert 409 == last.status_code
+    assert last.status_code == 409
     more = {"action": "drain", "endpoint": "2001:db8::12", "reason": "r", "allow_empty": "on"}
-    assert 303 == send(api, SERVICE, **more).status_code
+    assert send(api, SERVICE, **more).status_code == 303
 
 
 def test_csrf_token(api: Api) -> None:
@@ -134,7 +132,7 @@ def test_csrf_token(api: Api) -> None:
         (good, {"Origin": "http://evil.example"}),
         (good, {"Sec-Fetch-Site": "cross-site"}),
     ):
-        assert 403 == api.call("POST", SERVICE, data=data, headers=headers).status_code
+        assert api.call("POST", SERVICE, data=data, headers=headers).status_code == 403
     assert index == api.cluster.state.index
 
 
@@ -147,7 +145,7 @@ def test_forms_need_scopes(cluster: FakeCluster, scope: str, offered: bool, stat
     secret = f"qdns_{scope}"
     token = Token(scope, hashlib.sha256(secret.encode()).hexdigest(), (scope,))
     api = Api(cluster, tokens=(token, Token("x", "0" * 64, ("admin",))), trusted_loopback=False)
-    assert 401 == api.get(SERVICE).status_code
+    assert api.get(SERVICE).status_code == 401
     headers = {"Cookie": f"qdns_token={secret}"}
     page = api.get(SERVICE, headers=headers)
     assert offered == ("Drain 192.0.2.10" in page.text)
@@ -158,7 +156,7 @@ def test_forms_need_scopes(cluster: FakeCluster, scope: str, offered: bool, stat
     answer = api.call("POST", SERVICE, data=data, headers=headers)
     assert status == answer.status_code
     other = {"Cookie": "qdns_token=guess"}
-    assert 401 == api.call("POST", SERVICE, data=data, headers=other).status_code
+    assert api.call("POST", SERVICE, data=data, headers=other).status_code == 401
     if offered:
         assert (
             scope
@@ -169,7 +167,7 @@ def test_forms_need_scopes(cluster: FakeCluster, scope: str, offered: bool, stat
 
 
 def test_unknown_zone(api: Api) -> None:
-    assert 404 == api.get("/zones/example.net").status_code
+    assert api.get("/zones/example.net").status_code == 404
 
 
 def test_push_targets(cluster: FakeCluster) -> None:
@@ -188,11 +186,11 @@ def test_push_targets(cluster: FakeCluster) -> None:
         "knot refused the connection"
         in Api(cluster, pusher__diff=unreadable).get("/settings/push/knot/diff").text
     )
-    assert 404 == api.get("/settings/push/nothing/diff").status_code
-    assert 303 == send(api, "/settings/push", name="knot", action="pause", reason="r").status_code
+    assert api.get("/settings/push/nothing/diff").status_code == 404
+    assert send(api, "/settings/push", name="knot", action="pause", reason="r").status_code == 303
     assert "Paused" in text(api.get("/settings/push").text)
     assert "knot Paused" in text(api.get("/services/www.example.org").text)
-    assert 400 == send(api, "/settings/push", name="knot", action="burn", reason="r").status_code
+    assert send(api, "/settings/push", name="knot", action="burn", reason="r").status_code == 400
 
 
 def test_transfer_leader(cluster: FakeCluster) -> None:
@@ -208,7 +206,7 @@ def test_transfer_leader(cluster: FakeCluster) -> None:
     api = Api(cluster, cluster__change_nodes=change)
     sent = send(api, "/nodes", node="ns2", reason="kernel")
     assert "Leadership transferred to ns2." in api.get(sent.headers["location"]).text
-    assert [("lead", "ns2", "kernel")] == asked
+    assert asked == [("lead", "ns2", "kernel")]
 
 
 def test_entry_page(api: Api) -> None:
@@ -227,7 +225,7 @@ def test_entry_page(api: Api) -> None:
         "removed: www.example.org. 5 A 192.0.2.10",
     ):
         assert words in seen
-    assert 404 == api.get("/activity?at=99").status_code
+    assert api.get("/activity?at=99").status_code == 404
 
 
 def test_commands_are_quoted(api: Api) -> None:
@@ -239,7 +237,8 @@ def test_commands_are_quoted(api: Api) -> None:
 def test_query_page(api: Api) -> None:
     """The answer with its reasons; what is wrong with a question is said beside the form."""
     assert "192.0.2.10: in DNS" in text(api.get("/query?name=www.example.org").text)
-    assert (200, True) == ((bad := api.get("/query?name=a..b")).status_code, "is not a valid name" in bad.text)
+    assert (bad := api.get("/query?name=a..b")).status_code == 200
+    assert "is not a valid name" in bad.text
 
 
 @pytest.mark.parametrize(
@@ -291,11 +290,13 @@ def test_zone_page_by_scope(cluster: FakeCluster) -> None:
     api = Api(cluster, tokens=(token,), trusted_loopback=False)
     headers = {"Cookie": f"qdns_token={secret}"}
     own = api.get("/zones/example.org", headers=headers).text
-    assert (True, False) == ("Add record" in own, ">Edit<" in own)
+    assert "Add record" in own
+    assert ">Edit<" not in own
     assert "Add record" not in api.get("/zones/other.example", headers=headers).text
 
 
 def test_nodes_fold_away_the_numbers_of_raft(api: Api) -> None:
     shown, _, folded = api.get("/nodes").text.partition("<summary>Terms, indexes and digests")
     for word in ("Term", "Applied index", "Committed index", "State digest"):
-        assert (False, True) == (word in shown, word in folded)
+        assert word not in shown
+        assert word in folded

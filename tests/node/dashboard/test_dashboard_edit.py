@@ -22,10 +22,10 @@ ZONE_EDIT = "/zones/example.org/settings"
 def test_settings_of_a_zone(api: Api) -> None:
     index = hidden(api.get(ZONE_EDIT))["index"]
     sent = {"action": "settings", "index": index, "nameservers": "ns1 ns9.example.net"}
-    assert 303 == send(api, ZONE_EDIT, **sent, default_ttl="1m39s").status_code
+    assert send(api, ZONE_EDIT, **sent, default_ttl="1m39s").status_code == 303
     assert "Someone else changed" in send(api, ZONE_EDIT, **sent, default_ttl="5").text
     zone = api.get("/v1/zones/example.org").json()
-    assert (["ns1.example.org.", "ns9.example.net."], 99) == (zone["nameservers"], zone["default_ttl"])
+    assert (zone["nameservers"], zone["default_ttl"]) == (["ns1.example.org.", "ns9.example.net."], 99)
 
 
 def test_zone_file(api: Api) -> None:
@@ -39,7 +39,9 @@ def test_zone_file(api: Api) -> None:
     )
     assert api.cluster.state.zones[ZONE].node(NEW) is not None
     bad = send(api, ZONE_EDIT, action="import", file="a A 1.2.3\nb A 192.0.2.1\n")
-    assert (422, True, True) == (bad.status_code, "1.2.3" in text(bad.text), "b A 192.0.2.1" in bad.text)
+    assert bad.status_code == 422
+    assert "1.2.3" in text(bad.text)
+    assert "b A 192.0.2.1" in bad.text
 
 
 def test_delete_zone(api: Api) -> None:
@@ -62,19 +64,19 @@ def test_token(api: Api) -> None:
     )
     found = re.search(r">(qdns_first_[0-9a-f]{32,})<", page.text)
     assert found is not None
-    assert "no-store" == page.headers["cache-control"]
+    assert page.headers["cache-control"] == "no-store"
     assert hashlib.sha256(found[1].encode()).digest() == api.cluster.state.tokens["first"].spec.sha256
     headers = bearer(found[1])
     form = fields(api.get("/settings/tokens", headers=headers))
     created = form | {"name": "ci", "scopes": "read\nacme", "days": "30", "step": "commit"}
-    assert 200 == api.call("POST", "/settings/tokens", data=created, headers=headers).status_code
-    assert ("read", "acme") == api.cluster.state.tokens["ci"].spec.scopes
+    assert api.call("POST", "/settings/tokens", data=created, headers=headers).status_code == 200
+    assert api.cluster.state.tokens["ci"].spec.scopes == ("read", "acme")
     preview = api.call(
         "POST", "/settings/tokens", data=form | {"name": "ci", "action": "revoke"}, headers=headers
     )
     assert "ci" in api.cluster.state.tokens
     assert "There is no undo" in preview.text
-    assert 303 == api.call("POST", "/settings/tokens", data=hidden(preview), headers=headers).status_code
+    assert api.call("POST", "/settings/tokens", data=hidden(preview), headers=headers).status_code == 303
     assert "ci" not in api.cluster.state.tokens
 
 
@@ -107,13 +109,13 @@ def test_undo_of_tokens(api: Api) -> None:
     created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].spec
     commit(api, "/settings/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
     commit(api, "/settings/tokens", action="change", name="ci", scopes="acme")
-    assert 409 == api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code
+    assert api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code == 409
     for index in (created + 2, created + 1):
-        assert 303 == send(api, f"/undo/{index}").status_code
+        assert send(api, f"/undo/{index}").status_code == 303
     assert token == api.cluster.state.tokens["ci"].spec
-    assert 303 == send(api, f"/undo/{created}").status_code
+    assert send(api, f"/undo/{created}").status_code == 303
     for index in (created + 1, api.cluster.state.index):
-        assert 409 == api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code
+        assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 409
     assert "ci" not in api.cluster.state.tokens
 
 
@@ -123,13 +125,13 @@ def test_keys_of_a_zone(api: Api) -> None:
     commit(api, path, dnssec="sign", nsec3="on")
     commit(api, path, dnssec="ds-seen", tag=hidden(api.get(path))["tag"])
     commit(api, path, dnssec="unsign")
-    assert "withdraw-ds" == api.cluster.state.signing[ZONE].step
+    assert api.cluster.state.signing[ZONE].step == "withdraw-ds"
     commit(api, path, dnssec="sign", nsec3="on")
     api.cluster.state = replace(
         api.cluster.state, signing=Map({ZONE: replace(api.cluster.state.signing[ZONE], step="signed")})
     )
     commit(api, path, dnssec="roll")
-    assert 2 == len(api.cluster.state.signing[ZONE].keys)
+    assert len(api.cluster.state.signing[ZONE].keys) == 2
 
 
 def test_check_of_a_zone(api: Api) -> None:
@@ -143,7 +145,7 @@ def test_export_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
         send(api, SERVICE, action="add", address=address)
     entries = api.get("/v1/audit?actor=local").json()["items"]
     assert entries == [json.loads(line) for line in api.get("/audit/export?actor=local").text.splitlines()]
-    assert 400 == api.get("/audit/export?since=then").status_code
+    assert api.get("/audit/export?since=then").status_code == 400
 
 
 @pytest.mark.parametrize(
@@ -155,13 +157,16 @@ def test_export_of_the_audit_log(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
 def test_back_from_a_preview_keeps_the_input(api: Api, path: str, given: dict[str, str]) -> None:
     before = api.cluster.state
     page = api.call("POST", path, data=hidden(send(api, path, **given)) | {"step": ["commit", "back"]})
-    assert (200, before, False) == (page.status_code, api.cluster.state, 'value="commit"' in page.text)
+    assert page.status_code == 200
+    assert api.cluster.state == before
+    assert 'value="commit"' not in page.text
     assert all(value in page.text for value in given.values())
 
 
 def test_filter_of_zones(api: Api) -> None:
-    assert [True, False] == [
-        "/zones/example.org" in api.get(f"/zones?q={each}").text for each in ("AMP", "net")
+    assert ["/zones/example.org" in api.get(f"/zones?q={each}").text for each in ("AMP", "net")] == [
+        True,
+        False,
     ]
 
 
@@ -177,7 +182,7 @@ def test_catalog(api: Api) -> None:
     )
     assert 'value="*.org=own"' in api.get("/settings/catalogs?edit=one.invalid").text
     assert "Add record" not in api.get("/zones/one.invalid").text
-    assert [False, True] == [each["is_served"] for each in api.get("/v1/status").json()["zones"]]
+    assert [each["is_served"] for each in api.get("/v1/status").json()["zones"]] == [False, True]
     commit(api, "/settings/catalogs", "may delete its members", action="delete", name="one.invalid")
     assert not api.cluster.state.catalogs
 
@@ -188,5 +193,5 @@ def test_secondary_zone(api: Api) -> None:
     commit(api, path, "from 127.0.0.1:53", name="example.net", primary="127.0.0.1")
     assert "Secondary Not transferred yet" in text(api.get("/zones/example.net").text)
     assert "Primaries 127.0.0.1:53" in text(api.get("/zones/example.net/settings").text)
-    assert 303 == send(api, path, zone="example.net", action="refresh", index="").status_code
+    assert send(api, path, zone="example.net", action="refresh", index="").status_code == 303
     assert "never transferred" in send(api, path, zone="example.net", action="promote", index="").text

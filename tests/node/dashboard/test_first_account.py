@@ -27,46 +27,46 @@ def send(api: Api, **changes: str) -> httpx.Response:
 
 
 def test_link_works_once(api: Api) -> None:
-    assert 200 == api.get("/setup").status_code
+    assert api.get("/setup").status_code == 200
     cookie = send(api).headers["Set-Cookie"].partition(";")[0]
     users = api.get("/v1/users", headers={"Cookie": cookie}).json()["items"]
-    assert [("alice", ["admin"])] == [(user["name"], user["scopes"]) for user in users]
-    assert 303 == api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code
+    assert [(user["name"], user["scopes"]) for user in users] == [("alice", ["admin"])]
+    assert api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code == 303
     assert CODE not in repr(api.cluster.entries)
-    assert (410, 410) == (api.get("/setup").status_code, send(api, user="eve").status_code)
+    assert (api.get("/setup").status_code, send(api, user="eve").status_code) == (410, 410)
     api.cluster.do(USER.delete("alice", force=True))
-    assert (410, 0) == (send(api, user="eve").status_code, len(api.cluster.state.users))
+    assert (send(api, user="eve").status_code, len(api.cluster.state.users)) == (410, 0)
 
 
 @pytest.mark.parametrize("name", ["alice", "bob"])
 def test_account_from_other_node_wins(api: Api, name: str) -> None:
     api.cluster.before = lambda: api.cluster.do(PutUser(name, ("read",)))
-    assert 409 == send(api).status_code
-    assert [(name, ("read",))] == [(user.name, user.scopes) for user in api.cluster.state.users.values()]
+    assert send(api).status_code == 409
+    assert [(user.name, user.scopes) for user in api.cluster.state.users.values()] == [(name, ("read",))]
 
 
 def test_link_expires(api: Api) -> None:
     api.cluster.now_ms = EXPIRES_S * 1000
-    assert (410, 401) == (send(api).status_code, send(api, code=f"secret_{EXPIRES_S + 1}").status_code)
-    assert 0 == len(api.cluster.state.users)
+    assert (send(api).status_code, send(api, code=f"secret_{EXPIRES_S + 1}").status_code) == (410, 401)
+    assert len(api.cluster.state.users) == 0
     api.cluster.now_ms -= 1
-    assert 303 == send(api).status_code
+    assert send(api).status_code == 303
 
 
 def test_restore_does_not_revive_link(api: Api) -> None:
     before_use = api.cluster.state
-    assert 303 == send(api).status_code
+    assert send(api).status_code == 303
     api.cluster.state = restore(before_use).state
-    assert (410, 0) == (send(api, user="eve").status_code, len(api.cluster.state.users))
+    assert (send(api, user="eve").status_code, len(api.cluster.state.users)) == (410, 0)
 
 
 def test_wrong_codes_are_limited(api: Api) -> None:
     statuses = [send(api, code=code).status_code for code in ("", api.context.file.setup_sha256, *"123456789")]
-    assert ([401] * 10 + [429], 0) == (statuses, len(api.cluster.state.users))
+    assert (statuses, len(api.cluster.state.users)) == ([401] * 10 + [429], 0)
 
 
 def test_cluster_without_link(cluster: FakeCluster) -> None:
-    assert (404, 0) == (send(Api(cluster), code="").status_code, len(cluster.state.users))
+    assert (send(Api(cluster), code="").status_code, len(cluster.state.users)) == (404, 0)
 
 
 @pytest.mark.parametrize(
@@ -74,6 +74,8 @@ def test_cluster_without_link(cluster: FakeCluster) -> None:
 )
 def test_mistake_does_not_use_link_up(api: Api, field: str, value: str) -> None:
     page = send(api, **{field: value})
-    assert (422, True, False) == (page.status_code, CODE in page.text, PASSWORD in page.text)
+    assert page.status_code == 422
+    assert CODE in page.text
+    assert PASSWORD not in page.text
     assert f'name="{field}" aria-invalid="true"' in page.text
-    assert 303 == send(api).status_code
+    assert send(api).status_code == 303

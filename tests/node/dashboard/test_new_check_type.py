@@ -27,8 +27,8 @@ def test_new_type_can_be_saved_and_is_shown(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", SAVE_AND_SHOW], cwd=tmp_path, check=False, capture_output=True, text=True
     )
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
     stored, _, page = done.stdout.partition("\n")
     assert str({"url": "smtp://{}:25", "expect": "220"}) == stored
     assert '<option value="smtp" selected>Mail server</option>' in page
-    assert 2 == page.count('data-when="kind=smtp ')  # the fields for the port and for expect
+    assert page.count('data-when="kind=smtp ') == 2  # the fields for the port and for expect

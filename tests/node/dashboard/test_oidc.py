@@ -93,7 +93,7 @@ def log_in(
     """Begin a log-in, let the provider send these claims, and come back."""
     begun = api.get(path, headers={"Referer": "http://localhost:7380/zones"})
     sent = {key: values[0] for key, values in parse_qs(urlsplit(begun.headers["location"]).query).items()}
-    assert ("S256", "code") == (sent["code_challenge_method"], sent["response_type"])
+    assert (sent["code_challenge_method"], sent["response_type"]) == ("S256", "code")
     now_s = int(time.time())
     usual = {"iss": provider.issuer, "sub": "1", "aud": "qdns", "iat": now_s, "exp": now_s + 60}
     usual |= {"nonce": sent["nonce"], "preferred_username": "alice", "groups": ["dns-admins"]}
@@ -106,11 +106,11 @@ def log_in(
 def test_log_in(api: Api, provider: Provider) -> None:
     """The provider decides the scopes at each log-in, and the browser returns to its page."""
     response = log_in(api, provider)
-    assert (200, "0; url=/zones") == (response.status_code, response.headers["refresh"]), response.text
-    assert ("write",) == api.cluster.state.users["alice"].scopes
-    assert 200 == log_in(api, provider, groups=["x"], email="a@example.org", email_verified=True).status_code
-    assert ("read",) == api.cluster.state.users["alice"].scopes
-    assert 2 == len(api.cluster.state.users["alice"].tokens)
+    assert (response.status_code, response.headers["refresh"]) == (200, "0; url=/zones"), response.text
+    assert api.cluster.state.users["alice"].scopes == ("write",)
+    assert log_in(api, provider, groups=["x"], email="a@example.org", email_verified=True).status_code == 200
+    assert api.cluster.state.users["alice"].scopes == ("read",)
+    assert len(api.cluster.state.users["alice"].tokens) == 2
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_log_in(api: Api, provider: Provider) -> None:
 def test_browser_returns_to_a_proxy_that_replaces_the_host(api: Api, site: str, origin: str) -> None:
     begun = api.get("/login/oidc", headers={"Referer": "https://dns.example.com/", "Sec-Fetch-Site": site})
     sent = parse_qs(urlsplit(begun.headers["location"]).query)
-    assert [f"{origin}/login/oidc/callback"] == sent["redirect_uri"]
+    assert sent["redirect_uri"] == [f"{origin}/login/oidc/callback"]
 
 
 @pytest.mark.parametrize(
@@ -133,7 +133,7 @@ def test_browser_returns_to_a_proxy_that_replaces_the_host(api: Api, site: str, 
     ],
 )
 def test_wrong_claims(api: Api, provider: Provider, claims: Mapping[str, Any]) -> None:
-    assert 502 == log_in(api, provider, **claims).status_code
+    assert log_in(api, provider, **claims).status_code == 502
     assert not api.cluster.state.users
 
 
@@ -143,13 +143,13 @@ def test_wrong_signatures(api: Api, provider: Provider, algorithm: str) -> None:
     secret = jwk.OctKey.import_key("the secret of the client, which others know, too")
     provider.key = jwk.ECKey.generate_key("P-256", {"kid": "1"}) if algorithm == "ES256" else secret
     provider.header = {"alg": algorithm, "kid": "1"}
-    assert 502 == log_in(api, provider).status_code
+    assert log_in(api, provider).status_code == 502
     assert not api.cluster.state.users
 
 
 def test_unreachable_provider(cluster: FakeCluster) -> None:
     turn_on_oidc(cluster, KEYRING, Oidc("http://127.0.0.1:1", "qdns", ROLES))
-    assert 502 == Api(cluster).get("/login/oidc").status_code
+    assert Api(cluster).get("/login/oidc").status_code == 502
 
 
 def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
@@ -158,8 +158,9 @@ def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
     provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
     api = Api(cluster)
     refused = log_in(api, provider)
-    assert (409, True) == (refused.status_code, "qdns token create admin" in refused.text)
-    assert 200 == api.get("/v1/tokens").status_code
+    assert refused.status_code == 409
+    assert "qdns token create admin" in refused.text
+    assert api.get("/v1/tokens").status_code == 200
 
 
 def test_sessions_end_with_their_provider(api: Api, provider: Provider) -> None:
@@ -173,11 +174,11 @@ def test_sessions_end_with_their_provider(api: Api, provider: Provider) -> None:
 def test_settings_change_during_login(api: Api, provider: Provider, is_deleted: bool) -> None:
     demoted = Oidc(provider.issuer, "qdns", (OidcRole("dns-*", ("read",)),))
     api.cluster.before = lambda: api.cluster.do(OIDC.delete(SINGLE_KEY) if is_deleted else OIDC.put(demoted))
-    assert (409, 0) == (log_in(api, provider).status_code, len(api.cluster.state.users))
+    assert (log_in(api, provider).status_code, len(api.cluster.state.users)) == (409, 0)
 
 
 def test_another_state(api: Api, provider: Provider) -> None:
-    assert 403 == log_in(api, provider, state="other").status_code
+    assert log_in(api, provider, state="other").status_code == 403
     query = {"error": "x", "error_description": "call this number", "state": "other"}
     assert "call this number" not in api.get("/login/oidc/callback", params=query).text
 
@@ -185,10 +186,10 @@ def test_another_state(api: Api, provider: Provider) -> None:
 def test_name_of_another_user(api: Api, provider: Provider) -> None:
     """Whoever chooses a name at the provider cannot become the user of that name here."""
     api.cluster.do(PutUser("alice", ("admin",)))
-    assert 409 == log_in(api, provider).status_code
-    assert 200 == log_in(api, provider, preferred_username="bob").status_code
-    assert 409 == log_in(api, provider, preferred_username="bob", sub="2").status_code
-    assert 409 == log_in(api, provider, preferred_username="ns1").status_code
+    assert log_in(api, provider).status_code == 409
+    assert log_in(api, provider, preferred_username="bob").status_code == 200
+    assert log_in(api, provider, preferred_username="bob", sub="2").status_code == 409
+    assert log_in(api, provider, preferred_username="ns1").status_code == 409
 
 
 @pytest.mark.parametrize(
@@ -203,10 +204,10 @@ def test_no_role(claims: Mapping[str, Any]) -> None:
 
 def test_requests_are_limited_by_address(api: Api) -> None:
     statuses = [api.get("/login/oidc/callback").status_code for _ in range(REQUESTS_MAX + 1)]
-    assert [403] * REQUESTS_MAX + [429] == statuses
-    assert 429 == api.get("/login/oidc").status_code
+    assert statuses == [403] * REQUESTS_MAX + [429]
+    assert api.get("/login/oidc").status_code == 429
     api.client_address = "192.0.2.1"
-    assert 303 == api.get("/login/oidc").status_code
+    assert api.get("/login/oidc").status_code == 303
 
 
 def test_confirmation_needs_a_fresh_login(api: Api, provider: Provider) -> None:
@@ -220,18 +221,18 @@ def test_confirmation_needs_a_fresh_login(api: Api, provider: Provider) -> None:
         return api.get("/v1/backup", headers={"Cookie": f"{session}; {cookie}"}).status_code
 
     assert "prompt=login" in api.get(path).headers["location"]
-    assert 403 == api.get("/v1/backup", headers={"Cookie": session}).status_code
+    assert api.get("/v1/backup", headers={"Cookie": session}).status_code == 403
     for claims in (
         {},
         {"auth_time": now_s - 3600},
         {"auth_time": now_s, "sub": "2"},
         {"auth_time": now_s, "sub": "2", "preferred_username": "bob"},
     ):
-        assert 403 == backup_status(log_in(api, provider, None, path, **claims))
+        assert backup_status(log_in(api, provider, None, path, **claims)) == 403
     confirmed = log_in(api, provider, None, path, auth_time=now_s)
-    assert 200 == backup_status(confirmed)
+    assert backup_status(confirmed) == 200
     api.cluster.now_ms += 300_000
-    assert 403 == backup_status(confirmed)
+    assert backup_status(confirmed) == 403
 
 
 def test_sessions_end_with_their_role(api: Api, provider: Provider) -> None:
@@ -246,6 +247,6 @@ def test_demoted_user_cannot_confirm(api: Api, provider: Provider) -> None:
     """Else the session of a former administrator could create a token that never ends."""
     log_in(api, provider)
     claims = {"auth_time": api.cluster.now_ms // 1000, "email": "a@example.org", "email_verified": True}
-    assert 200 == log_in(api, provider, None, "/login/oidc?confirm", **claims).status_code
+    assert log_in(api, provider, None, "/login/oidc?confirm", **claims).status_code == 200
     refused = log_in(api, provider, None, "/login/oidc?confirm", groups=[], **claims)
-    assert (403, None) == (refused.status_code, refused.headers.get("set-cookie"))
+    assert (refused.status_code, refused.headers.get("set-cookie")) == (403, None)

@@ -24,7 +24,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     api.cluster.vote("192.0.2.10", True)
     api.cluster.vote("2001:db8::12", False, "ns1", "ns2", evidence="HTTP 503")
     page = api.get("/")
-    assert (200, "text/html; charset=utf-8") == (page.status_code, page.headers["content-type"])
+    assert (page.status_code, page.headers["content-type"]) == (200, "text/html; charset=utf-8")
     shown = text(page.text)
     for expected in (
         "2001:db8::12 is down. www.example.org now points to 2 other endpoints. HTTP 503 from ns1, ns2",
@@ -34,7 +34,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     ):
         assert expected in shown, expected
     assert 'href="/services/www.example.org">Open service' in page.text
-    assert 1 == shown.partition("Recent activity")[2].count("2001:db8::12")
+    assert shown.partition("Recent activity")[2].count("2001:db8::12") == 1
 
 
 def test_checklist_ticks_what_is_done(api: Api) -> None:
@@ -46,7 +46,8 @@ def test_checklist_ticks_what_is_done(api: Api) -> None:
 def test_checklist_leaves_the_delegation_to_the_zones(api: Api) -> None:
     """Nodes do not look up the delegation, so they could never tick it off."""
     steps, _, rest = api.get("/").text.partition('<ol class="steps">')[2].partition("</ol>")
-    assert (3, False) == (steps.count("<li"), "delegation" in steps)
+    assert steps.count("<li") == 3
+    assert "delegation" not in steps
     assert "the steps on its tab Delegation" in text(rest)
 
 
@@ -78,7 +79,7 @@ def test_undo_at_once_returns_to_the_page(api: Api) -> None:
     location = send(api, path, next="/zones/new.test?q=a").headers["location"]
     assert location.startswith("/zones?done=")  # the zone's own page is gone
     assert "Change undone." in api.get(location).text
-    assert 404 == api.get("/v1/zones/new.test").status_code
+    assert api.get("/v1/zones/new.test").status_code == 404
     elsewhere = send(api, f"/undo/{api.cluster.state.index}", next="//evil.test/")
     assert elsewhere.headers["location"].startswith("/audit?")
 
@@ -90,7 +91,7 @@ def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
     path = f"/undo/{api.cluster.state.index - 1}"
     sent = api.call("POST", path, data=fields(api.get("/new-zone"), next="/zones"))
     assert path == sent.headers["location"]
-    assert ["192.0.2.2"] == api.get(record).json()["rdatas"]
+    assert api.get(record).json()["rdatas"] == ["192.0.2.2"]
 
 
 @pytest.mark.parametrize(
@@ -116,10 +117,10 @@ def test_sentence_keeps_the_case_of_a_name(message: str, sentence: str) -> None:
 def test_line_chart_starts_with_the_data_and_leaves_gaps() -> None:
     chart = line_chart({"ns1": [None, None, 0, 230, None, 115]}, 1200, 3_600_000, "ms")
     assert chart is not None
-    assert ["0", "150", "300"] == [label for _, label in chart.value_ticks]
+    assert [label for _, label in chart.value_ticks] == ["0", "150", "300"]
     assert (50, "00:30") in chart.time_ticks
-    assert "M0.0 100.0L333.3 23.3h0M1000.0 61.7h0" == chart.lines[0].path
-    assert "now 115 ms, between 0 and 230" == chart.lines[0].summary
+    assert chart.lines[0].path == "M0.0 100.0L333.3 23.3h0M1000.0 61.7h0"
+    assert chart.lines[0].summary == "now 115 ms, between 0 and 230"
     assert line_chart({"ns1": [None]}, 60, 0) is None
 
 
@@ -162,7 +163,7 @@ def test_pages_and_api_say_that_verdicts_are_frozen(api: Api) -> None:
         "/explain?name=www.example.org",
         "/search?q=www",
     ):
-        assert f'["{frozen}"]' == api.get(f"/v1{path}").headers["Qdns-Warning"]
+        assert api.get(f"/v1{path}").headers["Qdns-Warning"] == f'["{frozen}"]'
 
 
 def test_policy_and_size(api: Api) -> None:
@@ -176,12 +177,12 @@ def test_policy_and_size(api: Api) -> None:
     weight = len(gzip.compress(page.content))
     for path in files:
         found = api.get(path)
-        assert (200, "max-age=31536000, immutable") == (found.status_code, found.headers["cache-control"])
+        assert (found.status_code, found.headers["cache-control"]) == (200, "max-age=31536000, immutable")
         weight += len(gzip.compress(found.content))
-    assert 40_000 > weight
+    assert weight < 40_000
     for name in re.findall(r'url\("(.*?)"\)', api.get("/static/style.css").text):
         assert "immutable" in api.get(f"/static/{name}").headers["cache-control"]
-    assert 404 == api.get("/static/..%2Fserver.py").status_code
+    assert api.get("/static/..%2Fserver.py").status_code == 404
 
 
 def test_login(cluster: FakeCluster) -> None:
@@ -189,20 +190,22 @@ def test_login(cluster: FakeCluster) -> None:
     token = Token("reader", hashlib.sha256(SECRET.encode()).hexdigest(), ("admin",))
     api = Api(cluster, tokens=(token,), trusted_loopback=False)
     asked = api.get("/")
-    assert (401, True) == (asked.status_code, '<form method="post" action="/login"' in asked.text)
-    assert "/" == api.call("GET", "/login").headers["Location"]
+    assert asked.status_code == 401
+    assert '<form method="post" action="/login"' in asked.text
+    assert api.call("GET", "/login").headers["Location"] == "/"
     wrong = api.call("POST", "/login", data={"token": "guess"})
-    assert (401, True) == (wrong.status_code, "expired token" in wrong.text)
+    assert wrong.status_code == 401
+    assert "expired token" in wrong.text
     right = api.call("POST", "/login", data={"token": SECRET})
-    assert (303, "/") == (right.status_code, right.headers["location"])
+    assert (right.status_code, right.headers["location"]) == (303, "/")
     cookie = right.headers["set-cookie"]
     assert cookie.endswith("HttpOnly; SameSite=Strict")
     headers = {"Cookie": cookie.partition(";")[0]}
-    assert 200 == api.get("/", headers=headers).status_code
+    assert api.get("/", headers=headers).status_code == 200
     path = "/v1/zones/example.org/rrsets/a.example.org/A"
-    assert 401 == api.put(path, json={"rdatas": ["192.0.2.1"]}, headers=headers).status_code
+    assert api.put(path, json={"rdatas": ["192.0.2.1"]}, headers=headers).status_code == 401
     assert "Max-Age=0" in api.call("POST", "/logout").headers["set-cookie"]
-    assert 403 == api.call("POST", "/login", data={"token": SECRET}, headers={"Origin": "http://x"}).status_code
+    assert api.call("POST", "/login", data={"token": SECRET}, headers={"Origin": "http://x"}).status_code == 403
 
 
 def test_wrong_tokens_in_form(cluster: FakeCluster) -> None:
@@ -214,13 +217,13 @@ def test_wrong_tokens_in_form(cluster: FakeCluster) -> None:
         tokens = [*(f"{n}" for n in range(11)), SECRET]
         return [(await client.post("/login", data={"token": each})).status_code for each in tokens]
 
-    assert [401] * 10 + [429, 303] == api.run(guess)
+    assert api.run(guess) == [401] * 10 + [429, 303]
 
 
 def test_ago() -> None:
     """Ages are told in their leading units."""
     moment = "2023-11-14T22:13:20.000Z"
-    assert ["0s", "59s", "1m", "1h 1m", "2d 3h", ""] == [
+    assert [
         time_since(NOW_MS + after * 1000, at)
         for after, at in (
             (-5, moment),
@@ -230,4 +233,4 @@ def test_ago() -> None:
             (183_700, moment),
             (5, None),
         )
-    ]
+    ] == ["0s", "59s", "1m", "1h 1m", "2d 3h", ""]

@@ -51,10 +51,10 @@ def test_apprise_reads_what_was_typed(
 ) -> None:
     node = Node(cluster)
     api = node.api(cluster)
-    assert 303 == send(api, PATH, action="add", service=service, name="ops", **typed).status_code
-    assert 303 == send(api, PATH, action="change", service=service, name="ops", severity="info").status_code
+    assert send(api, PATH, action="add", service=service, name="ops", **typed).status_code == 303
+    assert send(api, PATH, action="change", service=service, name="ops", severity="info").status_code == 303
     receiver = node.notifier.settings.receivers["ops"]
-    assert "info" == receiver.subscription.severity
+    assert receiver.subscription.severity == "info"
     assert isinstance(receiver.channel, Chat)
     plugin = chat._library().Apprise.instantiate(receiver.channel.url)
     assert parsed == {name: getattr(plugin, name) for name in parsed}
@@ -68,7 +68,7 @@ def test_apprise_reads_what_was_typed(
 def test_refused_form_shows_no_secret(cluster: FakeCluster, service: str) -> None:
     typed = {field.name: "s3cret ?" for field in RECEIVER_FORMS[service].fields if field.is_secret}
     refused = send(Node(cluster).api(cluster), PATH, action="add", service=service, name="ops", **typed)
-    assert 422 == refused.status_code
+    assert refused.status_code == 422
     assert 'value="ops"' in refused.text
     assert 'role="alert"' in refused.text
     assert "s3cret" not in refused.text
@@ -78,22 +78,22 @@ def test_mail_password_goes_to_no_other_server(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api, login = node.api(cluster), {"user": "dns", "password": ""}
     send(api, PATH, action="add", **MAIL, user="dns", password="s3cret")
-    assert 303 == send(api, PATH, action="change", **MAIL | login | {"to": "d@b.test"}).status_code
+    assert send(api, PATH, action="change", **MAIL | login | {"to": "d@b.test"}).status_code == 303
     expected = Mail("mx.test", 587, "starttls", "a@b.test", ("d@b.test",), "dns", "s3cret")
-    assert expected == node.notifier.settings.receivers["ops"].channel
+    assert node.notifier.settings.receivers["ops"].channel == expected
     moved = send(api, PATH, action="change", **MAIL | login | {"server": "thief.test"})
     assert "enter the password again" in moved.text
     send(api, PATH, action="change", **MAIL, user="")
     expected = Mail("mx.test", 587, "starttls", "a@b.test", ("c@b.test",))
-    assert expected == node.notifier.settings.receivers["ops"].channel
+    assert node.notifier.settings.receivers["ops"].channel == expected
 
 
 def test_signing_secret_stays_until_it_is_removed(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api, hook = node.api(cluster), {"service": "webhook", "name": "ops"}
     send(api, PATH, action="add", **hook, url="https://a.test/", secret="s3cret")
-    assert 422 == send(api, PATH, action="change", **hook, url="https://b.test/", secret="").status_code
-    assert 303 == send(api, PATH, action="change", **hook, url="", secret="", severity="info").status_code
+    assert send(api, PATH, action="change", **hook, url="https://b.test/", secret="").status_code == 422
+    assert send(api, PATH, action="change", **hook, url="", secret="", severity="info").status_code == 303
     assert Webhook("https://a.test/", b"s3cret") == node.notifier.settings.receivers["ops"].channel
     send(api, PATH, action="change", **hook, url="https://b.test/", unsigned="on")
     assert Webhook("https://b.test/") == node.notifier.settings.receivers["ops"].channel

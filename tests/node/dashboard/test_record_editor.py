@@ -116,13 +116,11 @@ def test_an_untouched_form_keeps_the_data(type_text: str, written: str) -> None:
 def test_an_error_stands_at_its_field(api: Api, sent: dict[str, str], field: str, reason: str) -> None:
     before = api.cluster.state
     page = post(api, **{"name": "a", "type": "A", "ipv4": "192.0.2.1"} | sent)
-    assert (422, before) == (page.status_code, api.cluster.state)
+    assert (page.status_code, api.cluster.state) == (422, before)
     (control,) = re.findall(r"<input[^>]*aria-invalid[^>]*>\s*<p[^>]*>[^<]*", page.text)
-    assert (True, True, True) == (
-        f'name="{field}"' in control,
-        f'"{sent[field]}"' in control,
-        reason in control,
-    )
+    assert f'name="{field}"' in control
+    assert f'"{sent[field]}"' in control
+    assert reason in control
 
 
 def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> None:
@@ -139,7 +137,7 @@ def test_adding_keeps_the_other_records_with_their_ttl_and_comment(api: Api) -> 
 def test_a_new_comment_leaves_that_of_another_record(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1", comment="rack 7")
     saved = post(api, name="a", type="A", ipv4="192.0.2.2", comment="rack 8", disabled="on")
-    assert {"192.0.2.1": "rack 7", "192.0.2.2": "rack 8"} == (stored(api, "a") or {})["comments"]
+    assert (stored(api, "a") or {})["comments"] == {"192.0.2.1": "rack 7", "192.0.2.2": "rack 8"}
     page = api.get(saved.headers["location"]).text
     assert page.index("rack 7") < page.index("192.0.2.2") < page.index("rack 8")
 
@@ -150,20 +148,20 @@ def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Ap
     saved = post(
         api, record=keys(api, "192.0.2.2")[0], name="b", type="A", ipv4="192.0.2.2", view="q=192&page=1"
     )
-    assert (["192.0.2.1"], ["192.0.2.2"], index + 1) == (
+    assert (
         rdatas(api, "a"),
         rdatas(api, "b"),
         api.cluster.state.index,
-    )
+    ) == (["192.0.2.1"], ["192.0.2.2"], index + 1)
     assert saved.headers["location"].startswith(f"{PATH}?q=192&page=1&")
     api.call("POST", f"/undo/{index + 1}", data=fields(api.get(PATH)))
-    assert (["192.0.2.1", "192.0.2.2"], []) == (rdatas(api, "a"), rdatas(api, "b"))
+    assert (rdatas(api, "a"), rdatas(api, "b")) == (["192.0.2.1", "192.0.2.2"], [])
 
 
 def test_an_address_becomes_a_cname(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1")
     post(api, record=keys(api, "a.example.org")[0], name="a", type="CNAME", cname="example.net")
-    assert ([], ["example.net."]) == (rdatas(api, "a"), rdatas(api, "a", "CNAME"))
+    assert (rdatas(api, "a"), rdatas(api, "a", "CNAME")) == ([], ["example.net."])
 
 
 def test_disable_and_delete_one_record(api: Api) -> None:
@@ -193,10 +191,11 @@ def test_two_editors_of_one_record(api: Api, is_race: bool) -> None:
     else:
         api.cluster.do(theirs)
     page = post(api, **mine)
-    assert (412, ["192.0.2.2"]) == (page.status_code, rdatas(api, "a"))
-    assert (True, True) == ("It is now 192.0.2.2" in page.text, 'value="192.0.2.3"' in page.text)
+    assert (page.status_code, rdatas(api, "a")) == (412, ["192.0.2.2"])
+    assert "It is now 192.0.2.2" in page.text
+    assert 'value="192.0.2.3"' in page.text
     post(api, **mine | {"record": key_in_form(page)})
-    assert ["192.0.2.3"] == rdatas(api, "a")
+    assert rdatas(api, "a") == ["192.0.2.3"]
 
 
 def test_a_record_that_was_deleted_meanwhile_can_be_added_again(api: Api) -> None:
@@ -204,14 +203,16 @@ def test_a_record_that_was_deleted_meanwhile_can_be_added_again(api: Api) -> Non
     mine = {"record": keys(api, "a.example.org")[0], "name": "a", "type": "A", "ipv4": "192.0.2.3"}
     api.call("DELETE", "/v1/zones/example.org/rrsets/a.example.org/A")
     page = post(api, **mine)
-    assert ("Someone else deleted" in page.text, "", []) == (True, key_in_form(page), rdatas(api, "a"))
+    assert "Someone else deleted" in page.text
+    assert key_in_form(page) == ""
+    assert rdatas(api, "a") == []
 
 
 def test_editors_of_different_records_of_one_name_do_not_conflict(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1", "192.0.2.2")
     for key, address in zip(keys(api, "a.example.org"), ("192.0.2.3", "192.0.2.4"), strict=True):
         post(api, record=key, name="a", type="A", ipv4=address, ttl="60")
-    assert ["192.0.2.3", "192.0.2.4"] == rdatas(api, "a")
+    assert rdatas(api, "a") == ["192.0.2.3", "192.0.2.4"]
 
 
 def test_selected_records_get_a_preview(api: Api) -> None:
@@ -220,7 +221,9 @@ def test_selected_records_get_a_preview(api: Api) -> None:
     for action, ttl in (("set-ttl", 300), ("delete-selected", None)):
         before, selected = api.cluster.state, keys(api, "app")[1:]
         preview = post(api, form_id="bulk", action=action, selected=selected, new_ttl="5m")
-        assert (200, before, True) == (preview.status_code, api.cluster.state, "99 records" in preview.text)
+        assert preview.status_code == 200
+        assert api.cluster.state == before
+        assert "99 records" in preview.text
         assert all(key in html.unescape(preview.text) for key in selected)
         api.call("POST", PATH, data=hidden(preview) | {"selected": selected})
         ttls = [(stored(api, name) or {}).get("ttl") for name in ("app0", "app1", "app99")]
@@ -232,7 +235,7 @@ def test_pages_and_types(api: Api) -> None:
     api.cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
     for page in ("2", "9"):
         assert [f"app{number}" for number in range(100, 150)] == names(api.get(f"{PATH}?q=app&page={page}"))
-    assert ["@"] == names(api.get(f"{PATH}?type=NS"))
+    assert names(api.get(f"{PATH}?type=NS")) == ["@"]
     assert "No records match" in api.get(f"{PATH}?q=nothing").text
 
 
@@ -241,7 +244,8 @@ def test_rows_of_services_and_addresses(api: Api) -> None:
     api.cluster.vote("192.0.2.10", up=True)
     page = api.get(PATH).text
     assert "1 of 3 up" in page
-    assert ('href="/services/www.example.org"' in page, keys(api, "www")) == (True, [])
+    assert 'href="/services/www.example.org"' in page
+    assert keys(api, "www") == []
     assert "/new-service?from=a.example.org&amp;type=A" in page
 
 
@@ -252,7 +256,8 @@ def test_history_shows_the_records_that_changed(api: Api) -> None:
     api.put("/v1/zones/sub.example.net", json={"nameservers": ["ns1"]})
     page = api.get(f"{PATH}/history").text
     assert "local − removed: a 1m A 192.0.2.2 + added: a 1m A 192.0.2.3 Reason: CHG-7" in text(page)  # noqa: RUF001
-    assert (True, False) == (f"/undo/{index}" in page, "example.net" in page)
+    assert f"/undo/{index}" in page
+    assert "example.net" not in page
 
 
 def test_history_continues_on_older_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -261,13 +266,13 @@ def test_history_continues_on_older_pages(api: Api, monkeypatch: pytest.MonkeyPa
         put(api, f"a{address[-1]}", "A", address)
     first = api.get(f"{PATH}/history").text
     second = api.get(re.findall(r'href="([^"]*before=\d+)"', first)[0]).text
-    assert [["192.0.2.2"], ["192.0.2.1"]] == [re.findall(r"192\.0\.2\.\d\b", page) for page in (first, second)]
+    assert [re.findall(r"192\.0\.2\.\d\b", page) for page in (first, second)] == [["192.0.2.2"], ["192.0.2.1"]]
 
 
 def test_list_of_zones(api: Api) -> None:
     for name in ("b10.test", "b2.test", "a.zone"):
         api.put(f"/v1/zones/{name}", json={"nameservers": ["ns1"]})
-    assert ["a.zone", "b2.test", "b10.test", "example.org"] == names(api.get("/zones"))
+    assert names(api.get("/zones")) == ["a.zone", "b2.test", "b10.test", "example.org"]
     assert "b2.test Internal Not signed 1 1 0s ago by local" in text(api.get("/zones?q=B2").text)
 
 
@@ -285,8 +290,8 @@ def test_an_untouched_form_keeps_a_name_that_repeats_the_zone(api: Api, name: st
     put(api, name, "A", "192.0.2.77")
     [key] = keys(api, "192.0.2.77")
     [shown] = re.findall(r'name="name"[^>]* value="([^"]*)"', api.get(PATH, params={"edit": key}).text)
-    assert 303 == post(api, record=key, name=shown, type="A", ipv4="192.0.2.78").status_code
-    assert ["192.0.2.78"] == rdatas(api, name)
+    assert post(api, record=key, name=shown, type="A", ipv4="192.0.2.78").status_code == 303
+    assert rdatas(api, name) == ["192.0.2.78"]
 
 
 def test_a_selection_has_at_most_one_page(api: Api) -> None:
@@ -296,7 +301,7 @@ def test_a_selection_has_at_most_one_page(api: Api) -> None:
     selected = [f"a.example.org./A/{number}/{version}" for number in range(101)]
     refused = post(api, action="delete-selected", step="commit", selected=selected)
     assert "at most 100 records" in refused.text
-    assert ["192.0.2.77"] == rdatas(api, "a")
+    assert rdatas(api, "a") == ["192.0.2.77"]
 
 
 def test_a_link_offers_no_undo_of_the_change_of_another_client(api: Api) -> None:
@@ -320,7 +325,7 @@ def test_history_leaves_out_the_records_of_other_zones(api: Api) -> None:
         "/v1/zones/other.test/rrsets/there.other.test/A", json={"rdatas": ["192.0.2.77"]}
     ).raise_for_status()
     preview = send(api, "/records", data="192.0.2.77", new_data="192.0.2.78", step="preview")
-    assert 303 == api.call("POST", "/records", data=hidden(preview)).status_code
+    assert api.call("POST", "/records", data=hidden(preview)).status_code == 303
     history = text(api.get(f"{PATH}/history").text)
     assert "here 1m A 192.0.2.78 This also changed 1 other zone." in history
     assert "there" not in history

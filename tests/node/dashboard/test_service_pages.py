@@ -48,10 +48,10 @@ def test_list_has_failed_services_first_and_filters_and_pages(api: Api) -> None:
             PutService(Service(from_text(f"a{number}.example.org"), ZONE, Check("tcp", 1), (endpoint,)))
         )
     api.cluster.vote("192.0.2.11", False, evidence="HTTP 503")
-    assert ["www.example.org", "a0.example.org", "a1.example.org", "a2.example.org"] == listed(api)[:4]
-    assert (50, 11, 11) == tuple(len(listed(api, f"?page={number}")) for number in (1, 2, 9))
+    assert listed(api)[:4] == ["www.example.org", "a0.example.org", "a1.example.org", "a2.example.org"]
+    assert tuple(len(listed(api, f"?page={number}")) for number in (1, 2, 9)) == (50, 11, 11)
     assert ["a7.example.org"] == listed(api, "?q=RACK7x") == listed(api, "?q=example+100.7")
-    assert ["www.example.org"] == listed(api, "?state=failing")
+    assert listed(api, "?state=failing") == ["www.example.org"]
     assert ": HTTP 503" in text(api.get("/services").text)
     assert "No services match" in api.get("/services?q=nothing").text
 
@@ -99,9 +99,9 @@ def test_new_service(api: Api, policy: str, expected: tuple[object, ...]) -> Non
         "expect_body": "ok",
         "ttl": "9",
     }
-    assert 303 == send(api, "/new-service", **FORM, policy=policy, **more).status_code
+    assert send(api, "/new-service", **FORM, policy=policy, **more).status_code == 303
     service = stored(api, NEW)
-    assert expected == (service.mode, service.selection, service.prefer, service.endpoints[1])
+    assert (service.mode, service.selection, service.prefer, service.endpoints[1]) == expected
     assert (Check("http", 80, "/health", expect_body="ok"), 9) == (service.check, service.ttl)
 
 
@@ -120,7 +120,7 @@ def test_new_service(api: Api, policy: str, expected: tuple[object, ...]) -> Non
     ],
 )
 def test_each_kind_of_check_reads_its_own_fields(api: Api, given: dict[str, str], check: Check) -> None:
-    assert 303 == send(api, "/new-service", **FORM | given).status_code
+    assert send(api, "/new-service", **FORM | given).status_code == 303
     assert check == stored(api, NEW).check
 
 
@@ -143,13 +143,14 @@ def test_each_kind_of_check_reads_its_own_fields(api: Api, given: dict[str, str]
 def test_error_is_at_its_field(api: Api, path: str, given: dict[str, str], field: str) -> None:
     before = api.cluster.state.services
     page = send(api, path, **FORM | given)
-    assert (422, before) == (page.status_code, api.cluster.state.services)
+    assert (page.status_code, api.cluster.state.services) == (422, before)
     assert re.search(rf'name="{field}" aria-invalid="true"[^>]* value="{re.escape(given[field])}"', page.text)
 
 
 def test_more_rows_keep_the_input(api: Api) -> None:
     page = send(api, "/new-service", **FORM, action="more")
-    assert ('name="address_2"' in page.text, 'value="192.0.2.8"' in page.text) == (True, True)
+    assert 'name="address_2"' in page.text
+    assert 'value="192.0.2.8"' in page.text
     assert NEW not in api.cluster.state.services
 
 
@@ -170,12 +171,12 @@ def test_add_check_replaces_the_records_in_one_entry_with_undo(api: Api) -> None
     outdated = form()
     put("AAAA", "2001:db8::7")
     before = api.cluster.state
-    assert 412 == api.call("POST", "/new-service", data=outdated).status_code
+    assert api.call("POST", "/new-service", data=outdated).status_code == 412
     assert (
         "Replace existing records" in text(send(api, "/new-service", **FORM).text).partition("has records")[2]
     )
-    assert 303 == api.call("POST", "/new-service", data=form()).status_code
-    assert ["192.0.2.7", "2001:db8::7"] == [endpoint.address for endpoint in stored(api, NEW).endpoints]
+    assert api.call("POST", "/new-service", data=form()).status_code == 303
+    assert [endpoint.address for endpoint in stored(api, NEW).endpoints] == ["192.0.2.7", "2001:db8::7"]
     assert before.index + 1 == api.cluster.state.index
     api.call("POST", f"/v1/audit/{before.index + 1}/undo", json={}).raise_for_status()
     assert NEW not in api.cluster.state.services
@@ -196,7 +197,7 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
         "min_voters": "2",
         "flap_limit": "4/1m/5m",
     }
-    assert 303 == send(api, SETTINGS, **form).status_code
+    assert send(api, SETTINGS, **form).status_code == 303
     service = stored(api)
     assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
     assert (0, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
@@ -220,7 +221,7 @@ def test_outdated_form_overwrites_nothing(api: Api, path: str, form: dict[str, s
     index = re.findall(r'name="index" value="(\d+)"', api.get(path).text)[0]
     send(api, SERVICE, action="add", address="192.0.2.77")
     before = stored(api)
-    assert (412, before) == (send(api, path, index=index, **form).status_code, stored(api))
+    assert (send(api, path, index=index, **form).status_code, stored(api)) == (412, before)
 
 
 def test_endpoints_and_deletion(api: Api) -> None:
@@ -228,9 +229,9 @@ def test_endpoints_and_deletion(api: Api) -> None:
     send(api, f"{SERVICE}/endpoints/192.0.2.77", action="save", tags="rack7 old")
     assert Endpoint("192.0.2.77", "new", site="fra", tags=("rack7", "old")) == stored(api).endpoints[-1]
     commit(api, "/services", action="drain", endpoints="*/tag:rack7")
-    assert ["192.0.2.77"] == list(dict(api.cluster.state.services[WWW].overrides))
+    assert list(dict(api.cluster.state.services[WWW].overrides)) == ["192.0.2.77"]
     send(api, f"{SERVICE}/endpoints/192.0.2.77", action="remove")
-    assert 3 == len(stored(api).endpoints)
+    assert len(stored(api).endpoints) == 3
     send(api, SETTINGS, action="delete", keep_records="on")
     assert WWW not in api.cluster.state.services
     assert api.cluster.state.zones[ZONE].get(WWW, A) is not None
@@ -254,8 +255,9 @@ def test_dead_address_in_dns_is_not_called_healthy(api: Api, cause: str) -> None
         send(api, SETTINGS, kind="http", fail_open="100%")
     api.cluster.vote("192.0.2.10", False)
     page = api.get(SERVICE).text
-    assert ("Visitors reach a dead server" in page, "All healthy endpoints" in page) == (True, False)
-    assert "critical" == api.get("/v1/status").json()["health"]
+    assert "Visitors reach a dead server" in page
+    assert "All healthy endpoints" not in page
+    assert api.get("/v1/status").json()["health"] == "critical"
 
 
 def test_drain_is_offered_before_maintenance(api: Api) -> None:
@@ -277,11 +279,12 @@ def test_operator_sees_no_secret_of_the_check_and_cannot_edit(api: Api) -> None:
     ).raise_for_status()
     for path in (SERVICE, SETTINGS, ENDPOINT, f"{SERVICE}/history", "/services"):
         page = api.get(path, headers=bearer(SECRET))
-        assert (200, False) == (page.status_code, "s3cret" in page.text)
+        assert page.status_code == 200
+        assert "s3cret" not in page.text
     assert "s3cret" in api.get(SETTINGS, headers=bearer(ADMIN)).text
     form, before = fields(api.get(SERVICE, headers=bearer(SECRET)), address="192.0.2.9"), stored(api)
     for path, action in ((SERVICE, "add"), (SERVICE, "test"), (ENDPOINT, "save"), (ENDPOINT, "remove")):
-        assert 403 == api.call("POST", path, data=form | {"action": action}, headers=bearer(SECRET)).status_code
+        assert api.call("POST", path, data=form | {"action": action}, headers=bearer(SECRET)).status_code == 403
     assert before == stored(api)
 
 
@@ -306,7 +309,8 @@ def test_drained_endpoint_is_cached_and_then_safe(api: Api, monkeypatch: pytest.
     for address in ("192.0.2.11", "2001:db8::12"):
         api.cluster.vote(address, False)
     shown = text(api.get(search).text)
-    assert (True, False) == ("www.example.org still needs 192.0.2.10" in shown, "safe to switch off" in shown)
+    assert "www.example.org still needs 192.0.2.10" in shown
+    assert "safe to switch off" not in shown
 
 
 @pytest.mark.parametrize("key", ["192.0.2.7", "web.example.org"])
@@ -320,7 +324,8 @@ def test_endpoint_is_cached_as_long_as_the_replaced_record(api: Api, key: str, t
     for is_cached in (True, False):
         api.cluster.now_ms += 1_000_000
         page = text(api.get(f"/services/new.example.org/endpoints/{key}").text)
-        assert (is_cached, True) == ("cached until" in page, "Safe to switch off?" in page)
+        assert ("cached until" in page) == is_cached
+        assert "Safe to switch off?" in page
 
 
 def test_uptime_from_each_node(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -343,14 +348,15 @@ def test_a_server_of_several_services_has_one_banner(api: Api) -> None:
         for endpoint in stored(api).endpoints:
             api.cluster.vote(endpoint.key, endpoint.key != "192.0.2.10", fqdn=fqdn)
     shown = text(api.get("/").text)
-    assert 1 == shown.count("now point")
+    assert shown.count("now point") == 1
     assert "2 services now point to their other endpoints: new.example.org" in shown
 
 
 def test_replaced_endpoint_has_a_page_without_settings(api: Api) -> None:
     api.cluster.do(PutService(replace(stored(api), endpoints=(Endpoint(IpAddress("192.0.2.77")),))))
     page = text(api.get(ENDPOINT).text)
-    assert ("until a new address is up" in page, "Remove endpoint" in page) == (True, False)
+    assert "until a new address is up" in page
+    assert "Remove endpoint" not in page
 
 
 def test_drained_endpoint_keeps_its_place(api: Api) -> None:

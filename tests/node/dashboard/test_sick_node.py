@@ -67,7 +67,8 @@ def test_pages_status_and_refusals_say_the_same(
 def test_halted_node_does_not_guess_that_the_cluster_works(api: Api) -> None:
     lose_leader(api.cluster, halt=DISK_FULL)
     home = text(api.get("/").text)
-    assert ("the cluster works" in home, DISK_FULL.reason in home) == (False, True)
+    assert "the cluster works" not in home
+    assert DISK_FULL.reason in home
 
 
 def test_client_of_some_zones_does_not_learn_why_a_node_has_halted(api: Api) -> None:

@@ -60,7 +60,7 @@ FILES = {
 
 @pytest.mark.parametrize("kind", FILES)
 def test_format(api: Api, kind: str) -> None:
-    assert 303 == send(api, "/new-zone", **FORM, file=FILES[kind], step="commit").status_code
+    assert send(api, "/new-zone", **FORM, file=FILES[kind], step="commit").status_code == 303
     assert (bytes((192, 0, 2, 1)),) == api.cluster.state.zones[APEX].get(WWW, A).rdatas
 
 
@@ -138,7 +138,7 @@ def test_notes_name_no_options() -> None:
     # The form names the zone, so that the readers never guess it.
     advice = [text for text in advice if "--zone" not in text]
     assert advice
-    assert [] == [text for text in map(upload.reword, advice) if " --" in text]
+    assert [text for text in map(upload.reword, advice) if " --" in text] == []
 
 
 ESCAPES = """
@@ -160,4 +160,4 @@ for attempt in (
 
 
 def test_reader_is_confined(tmp_path: Path) -> None:
-    assert b"refused\n" * 5 == subprocess.check_output([sys.executable, "-c", ESCAPES], cwd=tmp_path)
+    assert subprocess.check_output([sys.executable, "-c", ESCAPES], cwd=tmp_path) == b"refused\n" * 5

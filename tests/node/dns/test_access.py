@@ -42,7 +42,7 @@ def reason(outcome: object) -> str:
     """Return the text of the extended error, which is logged too."""
     assert isinstance(outcome, Send)
     answer = dns.message.from_wire(outcome.packet, keyring=False, ignore_trailing=True)
-    assert dns.rcode.REFUSED == answer.rcode()
+    assert answer.rcode() == dns.rcode.REFUSED
     if answer.options:
         assert outcome.note == answer.options[0].text
     return outcome.note
@@ -77,7 +77,7 @@ def test_update_requires_allowed_key_and_address(
     if expected is None:
         assert isinstance(outcome, Propose)
     else:
-        assert expected == reason(outcome)
+        assert reason(outcome) == expected
 
 
 @pytest.mark.parametrize(
@@ -99,14 +99,14 @@ def test_transfer_requires_allowed_key_or_address(
     if expected is None:
         assert isinstance(outcome, Stream)
     else:
-        assert expected == reason(outcome)
+        assert reason(outcome) == expected
 
 
 def test_two_asterisks_match_any_number_of_labels():
     grant = grant_from_text("_acme-challenge.**.example.com TXT")
     names = ("", "www.", "a.b.")
-    assert [True] * 3 == [grant.covers(from_text(f"_acme-challenge.{each}example.com"), 16) for each in names]
+    assert [grant.covers(from_text(f"_acme-challenge.{each}example.com"), 16) for each in names] == [True] * 3
     others = ("example.com", "www.example.com", "_acme-challenge.example.org", "x._acme-challenge.example.com")
-    assert [False] * 4 == [grant.covers(from_text(each), 16) for each in others]
+    assert [grant.covers(from_text(each), 16) for each in others] == [False] * 4
     with pytest.raises(ValueError, match="more than one label"):
         grant_from_text("**.a.**.example.com")

@@ -64,7 +64,7 @@ def test_reserved_bytes_are_hashed() -> None:
 
 def test_siphash_test_vector() -> None:
     """Appendix A of the SipHash paper."""
-    assert "a129ca6149be45e5" == siphash(bytes(range(16)), bytes(range(15)))[::-1].hex()
+    assert siphash(bytes(range(16)), bytes(range(15)))[::-1].hex() == "a129ca6149be45e5"
 
 
 @pytest.mark.parametrize(
@@ -119,30 +119,31 @@ def ask(
 def test_client_with_valid_cookie_is_trusted() -> None:
     """RFC 7873 sections 5.2.3 and 5.2.5."""
     rcode, cookie, is_trusted = ask(CLIENT)
-    assert (dns.rcode.NOERROR, False) == (rcode, is_trusted)
+    assert rcode == dns.rcode.NOERROR
+    assert is_trusted is False
     assert cookie is not None
     assert (dns.rcode.NOERROR, cookie, True) == ask(cookie)
 
 
 def test_no_cookie_without_option_or_secret() -> None:
-    assert (dns.rcode.NOERROR, None, False) == ask(None)
-    assert (dns.rcode.NOERROR, None, False) == ask(CLIENT, view(ZONES))
+    assert ask(None) == (dns.rcode.NOERROR, None, False)
+    assert ask(CLIENT, view(ZONES)) == (dns.rcode.NOERROR, None, False)
 
 
 @pytest.mark.parametrize("length", [0, 7, 9, 15, 41])
 def test_cookie_of_invalid_length_gets_formerr(length: int) -> None:
     """RFC 7873 section 5.2.2."""
-    assert (dns.rcode.FORMERR, None, False) == ask(b"c" * length)
+    assert ask(b"c" * length) == (dns.rcode.FORMERR, None, False)
 
 
 def test_invalid_cookie_gets_badcookie_over_udp() -> None:
     """RFC 7873 section 5.2.3. TCP proves the client's address."""
     rcode, cookie, _ = ask(CLIENT + bytes(16), REQUIRED)
-    assert dns.rcode.BADCOOKIE == rcode
+    assert rcode == dns.rcode.BADCOOKIE
     assert cookie is not None
     assert (dns.rcode.NOERROR, cookie, True) == ask(cookie, REQUIRED)
-    assert dns.rcode.NOERROR == ask(CLIENT, REQUIRED, QueryClient("192.0.2.1", "tcp"))[0]
-    assert dns.rcode.NOERROR == ask(None, REQUIRED)[0]
+    assert ask(CLIENT, REQUIRED, QueryClient("192.0.2.1", "tcp"))[0] == dns.rcode.NOERROR
+    assert ask(None, REQUIRED)[0] == dns.rcode.NOERROR
 
 
 def test_cookie_query_without_question() -> None:
@@ -153,7 +154,7 @@ def test_cookie_query_without_question() -> None:
         outcome = respond(message.to_wire(), CLIENT_UDP, view_, 0, NOW_S)
         assert isinstance(outcome, Send)
         answer = dns.message.from_wire(outcome.packet)
-        assert (rcode, []) == (answer.rcode(), answer.question)
+        assert (answer.rcode(), answer.question) == (rcode, [])
     parsed = parse(message.to_wire())
     assert parsed is not None
     assert parsed.fault is None

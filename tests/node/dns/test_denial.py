@@ -8,8 +8,8 @@ def test_a_hosted_child_that_is_not_delegated_has_no_ds_but_a_name() -> None:
     """NXDOMAIN would deny all names below it, too (RFC 8020); a signed parent zone can prove nothing else."""
     above, child = zone("example.", ""), zone("child.example.", "")
     found = ask({above.name: above, child.name: child}, "child.example. DS")
-    assert ("nodata", 0) == found.kind.value
-    assert ["example."] == [to_text(rrset.name) for rrset in found.authority]
+    assert found.kind.value == ("nodata", 0)
+    assert [to_text(rrset.name) for rrset in found.authority] == ["example."]
     signed = zone("example.", "@ NSEC a.example. SOA NS NSEC\na NSEC example. TXT NSEC\n")
-    assert "nxdomain" == ask({signed.name: signed, child.name: child}, "child.example. DS").kind.value[0]
-    assert "nxdomain" == ask({above.name: above}, "child.example. DS").kind.value[0]
+    assert ask({signed.name: signed, child.name: child}, "child.example. DS").kind.value[0] == "nxdomain"
+    assert ask({above.name: above}, "child.example. DS").kind.value[0] == "nxdomain"

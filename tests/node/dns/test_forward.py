@@ -101,12 +101,12 @@ def test_query_outside_zones_is_forwarded() -> None:
 
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         answer = await ask(port)
-        assert "198.51.100.7" == answer.answer[0][0].address
-        assert "QR RD RA" == flags(answer)
+        assert answer.answer[0][0].address == "198.51.100.7"
+        assert flags(answer) == "QR RD RA"
         assert b"\x03WWW" in answer.question[0].name.to_wire()
-        assert "QR AA RD RA" == flags(await ask(port, "www.example. A"))
-        assert dns.rcode.NXDOMAIN == (await ask(port, "no.example. A")).rcode()
-        assert 1 == len(upstream.packets)
+        assert flags(await ask(port, "www.example. A")) == "QR AA RD RA"
+        assert (await ask(port, "no.example. A")).rcode() == dns.rcode.NXDOMAIN
+        assert len(upstream.packets) == 1
 
     run_forwarder(test)
 
@@ -116,9 +116,9 @@ def test_port_and_id_are_random() -> None:
 
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         await asyncio.gather(*(ask(port, f"n{number}.elsewhere. A") for number in range(20)))
-        assert 20 == len(upstream.packets)
-        assert 15 < len(upstream.ports)  # by chance, the kernel may choose a port again
-        assert 15 < len({packet[:2] for packet in upstream.packets})
+        assert len(upstream.packets) == 20
+        assert len(upstream.ports) > 15  # by chance, the kernel may choose a port again
+        assert len({packet[:2] for packet in upstream.packets}) > 15
 
     run_forwarder(test)
 
@@ -131,13 +131,13 @@ def test_client_options_are_not_forwarded() -> None:
     outcome = respond(packet, LOCAL, VIEW)
     assert isinstance(outcome, Forward)
     sent = dns.message.from_wire(outcome.packet)
-    assert (0, (), 1168, "RD", dns.flags.DO) == (
+    assert (
         sent.id,
         sent.options,
         sent.payload,
         dns.flags.to_text(sent.flags),
         sent.ednsflags,
-    )
+    ) == (0, (), 1168, "RD", dns.flags.DO)
 
 
 def test_upstream_options_are_not_relayed() -> None:
@@ -148,19 +148,19 @@ def test_upstream_options_are_not_relayed() -> None:
     upstream = dns.message.make_response(dns.message.from_wire(outcome.packet))
     upstream.use_edns(0, options=[dns.edns.GenericOption(3, b"theirs"), dns.edns.EDEOption(6, "bogus")])
     answer = dns.message.from_wire(outcome.finish(upstream.to_wire()).packet)
-    assert {10, 15} == {int(option.otype) for option in answer.options}
-    assert 1232 == answer.payload
+    assert {int(option.otype) for option in answer.options} == {10, 15}
+    assert answer.payload == 1232
 
 
 def test_query_of_other_network_is_refused() -> None:
     """No open resolver. The extended error names the list."""
     packet = query("www.elsewhere. A", use_edns=0)
     refused = exchange(packet, VIEW, REMOTE)
-    assert (dns.rcode.REFUSED, "QR RD") == (refused.rcode(), flags(refused))
-    assert "forward_for does not list the address 192.0.2.99" == refused.options[0].text
+    assert (refused.rcode(), flags(refused)) == (dns.rcode.REFUSED, "QR RD")
+    assert refused.options[0].text == "forward_for does not list the address 192.0.2.99"
     iterative = query("www.elsewhere. A", use_edns=0, flags=0)
-    assert dns.rcode.REFUSED == exchange(iterative, VIEW, LOCAL).rcode()
-    assert dns.rcode.REFUSED == exchange(packet, view(ZONES), LOCAL).rcode()
+    assert exchange(iterative, VIEW, LOCAL).rcode() == dns.rcode.REFUSED
+    assert exchange(packet, view(ZONES), LOCAL).rcode() == dns.rcode.REFUSED
     for question in ("elsewhere. AXFR", "elsewhere. IXFR", "elsewhere. TYPE253"):
         outcome = respond(query(question, use_edns=0), LOCAL, VIEW)
         assert not isinstance(outcome, Forward)
@@ -180,8 +180,8 @@ def test_query_of_other_network_is_refused() -> None:
 def test_mismatched_response_is_ignored(corrupt: Callable[[bytes], bytes]) -> None:
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         answer = await ask(port)
-        assert "198.51.100.7" == answer.answer[0][0].address
-        assert 1 == len(upstream.packets)
+        assert answer.answer[0][0].address == "198.51.100.7"
+        assert len(upstream.packets) == 1
 
     run_forwarder(test, lambda packet: [corrupt(resolved(packet)[0]), *resolved(packet)])
 
@@ -191,9 +191,9 @@ def test_many_mismatched_responses_end_the_attempt() -> None:
 
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         answer = await ask(port, use_edns=0)
-        assert dns.rcode.SERVFAIL == answer.rcode()
-        assert [22] == [option.code for option in answer.options]
-        assert 2 == len(upstream.packets)
+        assert answer.rcode() == dns.rcode.SERVFAIL
+        assert [option.code for option in answer.options] == [22]
+        assert len(upstream.packets) == 2
 
     run_forwarder(test, lambda packet: [b"\xff\xff" + resolved(packet)[0][2:]] * 20)
 
@@ -202,11 +202,11 @@ def test_next_forwarder_is_tried_after_timeout() -> None:
     closed = f"127.0.0.1:{free_port()}"
 
     async def test_refused_port(server: DnsServer, port: int, upstream: Upstream) -> None:
-        assert "198.51.100.7" == (await ask(port)).answer[0][0].address
+        assert (await ask(port)).answer[0][0].address == "198.51.100.7"
 
     async def test_timeout(server: DnsServer, port: int, upstream: Upstream) -> None:
-        assert dns.rcode.SERVFAIL == (await ask(port)).rcode()
-        assert "192.0.2.1" == (await ask(port, "www.example. A")).answer[0][0].address
+        assert (await ask(port)).rcode() == dns.rcode.SERVFAIL
+        assert (await ask(port, "www.example. A")).answer[0][0].address == "192.0.2.1"
 
     run_forwarder(test_refused_port, resolved, closed)
     run_forwarder(test_timeout, lambda packet: [], try_s=0.2, total_s=1.0)
@@ -217,7 +217,7 @@ def test_next_forwarder_is_tried_after_servfail() -> None:
 
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         answer = await ask(port)
-        assert (dns.rcode.SERVFAIL, 2) == (answer.rcode(), len(upstream.packets))
+        assert (answer.rcode(), len(upstream.packets)) == (dns.rcode.SERVFAIL, 2)
 
     run_forwarder(test, servfail)
 
@@ -234,9 +234,10 @@ def test_long_response_is_truncated_over_udp() -> None:
         port = read_address(server.addresses[0]).port
         request = dns.message.make_query("big.", "TXT", use_edns=0)
         truncated = await dns.asyncquery.udp(request, "127.0.0.1", port=port, timeout=30)
-        assert (0, True) == (len(truncated.answer), bool(truncated.flags & dns.flags.TC))
+        assert len(truncated.answer) == 0
+        assert bool(truncated.flags & dns.flags.TC)
         complete = await dns.asyncquery.tcp(request, "127.0.0.1", port=port, timeout=30)
-        assert 20 == len(complete.answer[0])
+        assert len(complete.answer[0]) == 20
         await server.stop()
         await upstream.stop()
 
@@ -253,7 +254,7 @@ def test_pending_queries_are_limited() -> None:
         forwarder = Forwarder(ForwardSettings((address,), try_s=0.3, total_s=0.3, pending_max=3))
         packet = query("www.elsewhere. A")
         answers = await asyncio.gather(*(forwarder.ask(packet, is_stream=False) for _ in range(10)))
-        assert ([None] * 10, 3, 0) == (answers, len(test_timeout.packets), forwarder.pending)
+        assert (answers, len(test_timeout.packets), forwarder.pending) == ([None] * 10, 3, 0)
         transport.close()
 
     run_virtually(run)
@@ -276,7 +277,7 @@ def test_relayed_response_fits_client_limit(data: st.DataObject) -> None:
     for _ in range(data.draw(st.integers(0, 4))):
         answer[data.draw(st.integers(2, len(answer) - 1))] = data.draw(st.integers(0, 255))
     if is_answer_to(outcome.packet, bytes(answer), 0):
-        assert 512 >= len(outcome.finish(bytes(answer)).packet)
+        assert len(outcome.finish(bytes(answer)).packet) <= 512
 
 
 def test_forwarded_responses_are_rate_limited() -> None:

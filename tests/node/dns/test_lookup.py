@@ -166,27 +166,27 @@ def test_kind_and_answer(query: str, kind: AnswerKind, answer: list[str]) -> Non
 def test_negative_response_has_soa(query: str) -> None:
     """RFC 2308 section 3: its TTL is the lesser of the SOA's TTL and MINIMUM."""
     result = ask(ZONES, query)
-    assert SOA_EXAMPLE == lines(result.authority)
-    assert [60] == [rrset.ttl for rrset in result.authority]
+    assert lines(result.authority) == SOA_EXAMPLE
+    assert [rrset.ttl for rrset in result.authority] == [60]
 
 
 def test_only_a_chain_that_ends_in_its_zone_has_a_soa() -> None:
     """RFC 2308 section 2.1."""
-    assert SOA_EXAMPLE == lines(ask(ZONES, "gone.example. A").authority)
-    assert () == ask(ZONES, "overgone.example. A").authority
+    assert lines(ask(ZONES, "gone.example. A").authority) == SOA_EXAMPLE
+    assert ask(ZONES, "overgone.example. A").authority == ()
 
 
 def test_referral_has_glue() -> None:
     """RFC 1034 section 4.3.2, RFC 9471."""
     result = ask(ZONES, "deep.below.sub.example. A")
     assert not result.authoritative
-    assert [
+    assert lines(result.authority) == [
         "sub.example. NS ns.other.",
         "sub.example. NS ns.sub.example.",
         "sub.example. NS ns1.example.",
-    ] == lines(result.authority)
-    assert ["ns.sub.example. A 192.0.2.53"] == lines(result.glue)
-    assert ["ns1.example. A 192.0.2.1"] == lines(result.additional)
+    ]
+    assert lines(result.glue) == ["ns.sub.example. A 192.0.2.53"]
+    assert lines(result.additional) == ["ns1.example. A 192.0.2.1"]
 
 
 def test_referral_after_cname_is_authoritative() -> None:
@@ -214,10 +214,11 @@ def test_additional_has_addresses_of_targets(query: str, additional: list[str]) 
 
 def test_any_query_gets_one_rrset() -> None:
     """RFC 8482 section 4.1."""
-    assert ["www.example. A 192.0.2.10", "www.example. A 192.0.2.11"] == lines(
-        ask(ZONES, "www.example. ANY").answer
-    )
-    assert ["alias.example. CNAME www.example."] == lines(ask(ZONES, "alias.example. ANY").answer)
+    assert lines(ask(ZONES, "www.example. ANY").answer) == [
+        "www.example. A 192.0.2.10",
+        "www.example. A 192.0.2.11",
+    ]
+    assert lines(ask(ZONES, "alias.example. ANY").answer) == ["alias.example. CNAME www.example."]
 
 
 def test_too_long_dname_target_gets_yxdomain() -> None:
@@ -225,30 +226,30 @@ def test_too_long_dname_target_gets_yxdomain() -> None:
     target = ".".join(["t" * 60] * 3)
     zone_map = {from_text("d."): zone("d.", f"a DNAME {target}.d.\n")}
     result = lookup(zone_map, from_labels([b"q" * 63, b"q" * 10, b"a", b"d"]), A)
-    assert (AnswerKind.OVERFLOW, 6, ["a.d. DNAME"]) == (
+    assert (
         result.kind,
         result.kind.rcode,
         [line[:10] for line in lines(result.answer)],
-    )
+    ) == (AnswerKind.OVERFLOW, 6, ["a.d. DNAME"])
 
 
 def test_cname_chain_is_limited() -> None:
     zone_map = {
         from_text("c."): zone("c.", "".join(f"n{number} CNAME n{number + 1}\n" for number in range(100)))
     }
-    assert STEPS_MAX + 1 == len(ask(zone_map, "n0.c. A").answer)
+    assert len(ask(zone_map, "n0.c. A").answer) == STEPS_MAX + 1
 
 
 def test_recursive_dname_is_limited() -> None:
     zone_map = {from_text("c."): zone("c.", "a DNAME b.a\n")}
     assert AnswerKind.ANSWER is ask(zone_map, "x.a.c. A").kind
-    assert 1 + STEPS_MAX + 1 == len(ask(zone_map, "x.a.c. A").answer)
+    assert len(ask(zone_map, "x.a.c. A").answer) == 1 + STEPS_MAX + 1
 
 
 def test_dname_is_in_answer_once() -> None:
     """RFC 2181 section 5. Its CNAMEs are there for each name."""
     zone_map = {from_text("c."): zone("c.", "a DNAME c.\nx A 192.0.2.1\n")}
-    assert [DNAME, CNAME, CNAME, CNAME, A] == [rrset.type for rrset in ask(zone_map, "x.a.a.a.c. A").answer]
+    assert [rrset.type for rrset in ask(zone_map, "x.a.a.a.c. A").answer] == [DNAME, CNAME, CNAME, CNAME, A]
 
 
 def test_disabled_rrset_does_not_exist() -> None:

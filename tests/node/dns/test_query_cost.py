@@ -105,7 +105,7 @@ SHAPES = st.builds(Shape, **{name: st.sampled_from(values) for name, values in C
 @example(Shape(targets=1000, target_labels=118))
 def test_no_query_exceeds_a_fixed_amount_of_work(library: ctypes.PyDLL, shape: Shape) -> None:
     table, reader = AnswerTable({APEX: make_zone(shape)}), CountingReader(library)
-    assert 0 == table.writer.render_failures
+    assert table.writer.render_failures == 0
     for text, query in make_queries(shape).items():
         steps, response = reader.answer(table, query)
         assert 0 < steps < READER_STEPS_MAX, text
@@ -163,7 +163,7 @@ def names_with_equal_crc(suffix: bytes, count: int) -> list[Name]:
 
 def test_chosen_names_do_not_collide(library: ctypes.PyDLL) -> None:
     names, zone = names_with_equal_crc(APEX, 2_000), make_zone(Shape())
-    assert (2_000, 1) == (len(set(names)), len(set(map(crc32, names))))
+    assert (len(set(names)), len(set(map(crc32, names)))) == (2_000, 1)
     rrsets = [make_rrset(name, A, 60, [bytes(4)]) for name in names]
     table, reader = (
         AnswerTable({APEX: new_zone(APEX, [*zone.iter_rrsets(), *rrsets], 1)}),
@@ -179,7 +179,7 @@ def test_name_that_takes_too_much_work_is_left_to_the_main_process() -> None:
     shape = Shape(labels=20, aliases=8, types=95)
     zone, query = make_zone(shape), make_queries(shape)["aliases to a missing type"][:-4] + bytes(4)
     table = AnswerTable({APEX: zone})
-    assert 0 == table.writer.render_failures
+    assert table.writer.render_failures == 0
     assert table.answer(query) is None
     assert table.answer(make_queries(shape)["missing name"])
     end = from_text("*.c8." + "a." * 20 + "t.")
@@ -238,5 +238,5 @@ def test_sender_cannot_make_a_query_expensive() -> None:
     ):
         outcome = respond(query, TCP, seen)
         assert isinstance(outcome, Send)
-        assert FORMERR == outcome.rcode
+        assert outcome.rcode == FORMERR
         assert count_lines(partial(respond, query, TCP, seen)) < 2_000

@@ -65,14 +65,14 @@ def test_client_with_cookie_is_not_limited() -> None:
             answer = await dns.asyncquery.udp(request, host, port=port, timeout=30)
             option = next(each.to_wire() for each in answer.options if each.otype == COOKIE)
             assert answer.answer
-        assert 0 == server.counters.cut + server.counters.dropped["limited"]
+        assert server.counters.cut + server.counters.dropped["limited"] == 0
 
     serve(test, LIMITED, lambda: view_)
 
 
 def test_log_lines_are_limited() -> None:
     limit = LineLimit(3)
-    assert [True] * 3 + [False] * 2 == [limit.admits(5.5) for _ in range(5)]
+    assert [limit.admits(5.5) for _ in range(5)] == [True] * 3 + [False] * 2
     assert limit.admits(6.1)
 
 
@@ -91,7 +91,7 @@ def test_processes_share_the_limit() -> None:
     """4 responses a second are sent; then every second one is truncated, the others dropped."""
     first, second = make_limiters(2)
     verdicts = [each.check("192.0.2.1", 0, NAME, 7.5) for each in (first, second) * 5]
-    assert [Verdict.SEND] * 4 == verdicts[:4]
+    assert verdicts[:4] == [Verdict.SEND] * 4
     assert Verdict.SEND not in verdicts[4:]
     assert 2 <= verdicts[4:].count(Verdict.CUT) <= 4
 
@@ -121,7 +121,7 @@ def test_limit_is_per_network_name_and_rcode() -> None:
 def test_exempt_networks_are_not_limited() -> None:
     (limiter,) = make_limiters(1, exempt=(*LOOPBACK, ip_network("10.0.0.0/8")))
     for address in ("127.0.0.1", "::1", "10.1.2.3", "::ffff:10.1.2.3"):
-        assert [Verdict.SEND] * 20 == [limiter.check(address, 0, b"", 1.0) for _ in range(20)]
+        assert [limiter.check(address, 0, b"", 1.0) for _ in range(20)] == [Verdict.SEND] * 20
 
 
 def test_hash_spreads_accounts() -> None:

@@ -44,7 +44,7 @@ CORPUS = sorted((Path(__file__).parents[2] / "corpus" / "dns").glob("*.bin"))
 def test_header_flags() -> None:
     """RFC 1035 section 4.1.1."""
     answer = exchange(query("www.example. A"), VIEW)
-    assert ("QR AA RD", dns.rcode.NOERROR) == (flags(answer), answer.rcode())
+    assert (flags(answer), answer.rcode()) == ("QR AA RD", dns.rcode.NOERROR)
 
 
 @pytest.mark.parametrize("opcode", range(1, 16))
@@ -70,28 +70,28 @@ def test_records_in_a_query(count: int, rdata: bytes, rcode: int) -> None:
 def test_case_of_query_name_is_preserved() -> None:
     """RFC 4343 section 4.1."""
     answer = exchange(query("wWw.ExAmPlE. A"), VIEW)
-    assert "wWw.ExAmPlE." == str(answer.question[0].name)
-    assert "wWw.ExAmPlE." == str(answer.answer[0].name)
+    assert str(answer.question[0].name) == "wWw.ExAmPlE."
+    assert str(answer.answer[0].name) == "wWw.ExAmPlE."
 
 
 def test_label_with_binary_bytes() -> None:
     """RFC 2181 section 11."""
     packet = struct.pack("!6H", 7, 0, 1, 0, 0, 0) + b"\x02\xff\x00\x07example\x00" + struct.pack("!HH", 1, 1)
-    assert dns.rcode.NXDOMAIN == exchange(packet, VIEW).rcode()
+    assert exchange(packet, VIEW).rcode() == dns.rcode.NXDOMAIN
 
 
 def test_compression_pointer_chain_is_short() -> None:
     """Names of a recursive DNAME end in one another. Resolvers follow few pointers for one name."""
     zone_map = zones({"example.": "grow DNAME b.grow\n"})
     answer = exchange(query("x.grow.example. A"), view(zone_map), TCP)
-    assert 18 == len(answer.answer)
+    assert len(answer.answer) == 18
 
 
 def test_addresses_rotate() -> None:
     firsts = [
         exchange(query("www.example. A"), VIEW, rotation=number).answer[0][0].address for number in range(4)
     ]
-    assert ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.1"] == firsts
+    assert firsts == ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.1"]
 
 
 @pytest.mark.parametrize(
@@ -137,8 +137,8 @@ def test_short_messages_and_responses_are_dropped(packet: bytes, reason: str) ->
 def test_servfail_until_node_is_ready() -> None:
     """With the extended error "Not Ready" (RFC 8914 section 4.15)."""
     answer = exchange(query("nothing.example. A", use_edns=0), view({}, ready=False))
-    assert dns.rcode.SERVFAIL == answer.rcode()
-    assert [14] == [option.code for option in answer.options if isinstance(option, dns.edns.EDEOption)]
+    assert answer.rcode() == dns.rcode.SERVFAIL
+    assert [option.code for option in answer.options if isinstance(option, dns.edns.EDEOption)] == [14]
 
 
 class TestEdns:
@@ -146,35 +146,35 @@ class TestEdns:
 
     def test_response_has_opt_only_if_query_has(self) -> None:
         """Section 6.1.1."""
-        assert -1 == exchange(query("www.example. A"), VIEW).edns
+        assert exchange(query("www.example. A"), VIEW).edns == -1
         answer = exchange(query("www.example. A", use_edns=0), VIEW)
-        assert (0, 1232, 0) == (answer.edns, answer.payload, answer.ednsflags)
+        assert (answer.edns, answer.payload, answer.ednsflags) == (0, 1232, 0)
 
     def test_do_flag_is_copied(self) -> None:
         """RFC 3225 section 3."""
-        assert dns.flags.DO == exchange(query("www.example. A", want_dnssec=True), VIEW).ednsflags
+        assert exchange(query("www.example. A", want_dnssec=True), VIEW).ednsflags == dns.flags.DO
 
     def test_other_version_gets_badvers(self) -> None:
         """Section 6.1.3."""
         answer = exchange(query("www.example. A", use_edns=1), VIEW)
-        assert (dns.rcode.BADVERS, 0, []) == (answer.rcode(), answer.edns, answer.answer)
+        assert (answer.rcode(), answer.edns, answer.answer) == (dns.rcode.BADVERS, 0, [])
 
     def test_unknown_options_are_ignored(self) -> None:
         """Section 6.1.2."""
         options = [dns.edns.GenericOption(65001, b"abc"), dns.edns.GenericOption(65002, b"")]
         answer = exchange(query("www.example. A", use_edns=0, options=options), VIEW)
-        assert (dns.rcode.NOERROR, ()) == (answer.rcode(), answer.options)
+        assert (answer.rcode(), answer.options) == (dns.rcode.NOERROR, ())
 
     @pytest.mark.parametrize("question", ["www.example. A", "www.elsewhere. A"])
     def test_nsid(self, question: str) -> None:
         """RFC 5001 section 2.2. The empty option is last, where a careless parser loses it."""
         options = [dns.edns.GenericOption(3, b"")]
         answer = exchange(query(question, use_edns=0, options=options), VIEW)
-        assert b"ns1" == next(option for option in answer.options if option.otype == 3).nsid
+        assert next(option for option in answer.options if option.otype == 3).nsid == b"ns1"
 
     def test_nsid_is_omitted_if_node_name_is_hidden(self) -> None:
         packet = query("www.example. A", use_edns=0, options=[dns.edns.GenericOption(3, b"")])
-        assert () == exchange(packet, view(ZONES, RespondSettings(dns_table(nsid="")))).options
+        assert exchange(packet, view(ZONES, RespondSettings(dns_table(nsid="")))).options == ()
 
     @pytest.mark.parametrize(
         "tail",
@@ -189,7 +189,7 @@ class TestEdns:
         """Section 6.1.1: two OPT records, an owner that is not the root, truncated options."""
         plain = query("www.example. A")
         packet = plain[:10] + struct.pack("!H", len(tail) // 11 if len(tail) == 22 else 1) + plain[12:] + tail
-        assert dns.rcode.FORMERR == exchange(packet, VIEW).rcode()
+        assert exchange(packet, VIEW).rcode() == dns.rcode.FORMERR
 
 
 class TestSize:
@@ -203,11 +203,11 @@ class TestSize:
         """RFC 2181 section 9."""
         answer = exchange(query("many.example. AAAA", **edns), VIEW)
         assert is_truncated == bool(answer.flags & dns.flags.TC)
-        assert ("many.example.", []) == (str(answer.question[0].name), answer.answer)
+        assert (str(answer.question[0].name), answer.answer) == ("many.example.", [])
 
     def test_large_response_over_tcp(self) -> None:
         answer = exchange(query("big.example. TXT"), VIEW, TCP)
-        assert (0, 100) == (answer.flags & dns.flags.TC, len(answer.answer[0]))
+        assert (answer.flags & dns.flags.TC, len(answer.answer[0])) == (0, 100)
 
     def test_payload_size_of_client_is_used(self) -> None:
         """RFC 6891 section 6.2.3."""
@@ -217,14 +217,14 @@ class TestSize:
     def test_omitted_additional_records_set_no_tc(self) -> None:
         """RFC 2181 section 9."""
         answer = exchange(query("wide.example. MX"), VIEW)
-        assert (0, 14) == (answer.flags & dns.flags.TC, len(answer.answer[0]))
+        assert (answer.flags & dns.flags.TC, len(answer.answer[0])) == (0, 14)
         assert 0 < len(answer.additional) < 14
 
     def test_omitted_glue_sets_tc(self) -> None:
         """RFC 9471 section 3.1."""
         assert dns.flags.TC & exchange(query("x.heavy.example. A"), VIEW).flags
         whole = exchange(query("x.heavy.example. A", use_edns=0, payload=1232), VIEW)
-        assert (0, 13) == (whole.flags & dns.flags.TC, len(whole.additional))
+        assert (whole.flags & dns.flags.TC, len(whole.additional)) == (0, 13)
 
     @given(
         st.integers(12, 1300),
@@ -255,12 +255,12 @@ class TestChaos:
         answer = exchange(
             query(f"{name} TXT", rdclass="CH"), view(ZONES, RespondSettings(dns_table(version="quorumdns")))
         )
-        assert [f'{name} 0 CH TXT "{text}"'] == texts(answer.answer)
+        assert texts(answer.answer) == [f'{name} 0 CH TXT "{text}"']
 
     def test_hidden_names_are_refused(self) -> None:
         hidden = view(ZONES, RespondSettings(dns_table(nsid="")))
         for name in ("version.bind.", "id.server.", "www.example."):
-            assert dns.rcode.REFUSED == exchange(query(f"{name} TXT", rdclass="CH"), hidden).rcode()
+            assert exchange(query(f"{name} TXT", rdclass="CH"), hidden).rcode() == dns.rcode.REFUSED
 
 
 class TestInvariants:
@@ -324,5 +324,5 @@ def test_unknown_tsig_key_does_not_amplify() -> None:
     packet = struct.pack("!6H", 7, 0, 1, 0, 0, 1) + question + tsig
     outcome = respond(packet, QueryClient("192.0.2.1", "udp"), view(zones({})))
     assert isinstance(outcome, Send)
-    assert 1 == outcome.rcode, "FORMERR"
+    assert outcome.rcode == 1, "FORMERR"
     assert len(outcome.packet) <= len(packet)

@@ -41,7 +41,7 @@ def test_transfer_has_replicated_records() -> None:
     view = View({ZONE: served}, True, "n1", RespondSettings(), {ZONE: zone})
     answer = respond(query("host.example. A"), QueryClient("127.0.0.1", "tcp"), view)
     assert isinstance(answer, Send)
-    assert 3 == answer.rcode
+    assert answer.rcode == 3
     transfer = respond(query("example. AXFR"), QueryClient("127.0.0.1", "tcp"), view)
     assert isinstance(transfer, Stream)
     assert host.rdatas[0] in b"".join(transfer.messages)
@@ -72,19 +72,19 @@ def test_service_without_addresses_gets_nodata() -> None:
         endpoints = tuple(map(Endpoint, addresses))
         service = Service(from_text(name), ORG, Check("tcp", 80), endpoints, fail_open=FailOpen(0))
         node.do(PutService(service))
-    assert ["nodata", "nodata"] == kinds(deep, "b.example.org")
-    assert ["answer", "answer"] == kinds("x.wild.example.org", "down.example.org")
+    assert kinds(deep, "b.example.org") == ["nodata", "nodata"]
+    assert kinds("x.wild.example.org", "down.example.org") == ["answer", "answer"]
     names = [from_text(each) for each in ("*.wild.example.org", "down.example.org")]
     node.do(CastVotes("ns1", tuple(HealthVote(each, DOWN, up=False) for each in names)))
     node.do(CastVotes("ns2", tuple(HealthVote(each, DOWN, up=False) for each in names)))
-    assert ["nodata", "nodata"] == kinds("x.wild.example.org", "down.example.org")
-    assert ["nxdomain"] == kinds("x.down.example.org")
+    assert kinds("x.wild.example.org", "down.example.org") == ["nodata", "nodata"]
+    assert kinds("x.down.example.org") == ["nxdomain"]
     node.do(ChangeZone(ORG, (PutRRset(rrset("*", "A", "192.0.2.9")),)))
-    assert ["nodata", "answer"] == kinds("down.example.org", "other.example.org")
+    assert kinds("down.example.org", "other.example.org") == ["nodata", "answer"]
     node.do(ChangeZone(ORG, (DeleteRRset(from_text("*.example.org"), A),)))
     for name in (deep, "*.wild.example.org", "down.example.org"):
         node.do(DeleteService(from_text(name)))
-    assert {"nxdomain"} == set(kinds(deep, "b.example.org", "wild.example.org", "down.example.org"))
+    assert set(kinds(deep, "b.example.org", "wild.example.org", "down.example.org")) == {"nxdomain"}
     assert node.served.zones is node.state.zones
 
 

@@ -23,7 +23,7 @@ def test_each_endpoint_gets_its_number_of_slots(weights: list[int], missing: int
     answered = configured[missing % len(configured) :]
     counts = Counter(owners(answered, configured))
     assert count_slots(answered) == counts
-    assert SLOTS == counts.total()
+    assert counts.total() == SLOTS
     positive = {endpoint for endpoint, weight in answered if weight}
     assert (positive or dict(answered).keys()) == counts.keys()
 
@@ -36,8 +36,8 @@ def test_slots_follow_the_weights(weights: list[int]) -> None:
 
 
 def test_extreme_weights() -> None:
-    assert [1023, 1] == [count_slots(named(1_000_000, 1))[f"192.0.2.{number}"] for number in (0, 1)]
-    assert [512, 512] == list(count_slots(named(0, 0)).values())
+    assert [count_slots(named(1_000_000, 1))[f"192.0.2.{number}"] for number in (0, 1)] == [1023, 1]
+    assert list(count_slots(named(0, 0)).values()) == [512, 512]
 
 
 @pytest.mark.parametrize("weights", [(1, 1, 1), (5, 3, 1, 1), (1,) * 20, (1,) * 256])
@@ -48,7 +48,7 @@ def test_failure_moves_only_the_clients_of_that_endpoint(weights: tuple[int, ...
     def moved(after: list[str]) -> int:
         return sum(old not in (new, configured[0][0]) for old, new in zip(before, after, strict=True))
 
-    assert 0 == moved(owners(configured[1:], configured))
+    assert moved(owners(configured[1:], configured)) == 0
     assert moved(owners(configured[1:], configured[1:])) < 0.05 * SLOTS  # the endpoint is deleted
 
 
@@ -63,4 +63,4 @@ def test_network_decides_the_slot() -> None:
     assert slot_of_client(bytes((192, 0, 2, 1))) == slot_of_client(bytes((192, 0, 2, 200)))
     assert slot_of_client(b"\x20" * 7 + bytes(9)) == slot_of_client(b"\x20" * 16)
     neighbours = {slot_of_client(bytes((192, 0, number, 1))) for number in range(256)}
-    assert 256 == len(neighbours)
+    assert len(neighbours) == 256

@@ -88,14 +88,14 @@ def test_message_of_another_flow_overtakes_a_flood(simulation: Simulation) -> No
     before_us, seen_us = simulation.used_us[0], []
     simulation.share.submit(1, lambda: seen_us.append(simulation.used_us[0]))
     simulation.run(1)
-    assert [before_us] == seen_us
+    assert seen_us == [before_us]
 
 
 def test_the_loop_is_free_after_a_long_job_even_in_a_burst(simulation: Simulation) -> None:
     simulation.flood(0, 0.04)
     simulation.run(0.19)
     assert not simulation.share.budget.wait_s()
-    assert 120_000 == simulation.used_us[0]
+    assert simulation.used_us[0] == 120_000
 
 
 def test_long_work_is_not_waived(simulation: Simulation) -> None:
@@ -148,5 +148,5 @@ def test_flood_from_many_workers_leaves_places_to_others(simulation: Simulation)
         for _ in range(200):
             replies.ask(link, 0, Sender(address, b"", GROUPS), b"other kind")
         simulation.run(1)
-    assert (1, 200) == (answered.count(b"other zone"), answered.count(b"other kind"))
+    assert (answered.count(b"other zone"), answered.count(b"other kind")) == (1, 200)
     assert 20_000 - simulation.share.shed == answered.count(b"flood") < 3_000

@@ -134,7 +134,7 @@ def test_ixfr_larger_than_zone_sends_whole_zone() -> None:
     soa = zone.get(ZONE, SOA)
     assert soa is not None
     (only,) = ixfr(parsed, zone, soa, 1)
-    assert 3 + 1 == int.from_bytes(only[6:8], "big")
+    assert int.from_bytes(only[6:8], "big") == 3 + 1
 
 
 def test_ixfr_has_only_changed_records_of_rrset() -> None:
@@ -151,7 +151,7 @@ def test_ixfr_has_only_changed_records_of_rrset() -> None:
         next(iter(ixfr(parsed, after, soa, 1))), xfr=True, one_rr_per_rrset=True
     ).answer
     addresses = [str(rrset[0]) for rrset in answers if rrset.rdtype == A and str(rrset.name) == "n0.example."]
-    assert ["0.0.0.0", "0.0.0.100"] == addresses
+    assert addresses == ["0.0.0.0", "0.0.0.100"]
 
 
 @pytest.mark.parametrize(
@@ -176,7 +176,7 @@ def test_ixfr_over_udp_gets_soa_only() -> None:
     outcome = respond(request.to_wire(), UDP, log.view())
     assert isinstance(outcome, Send)
     answer = dns.message.from_wire(outcome.packet)
-    assert [1] == [rrset[0].serial for rrset in answer.answer]
+    assert [rrset[0].serial for rrset in answer.answer] == [1]
 
 
 def test_queries_are_answered_during_signed_transfer() -> None:
@@ -263,4 +263,4 @@ def test_transfers_of_one_client() -> None:
         client = QueryClient(source, "tcp")
         transfers.append(server._start_transfer(packet, client, respond(packet, client, log.view())))
     rcodes = [next(transfer)[3] & 15 for transfer in transfers]
-    assert [dns.rcode.NOERROR, dns.rcode.SERVFAIL, dns.rcode.NOERROR] == rcodes
+    assert rcodes == [dns.rcode.NOERROR, dns.rcode.SERVFAIL, dns.rcode.NOERROR]

@@ -68,12 +68,12 @@ def response_to(packet: bytes, *keys: SharedKey, now_s: int | None = None) -> by
 def test_signed_query_gets_signed_response(algorithm: str) -> None:
     key_ = key(algorithm)
     packet, message = signed(key_)
-    assert 0 == verify(packet, key_).error
+    assert verify(packet, key_).error == 0
     answer = dns.message.from_wire(
         response_to(packet, key_), keyring=dnspython_key(key_), request_mac=message.mac
     )
     assert answer.had_tsig
-    assert (dns.rcode.NOERROR, "192.0.2.1") == (answer.rcode(), answer.answer[0][0].address)
+    assert (answer.rcode(), answer.answer[0][0].address) == (dns.rcode.NOERROR, "192.0.2.1")
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
@@ -82,7 +82,7 @@ def test_signed_request_is_valid(algorithm: str) -> None:
     key_ = key(algorithm)
     packet = sign_request(dns.message.make_query("www.example.", "A").to_wire(), key_, int(time.time()))
     assert dns.message.from_wire(packet, keyring=dnspython_key(key_)).had_tsig
-    assert 0 == verify(packet, key_).error
+    assert verify(packet, key_).error == 0
 
 
 def test_signatures_of_multiple_messages() -> None:
@@ -115,9 +115,9 @@ def test_wrong_key_gets_unsigned_notauth(other: SharedKey, error: int) -> None:
     packet, _ = signed(key())
     assert error == verify(packet, other).error
     answer = dns.message.from_wire(response_to(packet, other), keyring=False)
-    assert (dns.rcode.NOTAUTH, []) == (answer.rcode(), answer.answer)
+    assert (answer.rcode(), answer.answer) == (dns.rcode.NOTAUTH, [])
     assert answer.tsig is not None
-    assert (error, b"") == (answer.tsig[0].error, answer.tsig[0].mac)
+    assert (answer.tsig[0].error, answer.tsig[0].mac) == (error, b"")
 
 
 @pytest.mark.parametrize(("late_s", "error"), [(300, 0), (301, BADTIME), (-300, 0), (-301, BADTIME)])
@@ -129,7 +129,7 @@ def test_time_outside_fudge_gets_badtime(late_s: int, error: int) -> None:
     assert error == verify(packet, key_, now_s=now_s).error
     if error:
         answer = dns.message.from_wire(response_to(packet, key_, now_s=now_s), keyring=False)
-        assert dns.rcode.NOTAUTH == answer.rcode()
+        assert answer.rcode() == dns.rcode.NOTAUTH
         assert answer.tsig is not None
         assert (BADTIME, now_s) == (answer.tsig[0].error, int.from_bytes(answer.tsig[0].other, "big"))
         assert answer.tsig[0].mac
@@ -151,12 +151,12 @@ def test_truncated_mac() -> None:
     """RFC 8945 section 5.2.2.1: at least half of the MAC, else FORMERR."""
     key_ = key()
     packet, _ = signed(key_)
-    assert 0 == verify(with_truncated_mac(packet, 16), key_).error
+    assert verify(with_truncated_mac(packet, 16), key_).error == 0
     with pytest.raises(Unsigned):
         verify(with_truncated_mac(packet, 15), key_)
     assert (
-        dns.rcode.FORMERR
-        == dns.message.from_wire(response_to(with_truncated_mac(packet, 15), key_), keyring=False).rcode()
+        dns.message.from_wire(response_to(with_truncated_mac(packet, 15), key_), keyring=False).rcode()
+        == dns.rcode.FORMERR
     )
 
 
@@ -176,8 +176,8 @@ def test_changed_message_gets_badsig() -> None:
     assert query is not None
     assert query.tsig_start is not None
     changed = packet[:13] + b"x" + packet[14:]
-    assert BADSIG == verify(changed, key()).error
-    assert 0 == verify(b"\x00\x00" + packet[2:], key()).error
+    assert verify(changed, key()).error == BADSIG
+    assert verify(b"\x00\x00" + packet[2:], key()).error == 0
 
 
 def test_response_is_signed_with_original_id() -> None:
@@ -185,14 +185,15 @@ def test_response_is_signed_with_original_id() -> None:
     packet, query = signed(key())
     response = response_to((query.id ^ 1).to_bytes(2, "big") + packet[2:], key())
     answer = dns.message.from_wire(response, dnspython_key(key()), query.mac)
-    assert (query.id ^ 1, True) == (answer.id, answer.had_tsig)
+    assert answer.id == query.id ^ 1
+    assert answer.had_tsig is True
 
 
 @pytest.mark.parametrize("fields", ["00fa 0001 00000000", "00fa 00ff 00000001"])
 def test_other_class_or_ttl_gets_formerr(fields: str) -> None:
     """RFC 8945 section 4.2."""
     packet = signed(key())[0].replace(bytes.fromhex("00fa 00ff 00000000"), bytes.fromhex(fields))
-    assert dns.rcode.FORMERR == response_to(packet, key())[3] & 15
+    assert response_to(packet, key())[3] & 15 == dns.rcode.FORMERR
 
 
 def test_badtime_has_fudge_of_client_and_precedes_other_errors() -> None:
@@ -200,7 +201,7 @@ def test_badtime_has_fudge_of_client_and_precedes_other_errors() -> None:
     query = dns.message.make_query("www.example.", "A", use_edns=1)
     query.use_tsig(dnspython_key(key()), fudge=7)
     answer = dns.message.from_wire(response_to(query.to_wire(), key(), now_s=1), keyring=False)
-    assert (dns.rcode.NOTAUTH, 7) == (answer.rcode(), answer.tsig[0].fudge)
+    assert (answer.rcode(), answer.tsig[0].fudge) == (dns.rcode.NOTAUTH, 7)
 
 
 def test_truncated_response_has_noerror() -> None:
@@ -208,7 +209,7 @@ def test_truncated_response_has_noerror() -> None:
     long_key = key(name=f"{'k' * 50}." * 3)
     packet, query = signed(long_key, f"{'n' * 50}." * 4 + "example.")
     answer = dns.message.from_wire(response_to(packet, long_key), dnspython_key(long_key), query.mac)
-    assert (dns.rcode.NOERROR, dns.flags.TC) == (answer.rcode(), answer.flags & dns.flags.TC)
+    assert (answer.rcode(), answer.flags & dns.flags.TC) == (dns.rcode.NOERROR, dns.flags.TC)
 
 
 def test_response_of_rate_limit_is_signed() -> None:
@@ -217,4 +218,4 @@ def test_response_of_rate_limit_is_signed() -> None:
     response = sign_substitute(packet, truncated_response(packet, view), view, int(time.time()))
     answer = dns.message.from_wire(response, dnspython_key(key()), query.mac)
     assert answer.had_tsig
-    assert dns.flags.QR | dns.flags.AA | dns.flags.TC == answer.flags & ~dns.flags.RD
+    assert answer.flags & ~dns.flags.RD == dns.flags.QR | dns.flags.AA | dns.flags.TC

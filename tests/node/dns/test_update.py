@@ -158,8 +158,8 @@ UPDATES: list[tuple[str, Build, str, list[str]]] = [
 def test_update_changes_records(case: str, build: Build, name: str, expected: list[str]) -> None:
     """RFC 2136 sections 2.5 and 3.4."""
     log = new_log()
-    assert dns.rcode.NOERROR == send_update(log, build)[0], case
-    assert expected == records_at(log, name)
+    assert send_update(log, build)[0] == dns.rcode.NOERROR, case
+    assert records_at(log, name) == expected
 
 
 def test_records_that_stay_keep_their_comments() -> None:
@@ -173,18 +173,18 @@ def test_records_that_stay_keep_their_comments() -> None:
         message.replace("www", 60, "A", "192.0.2.2", "192.0.2.3")
         message.add("a", 60, "CNAME", "www.example.")
 
-    assert dns.rcode.NOERROR == send_update(log, build)[0]
+    assert send_update(log, build)[0] == dns.rcode.NOERROR
     zone = log.state.zones[ZONE]
     assert ((addresses.rdatas[1], "two"),) == zone.get(addresses.name, addresses.type).comments
-    assert "alias" == zone.get(alias.name, alias.type).comments
+    assert zone.get(alias.name, alias.type).comments == "alias"
 
 
 def test_update_without_effect_keeps_serial() -> None:
     """RFC 2136 section 3.7."""
     log = new_log()
     serial = log.state.zones[ZONE].serial
-    assert dns.rcode.NOERROR == send_update(log, lambda u: u.add("www", 300, "A", "192.0.2.1"))[0]
-    assert dns.rcode.NOERROR == send_update(log, lambda u: u.delete("nothing"))[0]
+    assert send_update(log, lambda u: u.add("www", 300, "A", "192.0.2.1"))[0] == dns.rcode.NOERROR
+    assert send_update(log, lambda u: u.delete("nothing"))[0] == dns.rcode.NOERROR
     assert serial == log.state.zones[ZONE].serial
 
 
@@ -279,13 +279,13 @@ def test_key_for_some_types_can_delete_name() -> None:
     grants = (grant_from_text("*.example A AAAA DHCID TXT"),)
     access = Access(updates={from_text("acme"): grants})
     log.settings = replace(log.settings, access=access)
-    assert dns.rcode.NOERROR == send_update(log, lambda u: u.delete("www"), "acme")[0]
-    assert [] == records_at(log, "www.example.")
+    assert send_update(log, lambda u: u.delete("www"), "acme")[0] == dns.rcode.NOERROR
+    assert records_at(log, "www.example.") == []
     send_update(log, lambda u: u.add("www", 60, "A", "192.0.2.1"), "acme")
     log.apply(ChangeZone(ZONE, (PutRRset(rrset("www.example.", "MX", "1 mail")),)))
     refused = send_update(log, lambda u: u.delete("www"), "acme")
-    assert (dns.rcode.REFUSED, "no grant of the key acme covers www.example. MX") == refused
-    assert ["www.example. A 192.0.2.1", "www.example. MX 1 mail.example."] == records_at(log, "www.example.")
+    assert refused == (dns.rcode.REFUSED, "no grant of the key acme covers www.example. MX")
+    assert records_at(log, "www.example.") == ["www.example. A 192.0.2.1", "www.example. MX 1 mail.example."]
 
 
 TIME_S = 1_900_000_000
@@ -355,7 +355,7 @@ def test_updates_leave_the_cluster_s_signatures_and_keys(
 def test_a_grant_for_keys_names_their_type() -> None:
     """Who adds a key can sign the zone, even after his TSIG key was removed."""
     refused = send_update(new_log(), add(DNSKEY, OTHER.dnskey))
-    assert (dns.rcode.REFUSED, "no grant of the key all names the type DNSKEY") == (refused[0], refused[1][:45])
+    assert (refused[0], refused[1][:45]) == (dns.rcode.REFUSED, "no grant of the key all names the type DNSKEY")
 
 
 @pytest.mark.parametrize(
@@ -372,8 +372,8 @@ def test_update_of_soa_sets_newer_serial(serials: tuple[int, ...], expected: int
             soa = dns.rdata.from_wire(1, SOA, data, 0, len(data))
             update.update.append(dns.rrset.from_rdata("example.", 60, soa))
 
-    assert dns.rcode.NOERROR == send_update(log, set_soa)[0]
-    assert expected == log.state.zones[ZONE].serial
+    assert send_update(log, set_soa)[0] == dns.rcode.NOERROR
+    assert log.state.zones[ZONE].serial == expected
 
 
 def raw_record(section: int, type_: int, class_: int, ttl: int, rdata: bytes) -> Build:
@@ -408,8 +408,8 @@ def raw_record(section: int, type_: int, class_: int, ttl: int, rdata: bytes) ->
 def test_invalid_update_gets_formerr(section: int, type_: int, class_: int, ttl: int, rdata: bytes) -> None:
     """RFC 2136 sections 3.2.4 and 3.4.1.3."""
     log = new_log()
-    assert dns.rcode.FORMERR == send_update(log, raw_record(section, type_, class_, ttl, rdata))[0]
-    assert [] == log.proposals
+    assert send_update(log, raw_record(section, type_, class_, ttl, rdata))[0] == dns.rcode.FORMERR
+    assert log.proposals == []
 
 
 @pytest.mark.parametrize(
@@ -417,10 +417,10 @@ def test_invalid_update_gets_formerr(section: int, type_: int, class_: int, ttl:
 )
 def test_well_formed_data_beyond_a_limit_is_not_formerr(rdata: bytes) -> None:
     rcode, text = send_update(new_log(), raw_record(2, 51, 1, 5, rdata))
-    assert dns.rcode.REFUSED == rcode
+    assert rcode == dns.rcode.REFUSED
     assert "can only be imported" in text
-    assert dns.rcode.NXRRSET == send_update(new_log(), raw_record(1, 51, 1, 0, rdata))[0]
-    assert dns.rcode.FORMERR == send_update(new_log(), raw_record(2, 51, 1, 5, rdata + b"x"))[0]
+    assert send_update(new_log(), raw_record(1, 51, 1, 0, rdata))[0] == dns.rcode.NXRRSET
+    assert send_update(new_log(), raw_record(2, 51, 1, 5, rdata + b"x"))[0] == dns.rcode.FORMERR
 
 
 def test_update_without_quorum_gets_servfail() -> None:
@@ -428,7 +428,7 @@ def test_update_without_quorum_gets_servfail() -> None:
     log = new_log()
     log.has_quorum = False
     rcode, text = send_update(log, lambda u: u.add("x", 60, "A", "192.0.2.9"))
-    assert (dns.rcode.SERVFAIL, "only 1 of 3 nodes is here") == (rcode, text)
+    assert (rcode, text) == (dns.rcode.SERVFAIL, "only 1 of 3 nodes is here")
 
 
 def test_update_is_atomic() -> None:
@@ -442,8 +442,8 @@ def test_update_is_atomic() -> None:
     assert isinstance(outcome, Propose)
     send_update(log, lambda u: u.add("later", 60, "A", "192.0.2.9"))
     result = asyncio.run(log.propose(outcome.command, actor=outcome.actor))
-    assert dns.rcode.REFUSED == outcome.finish(result, log.view(), int(time.time())).rcode
-    assert [] == records_at(log, "before.example.")
+    assert outcome.finish(result, log.view(), int(time.time())).rcode == dns.rcode.REFUSED
+    assert records_at(log, "before.example.") == []
 
 
 def test_update_applies_records_in_order() -> None:
@@ -461,9 +461,9 @@ def test_update_applies_records_in_order() -> None:
         update.delete("@", "NS", "ns1")
         update.delete("@", "NS", "ns2")
 
-    assert dns.rcode.NOERROR == send_update(log, build)[0]
-    assert ["alias.example. A 192.0.2.9"] == records_at(log, "alias.example.")
-    assert ["www.example. CNAME alias.example."] == records_at(log, "www.example.")
+    assert send_update(log, build)[0] == dns.rcode.NOERROR
+    assert records_at(log, "alias.example.") == ["alias.example. A 192.0.2.9"]
+    assert records_at(log, "www.example.") == ["www.example. CNAME alias.example."]
     assert "example. NS ns2.example." in records_at(log, "example.")
 
 
@@ -518,13 +518,13 @@ def test_query_is_answered_before_pending_update() -> None:
             assert dns.message.from_wire(first).answer
             may_propose.set()
             second = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
-            assert dns.rcode.NOERROR == dns.message.from_wire(second, keyring=False).rcode()
+            assert dns.message.from_wire(second, keyring=False).rcode() == dns.rcode.NOERROR
             answer = await dns.asyncquery.udp(
                 dns.message.make_query("new.example.", "A"), address.host, port=address.port, timeout=30
             )
-            assert "192.0.2.9" == answer.answer[0][0].address
-        assert b"" == await reader.read()
-        assert {"NOERROR": 3} == dict(server.counters.responses)
+            assert answer.answer[0][0].address == "192.0.2.9"
+        assert await reader.read() == b""
+        assert dict(server.counters.responses) == {"NOERROR": 3}
         writer.close()
         await server.stop()
 
@@ -551,8 +551,8 @@ def test_retransmitted_update_is_proposed_once() -> None:
         assert waiting is not None
         assert not isinstance(waiting, bytes)
         assert isinstance(await waiting, bytes)
-        assert 1 == len(log.proposals)
-        assert ("all", A) == (log.proposals[0][1].removeprefix("tsig:"), 1)
+        assert len(log.proposals) == 1
+        assert (log.proposals[0][1].removeprefix("tsig:"), 1) == ("all", A)
 
     asyncio.run(run())
 
@@ -583,7 +583,7 @@ def test_update_is_applied_after_client_disconnects() -> None:
             await until(lambda: server.counters.connections_closed == 1)
             may_propose.set()
             await until(lambda: not server._proposals)
-        assert ["new.example. A 192.0.2.9"] == records_at(log, "new.example.")
+        assert records_at(log, "new.example.") == ["new.example. A 192.0.2.9"]
         await server.stop()
 
     asyncio.run(run())
@@ -598,7 +598,8 @@ def test_update_beyond_the_quota_of_the_zone() -> None:
     log = new_log()
     log.apply(QUOTA.put(Quota("zone", "example", (("records", 1),))))
     rcode, text = send_update(log, lambda u: u.add("new", 60, "A", "192.0.2.9"))
-    assert (dns.rcode.REFUSED, True) == (rcode, "its quota is 1; an administrator can raise it" in text)
+    assert rcode == dns.rcode.REFUSED
+    assert "its quota is 1; an administrator can raise it" in text
 
 
 def test_updates_beyond_the_quota_of_the_key(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -622,8 +623,8 @@ def test_updates_beyond_the_quota_of_the_key(monkeypatch: pytest.MonkeyPatch) ->
         await server.stop()
         return rcodes
 
-    assert [dns.rcode.NOERROR] * 9 + [dns.rcode.REFUSED] * 2 == asyncio.run(run())
-    assert 9 == len(log.proposals)
+    assert asyncio.run(run()) == [dns.rcode.NOERROR] * 9 + [dns.rcode.REFUSED] * 2
+    assert len(log.proposals) == 9
 
 
 @pytest.mark.parametrize(
@@ -637,15 +638,15 @@ def test_updates_beyond_the_quota_of_the_key(monkeypatch: pytest.MonkeyPatch) ->
 )
 def test_an_alias_stays(build: Build) -> None:
     log = Log(rrset("www.example.", "A", "192.0.2.1"), rrset("shop.example.", "ALIAS", "www.example."))
-    assert dns.rcode.REFUSED == send_update(log, build)[0]
-    assert ["shop.example. A 192.0.2.1", "shop.example. ALIAS www.example."] == records_at(log, "shop.example.")
+    assert send_update(log, build)[0] == dns.rcode.REFUSED
+    assert records_at(log, "shop.example.") == ["shop.example. A 192.0.2.1", "shop.example. ALIAS www.example."]
 
 
 def test_an_alias_stays_if_the_key_lists_its_type() -> None:
     access = Access(updates={from_text("all"): (grant_from_text("**.example A ALIAS"),)})
     log = Log(rrset("shop.example.", "ALIAS", "lb.example.net."), access=access)
-    assert dns.rcode.REFUSED == send_update(log, lambda update: update.delete("shop"))[0]
-    assert ["shop.example. ALIAS lb.example.net."] == records_at(log, "shop.example.")
+    assert send_update(log, lambda update: update.delete("shop"))[0] == dns.rcode.REFUSED
+    assert records_at(log, "shop.example.") == ["shop.example. ALIAS lb.example.net."]
 
 
 def test_pending_updates_of_one_key() -> None:
@@ -672,11 +673,11 @@ def test_pending_updates_of_one_key() -> None:
 
         first = asyncio.create_task(send("all", "127.0.0.1"))
         await until(lambda: len(actors) == 1)
-        assert dns.rcode.SERVFAIL == await send("all", "127.0.0.2")
+        assert await send("all", "127.0.0.2") == dns.rcode.SERVFAIL
         other = asyncio.create_task(send("acme", "127.0.0.3"))
         await until(lambda: len(actors) == 2)
         can_commit.set()
-        assert [dns.rcode.NOERROR] * 3 == [await first, await other, await send("all", "127.0.0.2")]
+        assert [await first, await other, await send("all", "127.0.0.2")] == [dns.rcode.NOERROR] * 3
         await server.stop()
 
     asyncio.run(asyncio.wait_for(run(), 60))
@@ -692,8 +693,8 @@ def test_planning_does_not_read_a_large_rrset(monkeypatch: pytest.MonkeyPatch) -
         update.add("full", 60, "MX", "500 mail.example.")
         update.delete("full", "MX", "0 MAIL.example.", "1 mail.example.")
 
-    assert dns.rcode.NOERROR == send_update(log, change)[0]
-    assert 499 == len(log.state.zones[ZONE].get(from_text("full.example."), dns.rdatatype.MX).rdatas)
+    assert send_update(log, change)[0] == dns.rcode.NOERROR
+    assert len(log.state.zones[ZONE].get(from_text("full.example."), dns.rdatatype.MX).rdatas) == 499
 
 
 def test_work_for_names_in_an_update_is_limited() -> None:

@@ -79,8 +79,8 @@ def test_any_text_is_parsed_or_rejected(text: str) -> None:
 def test_options_of_kinds() -> None:
     with pytest.raises(BadCheck) as caught:
         with_options(read_check("tcp://{}:1"), {"method": "HEAD"})
-    assert ("method", "method has no meaning in a check of kind tcp") == (caught.value.key, str(caught.value))
-    assert "HEAD" == with_options(read_check("http://{}"), {"method": "HEAD"}).method
+    assert (caught.value.key, str(caught.value)) == ("method", "method has no meaning in a check of kind tcp")
+    assert with_options(read_check("http://{}"), {"method": "HEAD"}).method == "HEAD"
     assert all(hasattr(Check("tcp", 1), field) for fields in OPTIONS.values() for field in fields)
 
 
@@ -94,7 +94,7 @@ def test_composite() -> None:
         ),
         min_passing=1,
     )
-    assert "1 of: tcp://{}:22, icmp://{}" == write_check(check)
+    assert write_check(check) == "1 of: tcp://{}:22, icmp://{}"
     with pytest.raises(BadCheck):
         with_options(check, {"min_passing": 3})
 
@@ -125,8 +125,8 @@ def test_public_check_has_no_secrets() -> None:
         min_passing=0,
     )
     assert "hunter2" not in repr(public_check(composite))
-    assert "http://{}:80/(hidden)" == describe_check(http)
-    assert {"Cookie": "(hidden)"} == public_check(http)["headers"]
+    assert describe_check(http) == "http://{}:80/(hidden)"
+    assert public_check(http)["headers"] == {"Cookie": "(hidden)"}
     usual = Check("https", 443, "/healthz", expect_status=((200, 200),))
     assert to_data(usual) == public_check(usual)
 

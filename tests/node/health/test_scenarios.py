@@ -98,7 +98,7 @@ class Player(TimedState):
                 fields[key] = read_rule(value)
             elif key == "check":
                 check = Check("push", 0)
-                assert "push" == value
+                assert value == "push"
             elif key == "fail_open":
                 fields[key] = read_fail_open(int(value) if value.isdigit() else value)
             elif key == "flaps":

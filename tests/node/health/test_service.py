@@ -121,16 +121,16 @@ def test_limits():
     high = build(
         ttl=604_800, interval_ms=86_400_000, timeout_ms=60_000, rise=100, fall=100, fail_open=FailOpen(0)
     )
-    assert (None, None) == (service_problem(low), service_problem(high))
+    assert (service_problem(low), service_problem(high)) == (None, None)
     assert service_problem(build(endpoints=())) is None
 
 
 def test_canonical_address():
-    assert "2001:db8::1" == canonical_address("2001:0DB8:0:0::0001")
-    assert "192.0.2.1" == canonical_address("192.0.2.1")
+    assert canonical_address("2001:0DB8:0:0::0001") == "2001:db8::1"
+    assert canonical_address("192.0.2.1") == "192.0.2.1"
 
 
 def test_find_endpoint():
     service = build(endpoints=[Endpoint("192.0.2.1", name="one")])
-    assert "one" == find_endpoint(service, "192.0.2.1").name
+    assert find_endpoint(service, "192.0.2.1").name == "one"
     assert find_endpoint(service, "192.0.2.2") is None

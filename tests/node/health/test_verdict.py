@@ -56,7 +56,7 @@ CASES = [
 def test_rules(rule: Rule, votes: str, expected: str) -> None:
     for last in ("up", "down", "undecided"):
         expected_ = last if expected == "held" else expected
-        assert expected_ == evaluate_votes(rule, votes_of(votes), SITES, last)  # type: ignore[arg-type]
+        assert evaluate_votes(rule, votes_of(votes), SITES, last) == expected_  # type: ignore[arg-type]
 
 
 @given(
@@ -89,7 +89,7 @@ def test_invalid_rules() -> None:
 
 
 def test_quorum() -> None:
-    assert [1, 2, 2, 3, 3] == [quorum(count) for count in (1, 2, 3, 4, 5)]
+    assert [quorum(count) for count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
 
 
 def test_majority_of_up_to_five_voters() -> None:
@@ -100,12 +100,12 @@ def test_majority_of_up_to_five_voters() -> None:
             for last in ("up", "down", "undecided"):
                 up, down = votes_of.count(True), votes_of.count(False)
                 expected = "up" if 2 * up > count else "down" if 2 * down > count else last
-                assert expected == decide_by_majority(votes, voters, last)
+                assert decide_by_majority(votes, voters, last) == expected
 
 
 def test_votes_of_non_voters_do_not_count() -> None:
-    assert "up" == decide_by_majority({"x": False, "y": False, "n1": True}, ["n1"], "undecided")
-    assert "up" == decide_by_majority({"x": False}, [], "up")
+    assert decide_by_majority({"x": False, "y": False, "n1": True}, ["n1"], "undecided") == "up"
+    assert decide_by_majority({"x": False}, [], "up") == "up"
 
 
 def vote_from_history(results: list[bool], rise: int, fall: int) -> bool | None:

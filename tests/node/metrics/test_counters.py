@@ -12,8 +12,8 @@ def test_a_histogram_counts_up_to_its_bounds() -> None:
     histogram = Histogram((0.1, 1.0))
     for value in (0.05, 0.1, 0.5, 7.0):
         histogram.add(value)
-    assert [("0.1", 2.0), ("1", 3.0), ("+Inf", 4.0)] == histogram.cumulative()
-    assert (4, 7.65) == (histogram.count, histogram.sum)
+    assert histogram.cumulative() == [("0.1", 2.0), ("1", 3.0), ("+Inf", 4.0)]
+    assert (histogram.count, histogram.sum) == (4, 7.65)
 
 
 def test_probes_are_counted_by_service_as_far_as_there_is_room() -> None:
@@ -21,11 +21,11 @@ def test_probes_are_counted_by_service_as_far_as_there_is_room() -> None:
     tally = NodeCounters("ns1")
     for number in range(5 * SERVICES_MAX):
         tally.probe_ended(from_text(f"s{number}.example.org"), True, 0.01)
-    assert 2 * SERVICES_MAX + 1 == len(tally.probes)
-    assert 3 * SERVICES_MAX == tally.probes[OTHER, True]
-    assert 5 * SERVICES_MAX == tally.probe_times.count
-    assert TIMES_MAX == len(tally.recent_probes())
-    assert [] == tally.recent_probes()
+    assert len(tally.probes) == 2 * SERVICES_MAX + 1
+    assert tally.probes[OTHER, True] == 3 * SERVICES_MAX
+    assert tally.probe_times.count == 5 * SERVICES_MAX
+    assert len(tally.recent_probes()) == TIMES_MAX
+    assert tally.recent_probes() == []
 
 
 def test_what_the_log_decides_is_counted() -> None:
@@ -37,7 +37,7 @@ def test_what_the_log_decides_is_counted() -> None:
 
     votes = [event("vote.cast", node=node) for node in ("ns1", "ns2", "ns3")]
     tally.committed([event("verdict.changed", after="down"), event("zone.changed"), *votes])
-    assert ({"down": 1}, 2) == (dict(tally.transitions), tally.votes_received)
+    assert (dict(tally.transitions), tally.votes_received) == ({"down": 1}, 2)
 
 
 def test_pushes_are_counted_by_target_and_result() -> None:
@@ -45,5 +45,5 @@ def test_pushes_are_counted_by_target_and_result() -> None:
     tally = NodeCounters("ns1")
     tally.push_ended("knot", True, 0.2)
     tally.push_ended("knot", False, 20.0)
-    assert {("knot", True): 1, ("knot", False): 1} == dict(tally.pushes)
-    assert [("10", 1.0), ("+Inf", 2.0)] == tally.push_times.cumulative()[-2:]
+    assert dict(tally.pushes) == {("knot", True): 1, ("knot", False): 1}
+    assert tally.push_times.cumulative()[-2:] == [("10", 1.0), ("+Inf", 2.0)]

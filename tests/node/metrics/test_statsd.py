@@ -54,7 +54,7 @@ def test_all_eight_names() -> None:
         tally.probe_ended(WWW, True, 0.0125)
         tally.probe_ended(WWW, False, 1.0)
         tally.committed([DOWN, VOTE])
-        assert [
+        assert sent(server, statsd) == [
             "probe.failure.cnt:1|c",
             "probe.success.cnt:1|c",
             "fetch.cnt:2|c",
@@ -65,8 +65,8 @@ def test_all_eight_names() -> None:
             "status_change.cnt:1|c",
             "received_update.cnt:1|c",
             "probe.load_factor:0.250|g",
-        ] == sent(server, statsd)
-        assert ["probe.load_factor:0.250|g"] == sent(server, statsd)
+        ]
+        assert sent(server, statsd) == ["probe.load_factor:0.250|g"]
         statsd.close()
 
 
@@ -82,7 +82,7 @@ def test_prefix_tags_and_a_follower() -> None:
         assert "rrdnsd.probe_time_msec:1.000|ms|#service:www.example.org" in lines
         assert not any("status_change" in line for line in lines)
         leads[0] = True
-        assert ["rrdnsd.probe.load_factor:0.000|g"] == sent(server, statsd)
+        assert sent(server, statsd) == ["rrdnsd.probe.load_factor:0.000|g"]
         statsd.close()
 
 
@@ -94,7 +94,7 @@ def test_many_probes_are_a_sample_in_packets_of_a_frame() -> None:
         tally.probe_ended(WWW, True, 0.001)
     lines = list(statsd._lines())
     assert f"probe.success.cnt:{4 * TIMES_MAX}|c".encode() in lines
-    assert TIMES_MAX == lines.count(b"probe_time_msec:1.000|ms|@0.25")
+    assert lines.count(b"probe_time_msec:1.000|ms|@0.25") == TIMES_MAX
     packets = list(packed(lines))
     assert max(map(len, packets)) <= PACKET_BYTES_MAX
     assert lines == b"\n".join(packets).split(b"\n")
@@ -119,7 +119,7 @@ def test_a_receiver_that_is_not_there_costs_nothing() -> None:
             asyncio.run(unknown._resolve())
             unknown.flush()
             clock[0] += 100
-    assert ["statsd.unknown_host"] == [line["event"] for line in logs]
+    assert [line["event"] for line in logs] == ["statsd.unknown_host"]
 
 
 @pytest.mark.live

@@ -78,7 +78,8 @@ def test_cluster_without_zones_is_no_success(run_commands: RunCommands) -> None:
     *_, compared = run_commands(
         "service delete www.example.org --yes", "zone delete example.org --yes", "compare 192.0.2.53"
     )
-    assert (6, True) == (compared.code, "the cluster has no zones to compare" in compared.err)
+    assert compared.code == 6
+    assert "the cluster has no zones to compare" in compared.err
 
 
 @pytest.mark.parametrize(

@@ -69,8 +69,9 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
         f"{command} --view external --yes",
         f"{command} --view external --yes",
     )
-    assert (2, True) == (no_view.code, "choose one view: internal, external" in no_view.err)
-    assert [3, 3, 3] == [preview.code, done.code, again.code], (preview, done, again)
+    assert no_view.code == 2
+    assert "choose one view: internal, external" in no_view.err
+    assert [preview.code, done.code, again.code] == [3, 3, 3], (preview, done, again)
     for line in (
         "example.com  new           5  ",
         "! skipped: cannot be included: no such file or directory: old/etc/gone.conf",
@@ -89,7 +90,7 @@ def test_named_conf(run_commands: RunCommands, cluster: FakeCluster) -> None:
     state = cluster.state
     com = state.zones[from_text("example.com")]
     assert com.get(com.name, MX) is not None
-    assert 2026010101 == com.serial
+    assert com.serial == 2026010101
     assert from_text("example.net") in state.zones
 
 
@@ -102,7 +103,7 @@ def test_folder(run_commands: RunCommands, cluster: FakeCluster) -> None:
     Path("zones/README").write_text("Our zones.\n")
     names = "--ns ns1.example.org --ns ns2.example.org"
     (done,) = run_commands(f"import zones {names} --yes --reason move")
-    assert 3 == done.code, done
+    assert done.code == 3, done
     assert "cannot include ../secret: it is outside of" in done.out
     assert "- skipped: it has no SOA record: README" in done.out
     for name in ("example.net", "example.edu"):
@@ -112,7 +113,7 @@ def test_folder(run_commands: RunCommands, cluster: FakeCluster) -> None:
         assert soa is not None
         assert (from_text("ns1.example.org"), from_text("ns2.example.org")) == servers.rdatas
         assert soa.rdatas[0].startswith(servers.rdatas[0])
-    assert "move" == cluster.entries[-1].reason
+    assert cluster.entries[-1].reason == "move"
     assert from_text("example.com") not in cluster.state.zones
 
 
@@ -120,23 +121,24 @@ def test_zone_with_a_loss_is_refused(run_commands: RunCommands, cluster: FakeClu
     """A typo does not delete the record, unless the loss is accepted. Other zones are imported."""
     Path("zones").mkdir()
     Path("zones/typo.test.zone").write_text(ZONE)
-    assert 0 == run_commands("import zones --yes")[0].code
+    assert run_commands("import zones --yes")[0].code == 0
     Path("zones/typo.test.zone").write_text(ZONE.replace("192.0.2.1", "192.0.2,1"))
     Path("zones/good.test.zone").write_text(ZONE)
     preview, document, refused = run_commands(
         "import zones --dry-run", "import zones --dry-run -o json", "import zones --yes"
     )
-    assert [3, 3, 3] == [preview.code, document.code, refused.code]
+    assert [preview.code, document.code, refused.code] == [3, 3, 3]
     assert "typo.test: zones/typo.test.zone, line 5: 192.0.2,1 is not an IPv4 address" in preview.out
     assert "--accept-loss" in refused.err
     report = json.loads(document.out)
-    assert ["typo.test"] == report["refused"]
-    assert ["zones/typo.test.zone, line 5"] == [loss["place"] for loss in report["losses"]]
+    assert report["refused"] == ["typo.test"]
+    assert [loss["place"] for loss in report["losses"]] == ["zones/typo.test.zone, line 5"]
     assert from_text("good.test") in cluster.state.zones
     apex, www = from_text("typo.test"), from_text("www.typo.test")
     assert cluster.state.zones[apex].get(www, A) is not None
     (accepted,) = run_commands("import zones --yes --accept-loss")
-    assert (0, True) == (accepted.code, "line 5: 192.0.2,1" in accepted.out)
+    assert accepted.code == 0
+    assert "line 5: 192.0.2,1" in accepted.out
     assert cluster.state.zones[apex].get(www, A) is None
 
 
@@ -145,8 +147,8 @@ def test_no_loss_is_hidden(run_commands: RunCommands) -> None:
     invalid = "".join(f"host{number} A 192.0.{number}\n" for number in range(150))
     Path("many.test.zone").write_text(f"{ZONE}{outside}{invalid}www 60 A 192.0.2.2\n")
     (preview,) = run_commands("import many.test.zone --dry-run")
-    assert 150 == preview.out.count("is not an IPv4 address")
-    assert 1 == preview.out.count("outside the zone")
+    assert preview.out.count("is not an IPv4 address") == 150
+    assert preview.out.count("outside the zone") == 1
     assert "line 306: www.many.test. A: the ttl 60 differs" in preview.out
 
 
@@ -154,7 +156,8 @@ def test_zone_that_the_source_lacks(run_commands: RunCommands) -> None:
     Path("zones").mkdir()
     Path("zones/example.net.zone").write_text(ZONE)
     (result,) = run_commands("import zones --zone example.edu --yes")
-    assert (3, True) == (result.code, "it is not in the source: example.edu" in result.out)
+    assert result.code == 3
+    assert "it is not in the source: example.edu" in result.out
 
 
 @pytest.mark.parametrize(
@@ -170,7 +173,9 @@ def test_zone_import_refuses_losses(
     Path("new.test.zone").write_text(text)
     Path("empty").touch()
     (result,) = run_commands("zone import new.test.zone --yes")
-    assert (True, True, True) == (result.code != 0, error in result.err, "import FILE" in result.err), result
+    assert result.code != 0, result
+    assert error in result.err, result
+    assert "import FILE" in result.err, result
     assert from_text("new.test") not in cluster.state.zones
 
 
@@ -187,8 +192,9 @@ def test_import_is_repeated_while_the_node_is_busy(
 
     monkeypatch.setattr(zone_files, "import_slot", refuse_twice)
     Path("new.test.zone").write_text(ZONE)
-    assert 0 == run_commands("import new.test.zone --yes")[0].code
-    assert ([], True) == (refusals, from_text("new.test") in cluster.state.zones)
+    assert run_commands("import new.test.zone --yes")[0].code == 0
+    assert refusals == []
+    assert from_text("new.test") in cluster.state.zones
 
 
 def test_preview_of_many_zones_shows_what_matters(run_commands: RunCommands) -> None:
@@ -196,8 +202,8 @@ def test_preview_of_many_zones_shows_what_matters(run_commands: RunCommands) -> 
     for number in range(25):
         Path(f"zones/z{number}.test.zone").write_text(ZONE)
     first, second = run_commands("import zones --yes", "import zones --dry-run")
-    assert 1 == first.out.count("there is only one name server")
-    assert 1 == second.out.count("unchanged")
+    assert first.out.count("there is only one name server") == 1
+    assert second.out.count("unchanged") == 1
 
 
 def test_changed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -210,8 +216,8 @@ def test_changed_zone(run_commands: RunCommands, cluster: FakeCluster) -> None:
     )
     assert "example.org: + mail 3600 IN A 192.0.2.25" in preview.out
     assert "example.org.zone, line 5: www.example.org A" in preview.out
-    assert [12, 12, 2] == [preview.code, document.code, refused.code]
-    assert ["example.org"] == [row["zone"] for row in json.loads(document.out)["zones"]]
+    assert [preview.code, document.code, refused.code] == [12, 12, 2]
+    assert [row["zone"] for row in json.loads(document.out)["zones"]] == ["example.org"]
     assert "nothing was imported: confirmation needs a terminal" in refused.err
     assert cluster.state.zones[from_text("example.org")].get(from_text("mail.example.org"), A) is None
 
@@ -223,20 +229,22 @@ def test_zone_that_the_cluster_refuses_does_not_stop_the_others(
     Path("zones/example.com.zone").write_text(ZONE)
     Path("zones/example.net.zone").write_text(ZONE + "".join(f"a TYPE{1000 + n} \\# 0\n" for n in range(101)))
     (result,) = run_commands("import zones --yes")
-    assert (3, True) == (result.code, "at most 100 types: example.net" in result.out)
-    assert [True, False] == [from_text(name) in cluster.state.zones for name in ("example.com", "example.net")]
+    assert result.code == 3
+    assert "at most 100 types: example.net" in result.out
+    assert [from_text(name) in cluster.state.zones for name in ("example.com", "example.net")] == [True, False]
 
 
 def test_named_zone_that_is_skipped_is_an_error(run_commands: RunCommands) -> None:
     Path("named.conf").write_text("zone a.test { type secondary; };")
     whole, named = run_commands("import named.conf --yes", "import named.conf --zone a.test --yes")
-    assert (0, 3) == (whole.code, named.code)
+    assert (whole.code, named.code) == (0, 3)
 
 
 def test_invalid_name_server(run_commands: RunCommands) -> None:
     Path("example.com.zone").write_text(ZONE)
     (result,) = run_commands("import example.com.zone --ns a..example --yes")
-    assert (2, True) == (result.code, "--ns a..example is not a name" in result.err)
+    assert result.code == 2
+    assert "--ns a..example is not a name" in result.err
 
 
 def test_output_has_no_control_characters(run_commands: RunCommands) -> None:
@@ -244,7 +252,8 @@ def test_output_has_no_control_characters(run_commands: RunCommands) -> None:
     Path("zones/example.com.zone").write_text(f"{ZONE}a A \x1b[2J\x9b2J\n")
     Path("zones/not-utf8-\udcff").write_text("")
     for result in run_commands("import zones --yes", "import zones --yes -o json"):
-        assert (3, True) == (result.code, "[2J" in result.out)
+        assert result.code == 3
+        assert "[2J" in result.out
         assert (result.out + result.err).replace("\n", "").isprintable()
 
 
@@ -253,9 +262,12 @@ def test_unusable_sources(run_commands: RunCommands) -> None:
     missing, empty, server = run_commands(
         "import nowhere.conf", "import empty --yes", "import 127.0.0.1:1 --zone example.net"
     )
-    assert (2, True) == (missing.code, "is neither a file nor a folder nor the address" in missing.err)
-    assert (2, True) == (empty.code, "has no zones" in empty.err)
-    assert (3, True) == (server.code, "cannot be transferred: connection refused: example.net" in server.out)
+    assert missing.code == 2
+    assert "is neither a file nor a folder nor the address" in missing.err
+    assert empty.code == 2
+    assert "has no zones" in empty.err
+    assert server.code == 3
+    assert "cannot be transferred: connection refused: example.net" in server.out
 
 
 @pytest.mark.parametrize("added", ["", "new A 192.0.2.2\n"])
@@ -288,15 +300,17 @@ def test_name_servers_of_a_provider(
     kept, replaced = run_commands(
         *(f"import example.com.zone --yes {ns}" for ns in ("", "--ns ns.example.net"))
     )
-    assert (0, 0) == (kept.code, replaced.code)
-    assert (has_note, False) == ("provider's server" in kept.out, "provider's server" in replaced.out)
+    assert (kept.code, replaced.code) == (0, 0)
+    assert ("provider's server" in kept.out) == has_note
+    assert "provider's server" not in replaced.out
 
 
 def test_signing_state_of_bind_is_left_out(run_commands: RunCommands, cluster: FakeCluster) -> None:
     records = "".join(f"{owner} 0 TYPE65534 \\# 5 0d12340001\n" for owner in ("@", "private"))
     Path("example.com.zone").write_text(ZONE + records)
     (done,) = run_commands("import example.com.zone --yes")
-    assert (0, True) == (done.code, "(TYPE65534) are skipped: example.com" in done.out)
+    assert done.code == 0
+    assert "(TYPE65534) are skipped: example.com" in done.out
     rrsets = cluster.state.zones[from_text("example.com")].iter_rrsets()
     assert [from_text("private.example.com")] == [rrset.name for rrset in rrsets if rrset.type == 65534]
 

@@ -92,7 +92,7 @@ def test_formats(name: str, is_from_windows: bool) -> None:
     encoding = "utf-16" if is_from_windows else "utf-8"
     Path(name).write_text(text, encoding, newline="\r\n" if is_from_windows else "\n")
     preview, told = read(name)
-    assert ["example.org"] == [*preview.files], told
+    assert [*preview.files] == ["example.org"], told
     assert {*expected} <= {*preview.files["example.org"].splitlines()}, preview.files["example.org"]
     for note in notes:
         assert note in told
@@ -110,7 +110,8 @@ def read_database(*rows: tuple[str, str, str | bytes | None, int | None, int | N
         database.executemany("INSERT INTO records VALUES (1, ?, ?, ?, ?, ?, ?)", (soa, *rows))
         database.commit()
     preview, told = read("pdns.sqlite3")
-    assert ({}, True) == (preview.losses, "example.net: secondary zone" in told)
+    assert preview.losses == {}
+    assert "example.net: secondary zone" in told
     return preview.files["example.org"].splitlines()
 
 
@@ -124,14 +125,14 @@ def test_rows_of_powerdns() -> None:
         ("lines.example.org", "TXT", "a;\nb", 60, None, 0),
         ("bytes.example.org", "TXT", b"\xfc", 60, None, 0),
     )
-    assert {
+    assert set(lines[2:]) == {
         "@ 3600 IN MX 10 mail",
         '; qdns-disabled: off 60 IN TXT "a;b"',
         '; qdns-disabled: upper 60 IN TXT "not found"',
         r'escapes 60 IN TXT "\195\133 y \""',
         r'lines 60 IN TXT "a;\010b"',
         r'bytes 60 IN TXT "\252"',
-    } == set(lines[2:])
+    }
 
 
 def test_powerdns_sqlite() -> None:
@@ -164,7 +165,8 @@ def test_signed_zone() -> None:
 def test_one_page_of_route53_is_refused() -> None:
     Path("zone.json").write_text(json.dumps(ROUTE53 | {"IsTruncated": True}))
     preview, told = read("zone.json")
-    assert ({}, True) == (preview.files, "only part" in told)
+    assert preview.files == {}
+    assert "only part" in told
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -181,8 +183,8 @@ def test_folder_with_other_files(monkeypatch: pytest.MonkeyPatch) -> None:
     Path("zones/large.jnl").write_bytes(bytes(1_001))
     monkeypatch.setattr(sources, "FILE_BYTES_MAX", 1_000)
     preview = read_zones(read_source("zones", SourceOptions()), ("ns1.example.org",))
-    assert ["example.org"] == [*preview.files]
-    assert ["compose.yml", "large.jnl"] == sorted(each.name for each in preview.skipped)
+    assert [*preview.files] == ["example.org"]
+    assert sorted(each.name for each in preview.skipped) == ["compose.yml", "large.jnl"]
 
 
 def test_pipe() -> None:

@@ -23,7 +23,7 @@ from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, write
 def test_doubt_is_a_loss(run_commands: RunCommands, files: dict[str, str], told: str) -> None:
     write({f"zones/{name}": text for name, text in files.items()})
     refused, accepted = run_commands("import zones --yes", "import zones --yes --accept-loss")
-    assert (3, 0) == (refused.code, accepted.code)
+    assert (refused.code, accepted.code) == (3, 0)
     assert told in refused.out
 
 
@@ -37,7 +37,7 @@ def test_doubt_is_a_loss(run_commands: RunCommands, files: dict[str, str], told:
 def test_file_is_refused(run_commands: RunCommands, name: str, text: str, told: str) -> None:
     write({name: text})
     for done in run_commands(*(f"import {path} --yes --accept-loss" for path in (name, Path(name).parent))):
-        assert 3 == done.code
+        assert done.code == 3
         assert told in done.out
 
 
@@ -50,18 +50,19 @@ def test_unsupported_format_is_refused_with_advice(run_commands: RunCommands, na
     Path("old/other", name).write_bytes(content)
     sources = (f"old/zones/{name} --zone a.test", "old/zones", "old")
     for done in run_commands(*(f"import {source} --yes --accept-loss" for source in sources)):
-        assert (3, True) == (done.code, advice in done.out), done
+        assert done.code == 3, done
+        assert advice in done.out, done
 
 
 def test_zone_import_does_not_guess(run_commands: RunCommands) -> None:
     write({"a.test.zone": f"{HEAD}@ TXT v=spf1 ~all\n", "a.test.copy": HEAD})
     unquoted, unnamed = run_commands("zone import a.test.zone --yes", "zone import a.test.copy --yes")
-    assert (3, 2) == (unquoted.code, unnamed.code)
+    assert (unquoted.code, unnamed.code) == (3, 2)
 
 
 def test_notes_have_real_names(run_commands: RunCommands) -> None:
     write({"a.test.zone": f"{HEAD}@ MX 10 mail.example.net\n@ TXT word ; not @Z\n"})
     (done,) = run_commands("import a.test.zone --yes")
-    assert 0 == done.code
+    assert done.code == 0
     assert "probably mail.example.net" in done.out
     assert "taken from the name of its file" in done.out

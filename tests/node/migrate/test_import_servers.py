@@ -45,13 +45,13 @@ def read_zone(name: str, text: str) -> SourceZone:
 def test_settings_of_bind(settings: str, loss: str | None) -> None:
     zone = read_zone("named.conf", f"{PRIMARY}{settings}")
     expected = [] if loss is None else [(True, "named.conf, line 2")]
-    assert expected == [(str(loss) in actual.kind, actual.place) for actual in zone.losses]
+    assert [(str(loss) in actual.kind, actual.place) for actual in zone.losses] == expected
 
 
 def test_zones_inherit_settings_of_bind() -> None:
     text = f"options {{ dnssec-policy default; allow-transfer {{ none; }}; }};\nview all {{ {PRIMARY}"
     zones = read("named.conf", text + 'zone b.test { type master; file "db"; dnssec-policy none; }; };')
-    assert [(SIGNED,), ()] == [zone.notes for zone in zones if isinstance(zone, SourceZone)]
+    assert [zone.notes for zone in zones if isinstance(zone, SourceZone)] == [(SIGNED,), ()]
 
 
 def test_part_of_named_conf_lacks_the_options() -> None:
@@ -92,11 +92,12 @@ def test_zones_that_cannot_be_read(name: str, text: str, reason: str) -> None:
 def test_updates_in_the_journal_of_knot() -> None:
     acl = "acl:\n  - id: dhcp\n    action: [transfer, update]\n"
     text = f"{acl}zone:\n  - domain: a.test\n    file: db\n    acl: dhcp\n    zonefile-sync: -1\n"
-    assert ["knot.conf, line 8"] == [loss.place for loss in read_zone("knot.conf", text).losses]
+    assert [loss.place for loss in read_zone("knot.conf", text).losses] == ["knot.conf, line 8"]
 
 
 @pytest.mark.parametrize(("zones", "code"), [("", 3), ("zone:\n  name: a.test\n  zonefile: a\n", 0)])
 def test_nsd_without_its_zone_list(run_commands: RunCommands, zones: str, code: int) -> None:
     write({"nsd.conf": f"server:\n  zonelistfile: gone\npattern:\n  name: all\n{zones}", "a": HEAD})
     (result,) = run_commands("import nsd.conf --yes")
-    assert (code, True) == (result.code, "it is missing" in result.out), result
+    assert result.code == code, result
+    assert "it is missing" in result.out, result

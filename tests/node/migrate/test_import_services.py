@@ -63,11 +63,11 @@ def test_records_become_services_and_back(
     ):
         source(others + text, *tables)
         preview, done, again = run_commands("import source --dry-run", IMPORT, "import source --dry-run")
-        assert [12, 0, 0] == [preview.code, done.code, again.code], (text, tables, done, again)
+        assert [preview.code, done.code, again.code] == [12, 0, 0], (text, tables, done, again)
         assert "www.shop.test" in preview.out
         assert "warning" not in done.err
         assert bool(tables) == (WWW in cluster.state.services)
-        assert [address] == answer(cluster, "shop.test")
+        assert answer(cluster, "shop.test") == [address]
         assert [address] == answer(cluster, "www.shop.test") or answer(cluster, "www.shop.test", CNAME)
         assert ("TXT" in text) == bool(answer(cluster, "www.shop.test", TXT))
 
@@ -81,8 +81,9 @@ def test_many_names_start_with_addresses(
     tables += [service("192.0.2.1", fqdn=f"pool{number}.shop.test") for number in numbers]
     source("".join(f"alias{number} ALIAS top{number}\n" for number in numbers), *tables)
     (done,) = run_commands(IMPORT)
-    assert (0, False) == (done.code, "warning" in done.err), done.err
-    assert all(["192.0.2.1"] == answer(cluster, f"alias{number}.shop.test") for number in numbers)
+    assert done.code == 0, done.err
+    assert "warning" not in done.err, done.err
+    assert all(answer(cluster, f"alias{number}.shop.test") == ["192.0.2.1"] for number in numbers)
 
 
 def test_many_names_with_targets_in_another_zone(
@@ -98,9 +99,10 @@ def test_many_names_with_targets_in_another_zone(
     ]
     monkeypatch.setattr(detect, "read_source", lambda *_: zones)
     (done,) = run_commands(IMPORT)
-    assert (0, False) == (done.code, "warning" in done.err), done.err
+    assert done.code == 0, done.err
+    assert "warning" not in done.err, done.err
     for prefix in ("alias", "top"):
-        assert all(["192.0.2.1"] == answer(cluster, f"{prefix}{number}.shop.test") for number in numbers)
+        assert all(answer(cluster, f"{prefix}{number}.shop.test") == ["192.0.2.1"] for number in numbers)
 
 
 def test_refused_service_leaves_nothing(
@@ -110,16 +112,19 @@ def test_refused_service_leaves_nothing(
     (invalid,) = run_commands(IMPORT)
     source("@ ALIAS www\n", service("shop.test"), classes=({"name": "office"},))
     (loop,) = run_commands(IMPORT)
-    assert (3, True) == (invalid.code, "config, line 7: www.shop.test" in invalid.out)
-    assert (3, True) == (loop.code, "! skipped" in loop.out)
+    assert invalid.code == 3
+    assert "config, line 7: www.shop.test" in invalid.out
+    assert loop.code == 3
+    assert "! skipped" in loop.out
     assert from_text("shop.test") not in cluster.state.zones
-    assert (False, False) == (WWW in cluster.state.services, "office" in cluster.state.classes)
+    assert WWW not in cluster.state.services
+    assert "office" not in cluster.state.classes
 
 
 def test_operators_service_is_a_loss(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
     source("www A 192.0.2.1\n", name="example.org")
     refused, accepted = run_commands(IMPORT, f"{IMPORT} --accept-loss")
-    assert (3, 0) == (refused.code, accepted.code)
+    assert (refused.code, accepted.code) == (3, 0)
     assert "zone, line 4: www.example.org A" in refused.out
     assert "1 zone imported" not in refused.out
     assert from_text("www.example.org") in cluster.state.services
@@ -138,9 +143,11 @@ def test_operators_service_is_not_replaced(
     source("", service("192.0.2.1", fqdn="www.example.org"), name="example.org")
     before = cluster.state.services
     (refused,) = run_commands(IMPORT)
-    assert (3, True, before) == (refused.code, "! refused" in refused.out, cluster.state.services)
-    assert [0, 0] == [result.code for result in run_commands(f"{IMPORT} --accept-loss", IMPORT)]
-    assert ("192.0.2.1",) == cluster.state.services[from_text("www.example.org")].published
+    assert refused.code == 3
+    assert "! refused" in refused.out
+    assert cluster.state.services == before
+    assert [result.code for result in run_commands(f"{IMPORT} --accept-loss", IMPORT)] == [0, 0]
+    assert cluster.state.services[from_text("www.example.org")].published == ("192.0.2.1",)
 
 
 def test_service_that_stays_keeps_its_pools(
@@ -149,8 +156,8 @@ def test_service_that_stays_keeps_its_pools(
     source("", service("_pool1.www.shop.test"), service("192.0.2.1", fqdn="_pool1.www.shop.test"))
     results = run_commands(IMPORT, "endpoint add www.shop.test/192.0.2.2")
     source("")
-    assert {0} == {result.code for result in (*results, *run_commands(IMPORT))}
-    assert ["192.0.2.1", "192.0.2.2"] == answer(cluster, "www.shop.test")
+    assert {result.code for result in (*results, *run_commands(IMPORT))} == {0}
+    assert answer(cluster, "www.shop.test") == ["192.0.2.1", "192.0.2.2"]
 
 
 def test_drained_address_does_not_return(
@@ -159,13 +166,14 @@ def test_drained_address_does_not_return(
     source("", service("192.0.2.1", "192.0.2.2"))
     results = run_commands(IMPORT, "endpoint drain www.shop.test/192.0.2.1 --reason repair")
     source("", service("192.0.2.1", "192.0.2.2", ttl=9))
-    assert {0} == {result.code for result in (*results, *run_commands(IMPORT))}
+    assert {result.code for result in (*results, *run_commands(IMPORT))} == {0}
     source("", service("_pool1.www.shop.test", "192.0.2.2"), service("192.0.2.1", fqdn="_pool1.www.shop.test"))
     (refused,) = run_commands(IMPORT)
-    assert (3, True) == (refused.code, "www.shop.test/192.0.2.1" in refused.out)
-    assert ["192.0.2.2"] == answer(cluster, "www.shop.test")
+    assert refused.code == 3
+    assert "www.shop.test/192.0.2.1" in refused.out
+    assert answer(cluster, "www.shop.test") == ["192.0.2.2"]
     source("", service("192.0.2.2"))
-    assert 0 == run_commands(IMPORT)[0].code
+    assert run_commands(IMPORT)[0].code == 0
 
 
 OFFICE = ("class set office 10.1.0.0/16", "record set wiki.example.org A 10.0.0.6 --class office")
@@ -193,7 +201,7 @@ def test_classes_that_compete_for_clients(
     Path("world.csv").write_text("10.1.0.0/16,office\n")
     source("www A 192.0.2.1\n", classes=(table,))
     *setup, result = run_commands(*commands, IMPORT)
-    assert {0} == {step.code for step in setup}, setup
+    assert {step.code for step in setup} == {0}, setup
     assert (3 if is_loss else ExitCode.DEGRADED, is_loss) == (result.code, "the class office" in result.out), (
         result
     )
@@ -220,8 +228,10 @@ def test_conflict_after_the_preview(
     monkeypatch.setattr(module, step, add_rival)
     source("www A 192.0.2.1\n", classes=({"name": "new", "sites": ["fra"]},))
     (result,) = run_commands(IMPORT)
-    assert (True, True) == (result.code != 0, "new conflict with the cluster: the class office" in result.err)
-    assert (False, False) == (from_text("shop.test") in cluster.state.zones, "new" in cluster.state.classes)
+    assert result.code != 0
+    assert "new conflict with the cluster: the class office" in result.err
+    assert from_text("shop.test") not in cluster.state.zones
+    assert "new" not in cluster.state.classes
 
 
 def nearest_service(zone: str) -> dict[str, Any]:
@@ -240,21 +250,22 @@ def test_refused_zone_keeps_its_class(
 
     zones = [zone("example.org", ["fra"])]
     monkeypatch.setattr(detect, "read_source", lambda *_: zones)
-    assert ExitCode.DEGRADED == run_commands(IMPORT)[0].code
+    assert run_commands(IMPORT)[0].code == ExitCode.DEGRADED
     # A service has the name www.example.org, so only the cluster finds the loss of this zone.
     zones[:] = zone("example.org", ["ams", "fra"], "www A 192.0.2.1\n"), zone("shop.test", ["ams", "fra"])
     (result,) = run_commands(IMPORT)
-    assert (3, True) == (result.code, "! refused: example.org, shop.test" in result.out), result
-    assert ("fra",) == cluster.state.classes["office"].spec.sites
+    assert result.code == 3, result
+    assert "! refused: example.org, shop.test" in result.out, result
+    assert cluster.state.classes["office"].spec.sites == ("fra",)
 
 
 def test_second_import_changes_its_own_class(
     source: Source, run_commands: RunCommands, cluster: FakeCluster
 ) -> None:
-    assert 0 == run_commands("class set office 10.1.0.0/16")[0].code
+    assert run_commands("class set office 10.1.0.0/16")[0].code == 0
     for sites in (("fra",), ("ams", "fra")):
         source("", nearest_service("shop.test"), classes=({"name": "office", "sites": sites},))
-        assert ExitCode.DEGRADED == run_commands(IMPORT)[0].code
+        assert run_commands(IMPORT)[0].code == ExitCode.DEGRADED
         assert ClientClass("office", ("10.1.0.0/16",), sites) == cluster.state.classes["office"].spec
 
 
@@ -286,7 +297,7 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
         assert code == run_commands(IMPORT)[0].code
         assert before != contents()
         (undone,) = run_commands(f"undo {cluster.state.index} --yes")
-        assert (0, before) == (undone.code, contents()), (text, undone)
+        assert (undone.code, contents()) == (0, before), (text, undone)
         assert code == run_commands(IMPORT)[0].code
 
 
@@ -294,4 +305,4 @@ def test_drained_address_of_a_pool_does_not_return(source: Source, run_commands:
     source("", service("_pool1.www.shop.test"), service("192.0.2.1", "192.0.2.2", fqdn="_pool1.www.shop.test"))
     results = run_commands(IMPORT, "endpoint drain _pool1.www.shop.test/192.0.2.1 --reason repair")
     source("", service("192.0.2.1", "192.0.2.2"))
-    assert [0, 0, 3] == [result.code for result in (*results, *run_commands(IMPORT))]
+    assert [result.code for result in (*results, *run_commands(IMPORT))] == [0, 0, 3]

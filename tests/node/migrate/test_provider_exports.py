@@ -37,10 +37,10 @@ def test_export_gets_default_name_servers(
     *_, preview, done, again = run_commands(
         *SET_DEFAULT, f"{command} export --dry-run", f"{command} export --yes", "zone diff export"
     )
-    assert (12, 0, 0) == (preview.code, done.code, again.code), (preview, done, again)
+    assert (preview.code, done.code, again.code) == (12, 0, 0), (preview, done, again)
     assert "# the name servers will be ns1.example.net, ns2.example.net: new.test" in preview.out
     assert "undo: " in done.out
-    assert ["ns1.example.net", "ns2.example.net"] == servers_of(cluster)
+    assert servers_of(cluster) == ["ns1.example.net", "ns2.example.net"]
     assert cluster.state.zones[APEX].get(APEX, SOA).rdatas[0].startswith(from_text("ns1.example.net"))
 
 
@@ -51,8 +51,8 @@ def test_zone_keeps_its_name_servers_and_their_addresses(
         {"export": CLOUDFLARE_EXPORT, "own": HEAD.replace("NS ns1.example.net.", "NS ns") + "ns A 192.0.2.53"}
     )
     results = run_commands(*SET_DEFAULT, "zone import new.test own --yes", "import export --yes")
-    assert [0, 0, 0, 0] == [result.code for result in results], results
-    assert ["ns.new.test"] == servers_of(cluster)
+    assert [result.code for result in results] == [0, 0, 0, 0], results
+    assert servers_of(cluster) == ["ns.new.test"]
     assert cluster.state.zones[APEX].get(from_text("ns.new.test"), A)
 
 
@@ -69,13 +69,14 @@ def test_chosen_name_servers_win(
 ) -> None:
     write({"export": text})
     run_commands(*SET_DEFAULT, f"import export --yes {option}")
-    assert ["ns.example.com"] == servers_of(cluster)
+    assert servers_of(cluster) == ["ns.example.com"]
 
 
 def test_export_is_refused_without_default_name_servers(run_commands: RunCommands) -> None:
     write({"export": CLOUDFLARE_EXPORT})
     (result,) = run_commands("import export --yes")
-    assert (3, True) == (result.code, "create the zone first" in result.out), result
+    assert result.code == 3, result
+    assert "create the zone first" in result.out, result
 
 
 @pytest.mark.parametrize(
@@ -84,9 +85,12 @@ def test_export_is_refused_without_default_name_servers(run_commands: RunCommand
 def test_zone_import_needs_losses_accepted(run_commands: RunCommands, cluster: FakeCluster, text: str) -> None:
     write({"new.test.zone": text})
     *_, refused = run_commands(*SET_DEFAULT, "zone import new.test.zone --yes")
-    assert (3, True, False) == (refused.code, "--accept-loss" in refused.err, APEX in cluster.state.zones)
+    assert refused.code == 3
+    assert "--accept-loss" in refused.err
+    assert APEX not in cluster.state.zones
     (done,) = run_commands("zone import new.test.zone --yes --accept-loss")
-    assert (0, True) == (done.code, APEX in cluster.state.zones)
+    assert done.code == 0
+    assert APEX in cluster.state.zones
 
 
 @pytest.mark.parametrize("name", UNSUPPORTED_FILES)
@@ -94,7 +98,8 @@ def test_zone_import_has_advice_for_unsupported_formats(run_commands: RunCommand
     content, advice = UNSUPPORTED_FILES[name]
     Path(name).write_bytes(content)
     (result,) = run_commands(f"zone import {name} --yes")
-    assert (3, True) == (result.code, advice in result.out), result
+    assert result.code == 3, result
+    assert advice in result.out, result
 
 
 @pytest.mark.parametrize(
@@ -118,8 +123,9 @@ def test_second_import_keeps_failover(
         "import second --zone new.test --yes",
         "import fewer --zone new.test --yes",
     )
-    assert {0} == {result.code for result in results}, results
+    assert {result.code for result in results} == {0}, results
     assert "a service answers for this name" in results[-1].out + results[-1].err
     assert is_alias_kept == (APEX in cluster.state.aliases)
     assert is_alias_kept != ("replaces an ALIAS to a service" in results[-1].out + results[-1].err)
-    assert (3, True) == (fewer.code, "a manually created service" in fewer.out + fewer.err)
+    assert fewer.code == 3
+    assert "a manually created service" in fewer.out + fewer.err

@@ -27,7 +27,7 @@ def test_two_clusters_are_compared(created_ms: int, rrsets: int, advice: str) ->
         other_clusters={"ns2": ClusterSummary(created_ms, 7, 1, rrsets, "other")},
     )
     (problem,) = find_bootstrap_problems(SimpleNamespace(node="ns1", voting_peers=(), survey=survey))
-    assert ("two_clusters", "critical") == (problem.code, problem.severity)
+    assert (problem.code, problem.severity) == ("two_clusters", "critical")
     assert advice in problem.text
 
 

@@ -51,7 +51,7 @@ def test_status_reports_token_expiry(cluster: FakeCluster) -> None:
         each for each in read_status(cluster.context(), {})["problems"] if each["code"] == "administrator_ends"
     ]
     assert "expires on 2023-11-15" in problem["text"]
-    assert ["qdns", "token", "create", "NAME", "--scope", "admin"] == problem["next"]
+    assert problem["next"] == ["qdns", "token", "create", "NAME", "--scope", "admin"]
 
 
 def aged_token(age_days: int, unused_days: int, left_days: int) -> TokenState:

@@ -23,13 +23,15 @@ def test_healthy(cluster: FakeCluster) -> None:
     """A cluster at peace has one row a node and no problems."""
     decided(cluster)
     status = read_status(cluster.context(), peers(cluster))
-    assert ("healthy", []) == (status["health"], status["problems"])
-    assert [("ns1", "fra", "leader", 0), ("ns2", "ams", "follower", 0), ("ns3", "lhr", "follower", 0)] == [
-        (row["name"], row["site"], row["role"], row["lag_entries"]) for row in status["nodes"]
+    assert (status["health"], status["problems"]) == ("healthy", [])
+    assert [(row["name"], row["site"], row["role"], row["lag_entries"]) for row in status["nodes"]] == [
+        ("ns1", "fra", "leader", 0),
+        ("ns2", "ams", "follower", 0),
+        ("ns3", "lhr", "follower", 0),
     ]
-    assert [{"zone": "example.org", "serial": 2, "rrsets": 4, "is_served": True}] == status["zones"]
-    assert 1 == len(status["services"])
-    assert ("knot", "behind") == (status["pushes"][0]["name"], status["pushes"][0]["state"])
+    assert status["zones"] == [{"zone": "example.org", "serial": 2, "rrsets": 4, "is_served": True}]
+    assert len(status["services"]) == 1
+    assert (status["pushes"][0]["name"], status["pushes"][0]["state"]) == ("knot", "behind")
 
 
 def test_unreachable_node(cluster: FakeCluster) -> None:
@@ -47,8 +49,8 @@ def test_unreachable_node(cluster: FakeCluster) -> None:
         row["lag_entries"],
     )
     problem = status["problems"][0]
-    assert "ns3 is unreachable since 22:11:10 UTC (connection refused 127.0.0.3:7380)" == problem["text"]
-    assert ("degraded", ["qdns", "node", "show", "ns3"]) == (status["health"], problem["next"])
+    assert problem["text"] == "ns3 is unreachable since 22:11:10 UTC (connection refused 127.0.0.3:7380)"
+    assert (status["health"], problem["next"]) == ("degraded", ["qdns", "node", "show", "ns3"])
 
 
 def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
@@ -58,10 +60,10 @@ def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
     cluster.replica = replace(cluster.replica, peers=(Peer("ns2", tags=tags), cut_off))
     answers = peers(cluster) | {"ns2": PeerAnswer(error="127.0.0.2:7380: it asks for a token")}
     _, second, third = read_status(cluster.context(), answers)["nodes"]
-    assert ("connected", "2.0", 7) == (second["state"], second["version"], second["reads_format"])
-    assert "its status is unknown: 127.0.0.2:7380: it asks for a token" == second["error"]
-    assert ("unreachable", "follower") == (third["state"], third["role"])
-    assert "it runs, but there is no Raft connection with 127.0.0.2:7300" == third["error"]
+    assert (second["state"], second["version"], second["reads_format"]) == ("connected", "2.0", 7)
+    assert second["error"] == "its status is unknown: 127.0.0.2:7380: it asks for a token"
+    assert (third["state"], third["role"]) == ("unreachable", "follower")
+    assert third["error"] == "it runs, but there is no Raft connection with 127.0.0.2:7300"
 
 
 def test_peer_tokens(cluster: FakeCluster) -> None:
@@ -69,8 +71,8 @@ def test_peer_tokens(cluster: FakeCluster) -> None:
     cluster.replica = replace(
         cluster.replica, peers=(Peer("ns2", tags=NodeTags(api_token="theirs").encode()), Peer("ns3"))
     )
-    assert {"ns2": "theirs", "ns3": "derived"} == cluster.context(shared_token="derived").directory.tokens()
-    assert {"ns2": "theirs", "ns3": ""} == cluster.context(node_token="own").directory.tokens()
+    assert cluster.context(shared_token="derived").directory.tokens() == {"ns2": "theirs", "ns3": "derived"}
+    assert cluster.context(node_token="own").directory.tokens() == {"ns2": "theirs", "ns3": ""}
 
 
 def test_differing_digests(cluster: FakeCluster) -> None:
@@ -78,7 +80,7 @@ def test_differing_digests(cluster: FakeCluster) -> None:
     decided(cluster)
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster, state_digest="0000"))
-    assert ("critical", "digest_mismatch") == (status["health"], codes(status)[0])
+    assert (status["health"], codes(status)[0]) == ("critical", "digest_mismatch")
     assert "digest_mismatch" not in codes(
         read_status(cluster.context(), peers(cluster, state_digest="0000", applied_index=1))
     )
@@ -97,7 +99,7 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
     cluster.replica = replace(cluster.replica, peers=lonely, **fields)
     status = read_status(cluster.context(), {})
     problem = status["problems"][0]
-    assert ("critical", code) == (status["health"], problem["code"])
+    assert (status["health"], problem["code"]) == ("critical", code)
     assert sentence in problem["text"]
     assert "DNS queries are still answered" in problem["text"]
 
@@ -107,23 +109,23 @@ def test_endpoints_down(cluster: FakeCluster) -> None:
     decided(cluster)
     cluster.vote("2001:db8::12", False, "ns1", "ns2")
     status = read_status(cluster.context(), peers(cluster))
-    assert "www.example.org 2001:db8::12 is withdrawn: 2 of 3 nodes voted down" == status["problems"][0]["text"]
-    assert ["qdns", "service", "show", "www.example.org"] == status["problems"][0]["next"]
+    assert status["problems"][0]["text"] == "www.example.org 2001:db8::12 is withdrawn: 2 of 3 nodes voted down"
+    assert status["problems"][0]["next"] == ["qdns", "service", "show", "www.example.org"]
     cluster.vote("192.0.2.11", False)
     assert codes(read_status(cluster.context(), peers(cluster))) == ["endpoint_down", "endpoint_down"]
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster))
-    assert ("critical", ["service_down"]) == (status["health"], codes(status))
+    assert (status["health"], codes(status)) == ("critical", ["service_down"])
     published = "192.0.2.10, 192.0.2.11, 2001:db8::12 stay published"
-    assert f"www.example.org is down: every endpoint is down; {published}" == status["problems"][0]["text"]
+    assert status["problems"][0]["text"] == f"www.example.org is down: every endpoint is down; {published}"
 
 
 def test_undecided_endpoints(cluster: FakeCluster) -> None:
     """An endpoint without a majority is a problem once it should have had one."""
-    assert [] == codes(read_status(cluster.context(), peers(cluster)))
+    assert codes(read_status(cluster.context(), peers(cluster))) == []
     cluster.now_ms = NOW_MS + 26_000
     status = read_status(cluster.context(), peers(cluster))
-    assert ["undecided", "push_behind"] == codes(status)
+    assert codes(status) == ["undecided", "push_behind"]
     assert "192.0.2.10, 192.0.2.11, 2001:db8::12" in status["problems"][0]["text"]
 
 
@@ -135,13 +137,13 @@ def test_frozen_failover(cluster: FakeCluster) -> None:
         return read_status(cluster.context(), peers(cluster))
 
     decided(cluster)
-    assert [] == codes(withdraw("ns1"))
+    assert codes(withdraw("ns1")) == []
     status = withdraw("ns2")
-    assert ("critical", ["failover_frozen"]) == (status["health"], codes(status))
+    assert (status["health"], codes(status)) == ("critical", ["failover_frozen"])
     assert "192.0.2.10, so the last verdict stays (ns1: cannot read" in status["problems"][0]["text"]
-    assert ["failover_frozen"] == codes(withdraw("ns3"))
+    assert codes(withdraw("ns3")) == ["failover_frozen"]
     cluster.vote("192.0.2.10", True, "ns1", "ns2")
-    assert [] == codes(read_status(cluster.context(), peers(cluster)))
+    assert codes(read_status(cluster.context(), peers(cluster))) == []
 
 
 def test_failing_receivers(cluster: FakeCluster) -> None:
@@ -160,11 +162,11 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
     finally:
         faults.end("receiver_failing", "mail")
     (problem,) = status["problems"]
-    assert ("degraded", "receiver_failing") == (status["health"], problem["code"])
+    assert (status["health"], problem["code"]) == ("degraded", "receiver_failing")
     assert problem["text"] == (
         "notifications to mail are failing: 3 failed attempts, the last from ns2: HTTP 503"
     )
-    assert ["qdns", "notify", "test", "mail"] == problem["next"]
+    assert problem["next"] == ["qdns", "notify", "test", "mail"]
 
 
 def test_failing_push(cluster: FakeCluster) -> None:
@@ -173,8 +175,8 @@ def test_failing_push(cluster: FakeCluster) -> None:
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
     (problem,) = read_status(context, peers(cluster))["problems"]
-    assert ("push_failing", "push target knot is failing: NOTAUTH") == (problem["code"], problem["text"])
-    assert ["qdns", "push", "show", "knot"] == problem["next"]
+    assert (problem["code"], problem["text"]) == ("push_failing", "push target knot is failing: NOTAUTH")
+    assert problem["next"] == ["qdns", "push", "show", "knot"]
 
 
 def test_pushes(cluster: FakeCluster) -> None:
@@ -186,10 +188,10 @@ def test_pushes(cluster: FakeCluster) -> None:
         row = read_status(context, peers(cluster))["pushes"][0]
         return row["state"], row["detail"]
 
-    assert ("idle", "") == state(0)
-    assert ("behind", "") == state(5)
+    assert state(0) == ("idle", "")
+    assert state(5) == ("behind", "")
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
-    assert ("failing", "NOTAUTH") == state(5)
+    assert state(5) == ("failing", "NOTAUTH")
     assert "push target knot is failing: NOTAUTH" in [
         problem["text"]
         for problem in read_status(
@@ -197,7 +199,7 @@ def test_pushes(cluster: FakeCluster) -> None:
         )["problems"]
     ]
     cluster.do(ReportPush("knot", "ns1", 5, True))
-    assert ("synced", "") == state(5)
+    assert state(5) == ("synced", "")
 
 
 def test_problems_of_other_nodes(cluster: FakeCluster) -> None:
@@ -208,13 +210,13 @@ def test_problems_of_other_nodes(cluster: FakeCluster) -> None:
         cluster.context(),
         peers(cluster, applied_index=-500, probes=late, quorum=False),
     )
-    assert ["node_isolated", "node_lags", "probes_late"] == codes(status)
-    assert ["node_starting"] == codes(read_status(cluster.context(), peers(cluster, state="starting")))
+    assert codes(status) == ["node_isolated", "node_lags", "probes_late"]
+    assert codes(read_status(cluster.context(), peers(cluster, state="starting"))) == ["node_starting"]
 
 
 def test_status_in_another_form_is_a_problem(cluster: FakeCluster) -> None:
     status = read_status(decided(cluster).context(), peers(cluster, faults="none"))
-    assert ["node_status_unknown"] == codes(status)
+    assert codes(status) == ["node_status_unknown"]
     assert "ns3 is connected; its status is unknown: its answer cannot be read" in status["problems"][0]["text"]
 
 
@@ -233,32 +235,32 @@ def test_probe_problems(cluster: FakeCluster) -> None:
     behind = ProbeSummary(endpoints=3, late_percent=12.5, schedule_delay_ms=340, load_factor=1.25)
     (problem,) = read_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
     expected = "12.5% of the probes of ns1 start late, by up to 340 ms, because it has too many probes: its health votes are delayed"
-    assert ("probes_late", "warning", expected) == (problem["code"], problem["severity"], problem["text"])
+    assert (problem["code"], problem["severity"], problem["text"]) == ("probes_late", "warning", expected)
     now_and_then = ProbeSummary(endpoints=3, late_percent=0.5, schedule_delay_ms=200, load_factor=0.1)
-    assert [] == codes(read_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster)))
+    assert codes(read_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster))) == []
     isolated = read_status(
         cluster.context(prober__summary=lambda: ProbeSummary(is_isolated=True)), peers(cluster)
     )
-    assert ["probes_isolated"] == codes(isolated)
+    assert codes(isolated) == ["probes_isolated"]
     barred = ProbeSummary(stale=3, why_stale="it may not ping")
     (stale,) = read_status(cluster.context(prober__summary=lambda: barred), peers(cluster))["problems"]
     expected = "ns1 cannot check 3 endpoints and does not vote on them: it may not ping"
-    assert ("probes_stale", expected) == (stale["code"], stale["text"])
+    assert (stale["code"], stale["text"]) == ("probes_stale", expected)
 
 
 def test_over_http(api: Api) -> None:
     """The document comes over HTTP; scope=local is this node's own row only."""
     status = api.get("/v1/status").json()
-    assert ("prod", "ns1", 3, 1) == (
+    assert (
         status["cluster"],
         status["leader"],
         status["term"],
         status["commit_index"],
-    )
-    assert ["ns2", "ns3"] == [row["name"] for row in status["nodes"] if row["state"] == "connected"]
+    ) == ("prod", "ns1", 3, 1)
+    assert [row["name"] for row in status["nodes"] if row["state"] == "connected"] == ["ns2", "ns3"]
     local = api.get("/v1/status?scope=local").json()
-    assert ("ns1", "leader", ["127.0.0.1:9000"]) == (local["name"], local["role"], local["dns"])
-    assert 400 == api.get("/v1/status?scope=galaxy").status_code
+    assert (local["name"], local["role"], local["dns"]) == ("ns1", "leader", ["127.0.0.1:9000"])
+    assert api.get("/v1/status?scope=galaxy").status_code == 400
 
 
 def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
@@ -278,17 +280,17 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
 
 def test_readiness(api: Api) -> None:
     """/readyz says part by part what is missing; DNS answers need no leader."""
-    assert (200, "[+]node ok\n[+]leader ok\n[+]store ok\n") == (
+    assert (
         api.get("/readyz").status_code,
         api.get("/readyz").text,
-    )
+    ) == (200, "[+]node ok\n[+]leader ok\n[+]store ok\n")
     api.cluster.replica = replace(api.cluster.replica, leader=None, has_quorum=False)
-    assert (503, "[+]node ok\n[-]leader not ok: no leader is known\n[+]store ok\n") == (
+    assert (
         api.get("/readyz").status_code,
         api.get("/readyz").text,
-    )
-    assert 200 == api.get("/readyz?noleader").status_code
-    assert (200, "[+]raft ok\n[+]dns ok\n") == (api.get("/healthz").status_code, api.get("/healthz").text)
+    ) == (503, "[+]node ok\n[-]leader not ok: no leader is known\n[+]store ok\n")
+    assert api.get("/readyz?noleader").status_code == 200
+    assert (api.get("/healthz").status_code, api.get("/healthz").text) == (200, "[+]raft ok\n[+]dns ok\n")
 
 
 @pytest.mark.parametrize(
@@ -310,12 +312,12 @@ def test_health_of_components(
     api = Api(cluster, liveness__check=liveness)
     for path, text in (("/healthz", worth_keeping), ("/readyz", ready)):
         reply = api.get(path)
-        assert (503 if "[-]" in text else 200, text) == (reply.status_code, reply.text)
+        assert (reply.status_code, reply.text) == (503 if "[-]" in text else 200, text)
     health = api.get("/health")
     assert well == health.status_code
     assert f"[-]{sick} not ok: why\n" in health.text
     as_json = api.get("/health", headers={"Accept": "application/json"})
-    assert (well, {"health": "false", "reason": f"{sick}: why"}) == (as_json.status_code, as_json.json())
+    assert (as_json.status_code, as_json.json()) == (well, {"health": "false", "reason": f"{sick}: why"})
 
 
 @pytest.mark.parametrize(("problem", "status"), [("", 200), ("no answer from 192.0.2.1:53", 503)])
@@ -327,15 +329,15 @@ def test_only_answers_count_without_a_leader(cluster: FakeCluster, problem: str,
         return problem
 
     reply = Api(cluster, liveness__check=check, liveness__answer_problem=answer_problem).get("/readyz?noleader")
-    assert (status, f"[-]dns not ok: {problem}\n" if problem else "[+]dns ok\n") == (
+    assert (
         reply.status_code,
         reply.text,
-    )
+    ) == (status, f"[-]dns not ok: {problem}\n" if problem else "[+]dns ok\n")
 
 
 def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:
     api = Api(cluster, dns__has_former_answers=lambda: True)
-    assert (200, 503) == tuple(api.get(path).status_code for path in ("/healthz", "/readyz?noleader"))
+    assert tuple(api.get(path).status_code for path in ("/healthz", "/readyz?noleader")) == (200, 503)
 
 
 def test_starting_node_without_a_leader_blames_no_slow_nodes(cluster: FakeCluster) -> None:
@@ -349,17 +351,17 @@ def test_starting_node_is_live_but_not_ready(cluster: FakeCluster) -> None:
     """Nobody should restart it, and nobody should ask it."""
     cluster.replica = replace(cluster.replica, ready=False)
     api = Api(cluster)
-    assert (200, 503, 503) == tuple(api.get(path).status_code for path in ("/healthz", "/readyz", "/health"))
+    assert tuple(api.get(path).status_code for path in ("/healthz", "/readyz", "/health")) == (200, 503, 503)
     reason = "applied 1 of 9 log entries"
     assert f"[-]store not ok: {reason}\n" in api.get("/readyz").text
     (problem,) = (each for each in api.get("/v1/status").json()["problems"] if each["code"] == "node_starting")
-    assert f"ns1 is starting and answers SERVFAIL: {reason}" == problem["text"]
+    assert problem["text"] == f"ns1 is starting and answers SERVFAIL: {reason}"
 
 
 def test_node_that_is_behind_does_not_report_a_lost_quorum(cluster: FakeCluster) -> None:
     cluster.replica = replace(cluster.replica, has_quorum=False, leader=None, role="follower")
     status = read_status(cluster.context(dns__freshness__is_behind=True), peers(cluster))
-    assert ["data_outdated", "node_behind"] == [problem["code"] for problem in status["problems"]]
+    assert [problem["code"] for problem in status["problems"]] == ["data_outdated", "node_behind"]
 
 
 @pytest.mark.parametrize(("is_behind", "health"), [(True, "degraded"), (False, "critical")])

@@ -27,14 +27,14 @@ from tests.support.api.status import codes, decided, peers, read_status
 def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
     cluster = decided(api.cluster)
     answers = peers(cluster)
-    assert 200 == api.get("/readyz").status_code
+    assert api.get("/readyz").status_code == 200
     cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
     status = read_status(cluster.context(), answers)
-    assert ("critical", "state_diverged") == (status["health"], codes(status)[0])
+    assert (status["health"], codes(status)[0]) == ("critical", "state_diverged")
     assert sentence in status["problems"][0]["text"]
     assert sentence in text(api.get("/").text)
     statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
-    assert [503, 200, 503, 200] == statuses
+    assert statuses == [503, 200, 503, 200]
 
 
 def test_versions_that_disagree(cluster: FakeCluster) -> None:
@@ -42,7 +42,7 @@ def test_versions_that_disagree(cluster: FakeCluster) -> None:
     repair = RepairStatus(is_other_program=True)
     cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
     status = read_status(cluster.context(), answers)
-    assert ("critical", ["versions_disagree"]) == (status["health"], codes(status))
+    assert (status["health"], codes(status)) == ("critical", ["versions_disagree"])
     assert "go back to the old version" in status["problems"][0]["text"]
 
 
@@ -57,8 +57,8 @@ def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:
     cluster = decided(api.cluster)
     cluster.replica = replace(cluster.replica, divergence=Divergence(sides=(("ns1",), ("ns2",))))
     status = read_status(cluster.context(), peers(cluster))
-    assert ("critical", ["states_split"]) == (status["health"], codes(status))
-    assert 200 == api.get("/readyz").status_code
+    assert (status["health"], codes(status)) == ("critical", ["states_split"])
+    assert api.get("/readyz").status_code == 200
 
 
 @pytest.mark.parametrize(("repaired_s", "health"), [(1, "degraded"), (600, "healthy")])
@@ -66,9 +66,9 @@ def test_repair_is_a_warning_then_a_note(cluster: FakeCluster, repaired_s: int, 
     answers = peers(decided(cluster))
     cluster.replica = replace(cluster.replica, repair=RepairStatus(repaired_s=repaired_s))
     status = read_status(cluster.context(), answers)
-    assert (health, ["state_repaired"]) == (status["health"], codes(status))
+    assert (status["health"], codes(status)) == (health, ["state_repaired"])
 
 
 def test_skipped_entry_is_a_warning(cluster: FakeCluster) -> None:
     status = read_status(decided(cluster).context(cluster__skipped_index=lambda: 5), peers(cluster))
-    assert ("degraded", ["entry_skipped"]) == (status["health"], codes(status))
+    assert (status["health"], codes(status)) == ("degraded", ["entry_skipped"])

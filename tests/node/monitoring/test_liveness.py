@@ -84,15 +84,15 @@ def test_self_check_of_dns(monkeypatch: pytest.MonkeyPatch) -> None:
         async with server.running(), silent_server.running():
             check = SelfCheck(lambda: (server.address,), lambda: from_text("example.org"))
             server.drop_count = 1
-            assert () == await check.silent()
-            assert b"\x07example\x03org\x00\x00\x06\x00\x01" == server.queries[0][12:]
+            assert await check.silent() == ()
+            assert server.queries[0][12:] == b"\x07example\x03org\x00\x00\x06\x00\x01"
             count = len(server.queries)
-            assert [(), ()] == list(await asyncio.gather(check.silent(), check.silent()))
+            assert list(await asyncio.gather(check.silent(), check.silent())) == [(), ()]
             assert count == len(server.queries)
             two_servers = SelfCheck(lambda: (server.address, silent_server.address), lambda: None)
             assert (silent_server.address,) == await two_servers.silent()
             closed_port = SelfCheck(lambda: ("127.0.0.1:9",), lambda: None)
-            assert ("127.0.0.1:9",) == await closed_port.silent()
+            assert await closed_port.silent() == ("127.0.0.1:9",)
             for each in (check, two_servers, closed_port):
                 await each.close()
 
@@ -114,7 +114,7 @@ def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> 
         await prober.start()
         try:
             await cluster.propose(Seed((Member("ns1"),)))
-            assert "" == await liveness.reason_to_restart()
+            assert await liveness.reason_to_restart() == ""
             assert not any((await liveness.check()).values())
             original = cluster._machine.apply
 
@@ -133,7 +133,7 @@ def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> 
             may_continue.set()
             await task
             await until(lambda: (cluster.blocked_s() or 0) < 2, "the Raft thread continues", 30)
-            assert "" == await liveness.reason_to_restart()
+            assert await liveness.reason_to_restart() == ""
         finally:
             may_continue.set()
             await prober.stop()
@@ -167,15 +167,15 @@ def test_stopped_or_late_prober_fails_liveness() -> None:
         liveness = LivenessChecks(cluster, check, prober)
         await prober.start()
         await asyncio.sleep(0.05)
-        assert "" == (await liveness.check())["probes"]
+        assert (await liveness.check())["probes"] == ""
         for task in prober._tasks[:1]:
             task.cancel()
         await asyncio.sleep(0)
         clock[0] = 60.0
-        assert "the prober is not running" == (await liveness.check())["probes"]
+        assert (await liveness.check())["probes"] == "the prober is not running"
         prober._tasks = prober._tasks[1:]
-        assert "2 of 2 probes are overdue" == (await liveness.check())["probes"]
-        assert "" == await liveness.reason_to_restart()
+        assert (await liveness.check())["probes"] == "2 of 2 probes are overdue"
+        assert await liveness.reason_to_restart() == ""
         await prober.stop()
         await cluster.stop()
         await check.close()
@@ -198,7 +198,7 @@ def test_hanging_udp_worker_fails_health_endpoints(tmp_path: Path) -> None:
         try:
             with ThreadPoolExecutor() as pool:  # all at once: the worker is replaced soon
                 responses = list(pool.map(lambda path: requests.get(base + path, timeout=5), PATHS))
-            assert [503, 503, 503] == [response.status_code for response in responses]
+            assert [response.status_code for response in responses] == [503, 503, 503]
             assert all("UDP worker 0 hangs" in response.text for response in responses)
         finally:
             with contextlib.suppress(ProcessLookupError):  # it has been replaced
@@ -239,7 +239,7 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
                     messages.append(manager.recv(100))
             return messages
 
-    assert [b"WATCHDOG=1"] * 2 == asyncio.run(main())
+    assert asyncio.run(main()) == [b"WATCHDOG=1"] * 2
     other = {"NOTIFY_SOCKET": "/nowhere", "WATCHDOG_USEC": "30000", "WATCHDOG_PID": "1"}
     asyncio.run(asyncio.wait_for(SystemdNotifier(other).watch(None), 20))  # type: ignore[arg-type]
     assert {"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"}.isdisjoint(other)
@@ -253,7 +253,7 @@ def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None
     async def block_and_release() -> None:
         task = asyncio.create_task(checks.watch_raft())
         await asyncio.sleep(0)
-        assert ["raft_blocked"] == [fault.code for fault in faults.present()]
+        assert [fault.code for fault in faults.present()] == ["raft_blocked"]
         blocked_s[0] = 0.1
         await until(lambda: not faults.present(), "the fault ends")
         task.cancel()
@@ -281,7 +281,7 @@ def test_flood_does_not_restart_the_node(silent_address: str, is_flooded: bool) 
         cluster = SimpleNamespace(blocked_s=lambda: 0.0)
         prober = SimpleNamespace(is_running=False, summary=lambda: None)
         checks = LivenessChecks(cluster, self_check, prober, is_overloaded=server.is_overloaded)
-        assert f"no answer from {silent_address}" == (await checks.check())["dns"]
+        assert (await checks.check())["dns"] == f"no answer from {silent_address}"
         assert is_flooded != bool(await checks.reason_to_restart())
 
     asyncio.run(main())
@@ -299,4 +299,4 @@ def test_flood_of_the_workers_explains_a_lost_query(
 def test_queries_to_another_address_do_not_explain_a_closed_port(silent_address: str) -> None:
     counts = itertools.count(0, 50_000)
     check = SelfCheck(lambda: (silent_address, "127.0.0.1:9"), lambda: None, lambda: next(counts))
-    assert "no answer from 127.0.0.1:9" == asyncio.run(LivenessChecks(None, check, None).answer_problem())
+    assert asyncio.run(LivenessChecks(None, check, None).answer_problem()) == "no answer from 127.0.0.1:9"

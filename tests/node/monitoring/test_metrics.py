@@ -76,26 +76,29 @@ def test_raft_metrics_equal_status(busy: Api) -> None:
     found, row = read(busy.get("/metrics").text), read_node(busy.context)
     for key in ("term", "commit_index", "applied_index", "lag_entries"):
         assert row[key] == at(found, f"raft_{key}")
-    assert 4 == at(found, "raft_lag_entries")
-    assert [1, 0, 0, 0] == [
-        at(found, "raft_role", role=each) for each in ("leader", "follower", "candidate", "learner")
+    assert at(found, "raft_lag_entries") == 4
+    assert [at(found, "raft_role", role=each) for each in ("leader", "follower", "candidate", "learner")] == [
+        1,
+        0,
+        0,
+        0,
     ]
-    assert (1, 1, 1, 0.25) == tuple(
+    assert tuple(
         at(found, f"raft_{each}")
         for each in ("has_quorum", "has_leader", "ready", "leader_last_contact_seconds")
-    )
-    assert (1, 0) == tuple(at(found, "raft_peer_connected", peer=each) for each in ("ns2", "ns3"))
-    assert (2, 1) == (at(found, "raft_peers"), at(found, "raft_connected_peers"))
-    assert 0.01 == at(found, "raft_peer_last_contact_seconds", peer="ns2")
+    ) == (1, 1, 1, 0.25)
+    assert tuple(at(found, "raft_peer_connected", peer=each) for each in ("ns2", "ns3")) == (1, 0)
+    assert (at(found, "raft_peers"), at(found, "raft_connected_peers")) == (2, 1)
+    assert at(found, "raft_peer_last_contact_seconds", peer="ns2") == 0.01
     assert row["commit_index"] - 3 == at(found, "raft_peer_lag_entries", peer="ns2")
     assert not [key for key in found if "_peer_last" in key[0] and ("peer", "ns3") in key[1]]
     assert (row["probes"]["endpoints"], row["probes"]["late"]) == (
         at(found, "probe_endpoints"),
         at(found, "probe_late_endpoints"),
     )
-    assert 1 == at(found, "build_info", cluster="prod", node="ns1", version="1.0.0")
-    assert (NOW_MS - 3_600_000) / 1000 == found["process_start_time_seconds", frozenset()]
-    assert NOW_MS / 1000 == at(found, "certificate_expiry_timestamp_seconds")
+    assert at(found, "build_info", cluster="prod", node="ns1", version="1.0.0") == 1
+    assert found["process_start_time_seconds", frozenset()] == (NOW_MS - 3_600_000) / 1000
+    assert at(found, "certificate_expiry_timestamp_seconds") == NOW_MS / 1000
 
 
 def test_state_metrics_equal_status(busy: Api) -> None:
@@ -109,7 +112,7 @@ def test_state_metrics_equal_status(busy: Api) -> None:
     assert (1, zone["rrsets"], 1, 3, 1) == tuple(
         at(found, each) for each in ("zones", "rrsets", "services", "endpoints", "push_targets")
     )
-    assert {"up", "down", "undecided"} == {each["verdict"] for each in service["endpoints"]}
+    assert {each["verdict"] for each in service["endpoints"]} == {"up", "down", "undecided"}
     for each in service["endpoints"]:
         one = {"service": service["fqdn"], "address": each["address"]}
         assert each["published"] == at(found, "endpoint_published", **one)
@@ -117,18 +120,18 @@ def test_state_metrics_equal_status(busy: Api) -> None:
             assert (each["verdict"] == verdict) == at(found, "endpoint_verdict", **one, verdict=verdict)
         for vote in each["votes"]:
             assert vote["up"] == at(found, "endpoint_vote_up", **one, node=vote["node"])
-            assert 0.012 == at(found, "endpoint_vote_probe_seconds", **one, node=vote["node"])
-    assert 5 == len([name for name, _ in found if name == "qdns_endpoint_vote_up"])
+            assert at(found, "endpoint_vote_probe_seconds", **one, node=vote["node"]) == 0.012
+    assert len([name for name, _ in found if name == "qdns_endpoint_vote_up"]) == 5
     assert service["fail_open"] == at(found, "service_fail_open", service=service["fqdn"])
-    assert ("behind", 4, 2) == (push["state"], push["desired_index"], push["applied_index"])
-    assert (4, 2, 2, 1, 0, NOW_MS / 1000) == (
+    assert (push["state"], push["desired_index"], push["applied_index"]) == ("behind", 4, 2)
+    assert (
         at(found, "push_desired_index", target="knot"),
         at(found, "push_applied_index", target="knot"),
         at(found, "push_behind_entries", target="knot"),
         at(found, "push_state", target="knot", state="behind"),
         at(found, "push_state", target="knot", state="synced"),
         at(found, "push_last_success_timestamp_seconds", target="knot"),
-    )
+    ) == (4, 2, 2, 1, 0, NOW_MS / 1000)
 
 
 def test_dns_metrics_equal_status(busy: Api) -> None:
@@ -142,7 +145,7 @@ def test_dns_metrics_equal_status(busy: Api) -> None:
     ):
         assert row[key]
         assert row[key] == {dict(labels)[label]: v for (n, labels), v in found.items() if n == f"qdns_{name}"}
-    assert (1, 0) == (at(found, "dns_internal_errors_total"), at(found, "dns_native_responses_total"))
+    assert (at(found, "dns_internal_errors_total"), at(found, "dns_native_responses_total")) == (1, 0)
 
 
 def test_requests_are_counted(busy: Api) -> None:
@@ -151,11 +154,11 @@ def test_requests_are_counted(busy: Api) -> None:
     busy.get("/v1/zones/nowhere.test")
     busy.call("BREW", "/healthz")
     found = read(busy.get("/metrics").text)
-    assert {("GET", "200"): 1, ("GET", "404"): 1, ("other", "405"): 1} == {
+    assert {
         (dict(labels)["method"], dict(labels)["code"]): value
         for (name, labels), value in found.items()
         if name == "qdns_api_requests_total"
-    }
+    } == {("GET", "200"): 1, ("GET", "404"): 1, ("other", "405"): 1}
 
 
 def test_limits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -165,13 +168,14 @@ def test_limits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, limit in (("ZONES_MAX", 2), ("ENDPOINTS_MAX", 2), ("TARGETS_MAX", 0)):
         monkeypatch.setattr(metrics, name, limit)
     found = read(expose(cluster.context()).decode())
-    assert {"example.org", "z1.test"} == {
-        dict(labels)["zone"] for name, labels in found if name == "qdns_zone_serial"
+    assert {dict(labels)["zone"] for name, labels in found if name == "qdns_zone_serial"} == {
+        "example.org",
+        "z1.test",
     }
-    assert {"zone": 2, "service": 1, "endpoint": 3, "target": 1} == {
+    assert {
         dict(labels)["kind"]: value for (name, labels), value in found.items() if name == "qdns_metrics_omitted"
-    }
-    assert (4, 3) == (at(found, "zones"), at(found, "endpoints"))
+    } == {"zone": 2, "service": 1, "endpoint": 3, "target": 1}
+    assert (at(found, "zones"), at(found, "endpoints")) == (4, 3)
     assert not [name for name, _ in found if name.startswith(("qdns_endpoint_", "qdns_push_state"))]
 
 
@@ -188,18 +192,18 @@ def test_authentication(cluster: FakeCluster) -> None:
     """The rule is that of the status: everybody on this machine, or whoever has a token."""
     api = Api(cluster, tokens=(Token("prometheus", "0" * 64, ("read",)),), trusted_loopback=False)
     for path in ("/metrics", "/v1/status"):
-        assert 401 == api.get(path).status_code
+        assert api.get(path).status_code == 401
     distant = Api(cluster)
     distant.client_address = "192.0.2.99"
     for path in ("/metrics", "/v1/status"):
-        assert 403 == distant.get(path).status_code
-    assert 200 == Api(cluster).get("/metrics").status_code
+        assert distant.get(path).status_code == 403
+    assert Api(cluster).get("/metrics").status_code == 200
 
 
 def test_head_and_content_type(busy: Api) -> None:
     """HEAD gives the headers; the content type names the format."""
     whole, head = busy.get("/metrics"), busy.call("HEAD", "/metrics")
-    assert "text/plain; version=0.0.4; charset=utf-8" == whole.headers["content-type"]
+    assert whole.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
     assert (200, b"", whole.headers["content-type"]) == (
         head.status_code,
         head.content,
@@ -218,11 +222,11 @@ def test_without_quorum(busy: Api) -> None:
     busy.cluster.replica = replace(busy.cluster.replica, has_quorum=False, leader=None, role="candidate")
     api = Api(busy.cluster, cluster__read_index=never)
     found = read(api.get("/metrics").text)
-    assert (0, 0, 1) == (
+    assert (
         at(found, "raft_has_quorum"),
         at(found, "raft_has_leader"),
         at(found, "raft_role", role="candidate"),
-    )
+    ) == (0, 0, 1)
     assert proposed == len(busy.cluster.entries)
 
 
@@ -236,4 +240,4 @@ def test_promtool(busy: Api) -> None:
         capture_output=True,
         timeout=60,
     )
-    assert (0, "") == (done.returncode, (done.stdout + done.stderr).decode())
+    assert (done.returncode, (done.stdout + done.stderr).decode()) == (0, "")

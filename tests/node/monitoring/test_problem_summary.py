@@ -19,7 +19,7 @@ def test_a_failed_endpoint_degrades_its_service(cluster: FakeCluster) -> None:
     decided(cluster).vote("192.0.2.10", False)
     status = build_status(cluster.context(), peers(cluster))
     assert headline(status).startswith(f"www.example.org is degraded. Cluster {status.cluster} is healthy")
-    assert "degraded" == status.health  # for the exit code
+    assert status.health == "degraded"  # for the exit code
     for address in ("192.0.2.11", "2001:db8::12"):
         cluster.vote(address, False)
     status = build_status(cluster.context(), peers(cluster, disk_write_ms=900))
@@ -38,19 +38,19 @@ def test_one_cause_is_one_problem(cluster: FakeCluster) -> None:
     faults.begin(Fault("reload_failed", "warning", "bad key"))
     other_cause = {"code": "reload_failed", "severity": "warning", "text": "no file"}
     status = build_status(decided(cluster).context(), peers(cluster, faults=[other_cause]))
-    assert [
+    assert sorted(problem.text for problem in merge_problems(status)) == [
         "ns1: bad key (also on ns2)",
         "ns1: cannot sign a1.test (also on ns2)",
         "ns1: cannot sign a2.test (also on ns2)",
         "ns3: no file",
-    ] == sorted(problem.text for problem in merge_problems(status))
+    ]
 
 
 def test_a_wrong_ds_at_the_registrar_blames_its_zone(cluster: FakeCluster) -> None:
     faults.begin(Fault("ds_mismatch", "critical", "resolvers refuse it", "example.org"), "example.org")
     status = build_status(decided(cluster).context(), peers(cluster))
     assert headline(status).startswith(f"Zone example.org needs attention. Cluster {status.cluster} is healthy")
-    assert "critical" == status.health
+    assert status.health == "critical"
 
 
 def test_watch_shows_a_zone_that_breaks(cluster: FakeCluster) -> None:
@@ -89,7 +89,7 @@ def test_a_tenant_breaks_only_its_zone(api: Api) -> None:
     assert headline(status).startswith(
         f"Zone sub.example.org needs attention. Cluster {status.cluster} is healthy"
     )
-    assert "degraded" == status.health
+    assert status.health == "degraded"
 
 
 def test_signatures_that_the_cluster_fails_to_renew_blame_the_cluster(cluster: FakeCluster) -> None:

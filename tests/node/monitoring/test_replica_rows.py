@@ -30,8 +30,8 @@ def row_of(status: dict[str, Any], name: str) -> dict[str, Any]:
 
 def test_only_wanted_replicas_are_asked(cluster: FakeCluster) -> None:
     context = with_replicas(cluster).context(peer_urls=VOTER_URLS)
-    assert {"ns2", "ns3"} == context.directory.urls_to_ask().keys()
-    assert {"ns2", "ns3", "r7"} == context.directory.urls_to_ask(["r7"]).keys()
+    assert context.directory.urls_to_ask().keys() == {"ns2", "ns3"}
+    assert context.directory.urls_to_ask(["r7"]).keys() == {"ns2", "ns3", "r7"}
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_requests_to_replicas(
         return PeerAnswer(error="refused")
 
     monkeypatch.setattr(Peers, "_ask", ask)
-    assert 200 == Api(with_replicas(cluster), peer_urls=VOTER_URLS).get(path).status_code
+    assert Api(with_replicas(cluster), peer_urls=VOTER_URLS).get(path).status_code == 200
     assert "http://ns2" in asked
     assert count == len(asked - set(VOTER_URLS.values()))
 
@@ -62,17 +62,17 @@ def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> No
     become_replica(with_replicas(cluster))
     assert "r7" not in cluster.context(node="r0").directory.urls_to_ask(["r7"])
     context = cluster.context(node="r0", shared_token="derived")
-    assert ("http://r7", "derived") == (
+    assert (
         context.directory.urls_to_ask(["r7"])["r7"],
         context.directory.tokens()["r7"],
-    )
+    ) == ("http://r7", "derived")
 
 
 def test_healthy_without_asking(cluster: FakeCluster) -> None:
     status = read_status(with_replicas(cluster).context(), peers(cluster))
     row = row_of(status, "r7")
-    assert ("connected", 2, "1.0.0", None) == (row["state"], row["lag_entries"], row["version"], row["error"])
-    assert [] == status["problems"]
+    assert (row["state"], row["lag_entries"], row["version"], row["error"]) == ("connected", 2, "1.0.0", None)
+    assert status["problems"] == []
     assert "3 of 3 nodes, 30 of 30 replicas running" in headline(decode(ClusterStatus, status))
 
 
@@ -88,10 +88,10 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
         assert codes(status) == ["node_unreachable", "node_halted", *more_codes]
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert (
-            "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, it answers SERVFAIL if a majority that serves DNS works without it, and otherwise from its old data."
-            == status["problems"][1]["text"]
+            status["problems"][1]["text"]
+            == "r2 has halted at log index 3 and receives no more changes. Upgrade it. Until then, it answers SERVFAIL if a majority that serves DNS works without it, and otherwise from its old data."
         )
-        assert ("connected", 2) == (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"])
+        assert (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"]) == ("connected", 2)
 
 
 @pytest.mark.parametrize(("has_quorum", "code"), [(True, "replicas_unreached"), (False, "node_isolated")])
@@ -115,7 +115,7 @@ def test_cut_off_voter_believes_the_others(cluster: FakeCluster) -> None:
 def test_failed_request_is_reported(cluster: FakeCluster) -> None:
     answers = peers(with_replicas(cluster)) | {"r7": PeerAnswer(error="timed out r7")}
     status = read_status(cluster.context(), answers)
-    assert ["r7 is connected; its status is unknown: timed out r7"] == [p["text"] for p in status["problems"]]
+    assert [p["text"] for p in status["problems"]] == ["r7 is connected; its status is unknown: timed out r7"]
 
 
 def test_problem_of_many_replicas_appears_once(cluster: FakeCluster) -> None:
@@ -134,7 +134,7 @@ def test_replica_without_majority(cluster: FakeCluster) -> None:
     become_replica(with_replicas(cluster), peers=voters, has_quorum=False, leader=None)
     status = read_status(cluster.context(node="r0"), {"ns1": PeerAnswer({"name": "ns1", "replicas": 5})})
     assert "this node reaches 1 of 3 nodes" in status["problems"][0]["text"]
-    assert "unknown" == row_of(status, "r7")["state"]
+    assert row_of(status, "r7")["state"] == "unknown"
 
 
 @pytest.mark.parametrize("match_index", [0, 1])
@@ -142,7 +142,7 @@ def test_replica_without_data_is_not_healthy(cluster: FakeCluster, match_index: 
     """It has not replied yet, or waits for its first snapshot. A short log makes no large lag."""
     with_replicas(cluster, r1={"match_index": match_index})
     status = read_status(cluster.context(), peers(cluster))
-    assert ["r1 is connected; it has not confirmed any data to ns1"] == [p["text"] for p in status["problems"]]
+    assert [p["text"] for p in status["problems"]] == ["r1 is connected; it has not confirmed any data to ns1"]
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_replica_says_that_it_cannot_ask_another(cluster: FakeCluster, monkeypat
     monkeypatch.setattr(Peers, "_ask", lambda *_: leader)
     become_replica(cluster)
     row = Api(cluster, node="r0", peer_urls=VOTER_URLS).get("/v1/nodes/r7").json()
-    assert "its status is unknown: r0 lacks its API URL or token; ask a voter" == row["error"]
+    assert row["error"] == "its status is unknown: r0 lacks its API URL or token; ask a voter"
 
 
 def test_halted_replica_without_data_claims_no_answers(cluster: FakeCluster) -> None:
@@ -175,7 +175,7 @@ def test_replica_cannot_finish_an_upgrade_for_other_replicas(cluster: FakeCluste
     upgraded = NodeTags("2.0.0", reads_format=2).encode()
     become_replica(cluster, peers=tuple(Peer(name, tags=upgraded) for name in VOTER_URLS))
     answer = Api(cluster, node="r0", reads_format=2).call("POST", "/v1/upgrade/finish")
-    assert (409, 1) == (answer.status_code, cluster.state.format)
+    assert (answer.status_code, cluster.state.format) == (409, 1)
     assert "on a voter" in answer.json()["hint"]
 
 
@@ -184,4 +184,4 @@ def test_with_certificates_no_replica_gets_the_token_of_the_voters(cluster: Fake
     members = tuple(member for member in cluster.replica.members if member.name != "r0")
     cluster.replica = replace(cluster.replica, members=members)  # just removed, and still connected
     directory = replace(cluster.context(shared_token="derived").directory, has_certificates=True)
-    assert {"ns2", "ns3"} == {name for name, token in directory.tokens().items() if token == "derived"}
+    assert {name for name, token in directory.tokens().items() if token == "derived"} == {"ns2", "ns3"}

@@ -32,17 +32,17 @@ def test_leader_records_all_lags() -> None:
         replace(LEADING, peers=(Peer("ns2", match_index=100), Peer("ns3", match_index=0))), NOW_MS + STEP_MS
     )
     lags = course.lags(NOW_MS + STEP_MS)
-    assert {"ns1", "ns2"} == set(lags)
-    assert [None] * (STEPS - 2) + [40, 0] == lags["ns2"]
-    assert [2, 2] == lags["ns1"][-2:]
+    assert set(lags) == {"ns1", "ns2"}
+    assert lags["ns2"] == [None] * (STEPS - 2) + [40, 0]
+    assert lags["ns1"][-2:] == [2, 2]
 
 
 def test_no_lag_without_leader() -> None:
     """A node that is cut off does not say that it has everything."""
     course = ReplicationHistory()
     course.record(Replica(role="follower", leader=None, commit_index=9, applied_index=9), NOW_MS)
-    assert {} == course.lags(NOW_MS)
-    assert () == course.leader_terms
+    assert course.lags(NOW_MS) == {}
+    assert course.leader_terms == ()
 
 
 def test_length() -> None:
@@ -53,10 +53,10 @@ def test_length() -> None:
             replace(LEADING, peers=(Peer(f"n{step // STEPS}", match_index=1),)), NOW_MS + step * STEP_MS
         )
     last_ms = NOW_MS + (3 * STEPS - 1) * STEP_MS
-    assert {"ns1": [2] * STEPS, "n2": [99] * STEPS} == course.lags(last_ms)
-    assert {} == course.lags(last_ms + STEPS * STEP_MS)
+    assert course.lags(last_ms) == {"ns1": [2] * STEPS, "n2": [99] * STEPS}
+    assert course.lags(last_ms + STEPS * STEP_MS) == {}
     course.record(LEADING, NOW_MS)
-    assert 2 == course.lags(NOW_MS)["ns1"][-1]
+    assert course.lags(NOW_MS)["ns1"][-1] == 2
 
 
 def test_leaders_by_term() -> None:
@@ -73,14 +73,14 @@ def test_leaders_by_term() -> None:
     ) == course.leader_terms
     for term in range(6, 6 + 2 * LEADERS_MAX):
         course.record(Replica(term=term), NOW_MS + term)
-    assert LEADERS_MAX == len(course.leader_terms)
+    assert len(course.leader_terms) == LEADERS_MAX
 
 
 def test_merge() -> None:
     """The most that anybody tells, and each term as it was first seen to begin."""
-    assert {"a": [None] * (STEPS - 2) + [3, 7]} == merge_lags(
-        [{"a": [None] * (STEPS - 2) + [3, None]}, {"a": [None] * (STEPS - 2) + [1, 7]}]
-    )
+    assert merge_lags([{"a": [None] * (STEPS - 2) + [3, None]}, {"a": [None] * (STEPS - 2) + [1, 7]}]) == {
+        "a": [None] * (STEPS - 2) + [3, 7]
+    }
     seen = (
         LeaderTerm(1, "a", 50, True),
         LeaderTerm(2, "b", 60, False),
@@ -105,9 +105,9 @@ def told(**fields: Any) -> dict[str, PeerAnswer]:
 def test_different_steps(cluster: FakeCluster, ahead: int, place: int) -> None:
     """What the others tell is laid where it belongs by their clocks."""
     lags, leader_terms = merge_histories(cluster.context(), told(step=NOW_MS // STEP_MS + ahead))
-    assert 5 == lags["ns3"][place]
-    assert 1 == sum(each is not None for each in lags["ns3"])
-    assert ["ns3"] == [each.leader for each in leader_terms]
+    assert lags["ns3"][place] == 5
+    assert sum(each is not None for each in lags["ns3"]) == 1
+    assert [each.leader for each in leader_terms] == ["ns3"]
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_different_steps(cluster: FakeCluster, ahead: int, place: int) -> None:
 )
 def test_unexpected_answer_of_peer(cluster: FakeCluster, fields: dict[str, Any]) -> None:
     """A node of another version spoils nothing."""
-    assert ({}, []) == merge_histories(cluster.context(), told(**fields))
+    assert merge_histories(cluster.context(), told(**fields)) == ({}, [])
 
 
 def test_page_and_api(cluster: FakeCluster) -> None:
@@ -133,8 +133,8 @@ def test_page_and_api(cluster: FakeCluster) -> None:
     course.record(replace(LEADING, term=7), NOW_MS)
     api = Api(cluster, replication_history=course)
     row = api.get("/v1/replication-history").json()
-    assert (40, STEP_S, "ns1") == (row["lag_entries"]["ns2"][-1], row["step_s"], row["name"])
-    assert [6, 7] == [each["term"] for each in row["leaders"]]
+    assert (row["lag_entries"]["ns2"][-1], row["step_s"], row["name"]) == (40, STEP_S, "ns1")
+    assert [each["term"] for each in row["leaders"]] == [6, 7]
     shown = text(api.get("/nodes").text)
     assert "ns2: now 40" in api.get("/nodes").text
     assert "ns1 0s ago ns1 1h ago or earlier" in shown

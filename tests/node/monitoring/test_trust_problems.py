@@ -40,7 +40,7 @@ def ending(name: str, in_days: float, problem: str = "") -> NodeStatus:
 def test_certificate_expiry(in_days: float, expected: list[tuple[str, str]]) -> None:
     """Nothing while there is time, a warning in the last 30 days, critical afterwards; with the command that renews."""
     found = list(find_trust_problems([ending("ns3", in_days)]))
-    assert expected == [(each.code, each.severity) for each in found]
+    assert [(each.code, each.severity) for each in found] == expected
     assert [["qdns", "cert", "renew", "ns3"]] * len(expected) == [each.next for each in found]
     assert all("ns3" in each.text for each in found)
 
@@ -48,8 +48,8 @@ def test_certificate_expiry(in_days: float, expected: list[tuple[str, str]]) -> 
 def test_unusable_certificate() -> None:
     """A node that keeps its old certificate says why."""
     ((code, _, text),) = told(ending("ns2", 300, "The node cannot use the key /k: denied."))
-    assert "certificate_unusable" == code
-    assert "ns2 still uses its old certificate: The node cannot use the key /k: denied." == text
+    assert code == "certificate_unusable"
+    assert text == "ns2 still uses its old certificate: The node cannot use the key /k: denied."
 
 
 def test_refused_node() -> None:
@@ -57,7 +57,7 @@ def test_refused_node() -> None:
     refusals = {"ns3": "has an expired certificate"}
     found = told(NodeStatus("ns1", refusals=refusals), NodeStatus("ns2", refusals=refusals), NodeStatus("ns3"))
     text = "ns1, ns2: no connection to ns3: it has an expired certificate"
-    assert [("node_refused", "warning", text)] == found
+    assert found == [("node_refused", "warning", text)]
 
 
 @pytest.mark.parametrize(
@@ -76,13 +76,13 @@ def test_refused_node() -> None:
 )
 def test_wrong_clocks(cluster: FakeCluster, offsets_s: dict[str, float], expected: list[str]) -> None:
     status = replace(cluster.replica, clock=ClockStatus(offsets_s=offsets_s))
-    assert expected == [problem.text.partition(";")[0] for problem in find_clock_problems(status)]
+    assert [problem.text.partition(";")[0] for problem in find_clock_problems(status)] == expected
 
 
 def test_disputed_time_blames_nobody(cluster: FakeCluster) -> None:
     clock = ClockStatus(is_agreed=False, is_disputed=True, offsets_s={"ns1": 0.0, "ns2": -900.0})
     (problem,) = find_clock_problems(replace(cluster.replica, clock=clock))
-    assert "clocks_disagree" == problem.code
+    assert problem.code == "clocks_disagree"
     assert problem.text.startswith("no majority agrees on the time: ns1 is 900.0 seconds ahead of ns2;")
 
 
@@ -92,7 +92,7 @@ def test_node_that_lost_its_data(cluster: FakeCluster) -> None:
     problems = read_status(cluster.context(), {"ns3": PeerAnswer(third)})["problems"]
     (problem,) = (problem for problem in problems if problem["code"] == "node_refused")
     assert problem["text"].startswith("ns2 lost its data")
-    assert ["qdns", "node", "replace", "ns2"] == list(problem["next"])
+    assert list(problem["next"]) == ["qdns", "node", "replace", "ns2"]
 
 
 def test_problems_in_status(cluster: FakeCluster) -> None:
@@ -102,4 +102,4 @@ def test_problems_in_status(cluster: FakeCluster) -> None:
     third = own | {"name": "ns3", "role": "follower", "refusals": {"ns2": "has a different shared secret"}}
     status = read_status(cluster.context(), {"ns3": PeerAnswer(third)})
     assert {"clock_off", "node_refused"} <= {each["code"] for each in status["problems"]}
-    assert [0.0, 7.0, None] == [each["clock_offset_s"] for each in status["nodes"]]
+    assert [each["clock_offset_s"] for each in status["nodes"]] == [0.0, 7.0, None]

@@ -71,27 +71,27 @@ def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch
         read.clear()
         rows = find_own_problems(context, peers(cluster))
         assert len(read) <= 5 + 2
-    assert ["foreign_signatures_end"] == [row.code for row in rows]
+    assert [row.code for row in rows] == ["foreign_signatures_end"]
     put(cluster, ZONE, signatures(names[7], A, 30 * DAY_S))
-    assert [] == find_own_problems(context, peers(cluster))
+    assert find_own_problems(context, peers(cluster)) == []
 
 
 def test_ds_in_a_parent_zone_of_the_cluster(cluster: FakeCluster) -> None:
     key, other = KEYRING.new_key(CHILD), KEYRING.new_key(CHILD)
     decided(cluster).do(PutZone(CHILD, SETTINGS))
     put(cluster, ZONE, make_rrset(CHILD, NS, 300, [ZONE]), make_rrset(CHILD, DS, 300, [other.ds(CHILD)]))
-    assert [("ds_mismatch", "sub.example.org", "warning")] == problems(cluster)
+    assert problems(cluster) == [("ds_mismatch", "sub.example.org", "warning")]
     sign(cluster)
     put(cluster, ZONE, make_rrset(CHILD, DS, 300, [other.ds(CHILD)]))
-    assert [("ds_mismatch", "sub.example.org", "critical")] == problems(cluster)
+    assert problems(cluster) == [("ds_mismatch", "sub.example.org", "critical")]
     put(cluster, CHILD, make_rrset(CHILD, DNSKEY, 300, [key.dnskey]))
-    assert [("ds_mismatch", "sub.example.org", "critical")] == problems(cluster)
+    assert problems(cluster) == [("ds_mismatch", "sub.example.org", "critical")]
     put(cluster, ZONE, make_rrset(CHILD, DS, 300, [other.ds(CHILD), key.ds(CHILD)]))
-    assert [] == problems(cluster)
+    assert problems(cluster) == []
 
 
 def test_stored_zone_above_the_nsec3_limits_fails_alone(cluster: FakeCluster) -> None:
     """Snapshots and backups with such a zone still load."""
     put(cluster, ZONE, make_rrset(ZONE, NSEC3PARAM, 0, [struct.pack("!BBHB", 1, 0, 500, 0)]))
     cluster.state = snapshot.load(BackupReader(io.BytesIO(backup_of(cluster.state))).pieces())
-    assert [("nsec3_too_expensive", "example.org", "critical")] == problems(cluster)
+    assert problems(cluster) == [("nsec3_too_expensive", "example.org", "critical")]

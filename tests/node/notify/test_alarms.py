@@ -95,13 +95,14 @@ class Nodes:
 def test_one_node_notifies_of_beginning_and_end() -> None:
     nodes = Nodes()
     with capture_logs() as lines:
-        assert [("ns1", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW)
-        assert [("ns1", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
-    assert [("problem", "warning", "ns2 is slow"), ("resolved", "warning", "resolved: ns2 is slow")] == [
-        (body["phase"], body["severity"], body["text"]) for body in nodes.received
+        assert nodes.run(LONG, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
+        assert nodes.run(LONG) == [("ns1", "problem.ended", "answers_slow ns2")]
+    assert [(body["phase"], body["severity"], body["text"]) for body in nodes.received] == [
+        ("problem", "warning", "ns2 is slow"),
+        ("resolved", "warning", "resolved: ns2 is slow"),
     ]
     logged = [line["event"] for line in lines if line.get("code") == "answers_slow"]
-    assert ["problem.started"] * 3 + ["problem.ended"] * 3 == logged
+    assert logged == ["problem.started"] * 3 + ["problem.ended"] * 3
 
 
 def test_people_get_one_message_for_a_problem_of_several_nodes() -> None:
@@ -110,7 +111,7 @@ def test_people_get_one_message_for_a_problem_of_several_nodes() -> None:
     problems = (SLOW, SeenProblem("answers_slow", "ns3", "warning", "ns3 is slow"), down("ns4"))
     nodes.run(LONG, *problems)
     nodes.run(LONG)
-    assert [2, 1, 2, 1] == nodes.message_sizes
+    assert nodes.message_sizes == [2, 1, 2, 1]
 
 
 def test_elections_and_a_rolling_restart_notify_nobody() -> None:
@@ -121,15 +122,15 @@ def test_elections_and_a_rolling_restart_notify_nobody() -> None:
         nodes.run(3, down(name))
         nodes.start(name)
     nodes.run(LONG)
-    assert [] == nodes.received
+    assert nodes.received == []
 
 
 def test_nodes_that_start_one_after_the_other_notify_nobody() -> None:
     nodes = Nodes()
     nodes.running.clear()
     nodes.start("ns1")
-    assert [] == nodes.run(START_ROUNDS - 1, NO_QUORUM)
-    assert [("ns1", "quorum.lost", "cluster")] == nodes.run(1, NO_QUORUM)
+    assert nodes.run(START_ROUNDS - 1, NO_QUORUM) == []
+    assert nodes.run(1, NO_QUORUM) == [("ns1", "quorum.lost", "cluster")]
 
 
 def test_a_problem_that_comes_and_goes_is_one_problem() -> None:
@@ -137,47 +138,49 @@ def test_a_problem_that_comes_and_goes_is_one_problem() -> None:
     for _ in range(LONG):
         nodes.run(1, SLOW)
         nodes.run(2)
-    assert ["problem.started"] == [body["event"] for body in nodes.received]
+    assert [body["event"] for body in nodes.received] == ["problem.started"]
 
 
 def test_the_last_node_notifies_of_the_lost_quorum() -> None:
     nodes = Nodes()
     del nodes.running["ns1"], nodes.running["ns2"]
     nodes.has_quorum = False
-    assert [("ns3", "quorum.lost", "cluster")] == nodes.run(LONG, NO_QUORUM, down("ns1"), down("ns2"))
+    assert nodes.run(LONG, NO_QUORUM, down("ns1"), down("ns2")) == [("ns3", "quorum.lost", "cluster")]
     nodes.start("ns1")
     nodes.has_quorum = True
-    assert [("ns3", "quorum.restored", "cluster"), ("ns3", "node.down", "ns2")] == sorted(
-        nodes.run(LONG, down("ns2")), reverse=True
-    )
-    assert ["critical", "critical"] == [
-        body["severity"] for body in nodes.received if "quorum" in body["event"]
+    assert sorted(nodes.run(LONG, down("ns2")), reverse=True) == [
+        ("ns3", "quorum.restored", "cluster"),
+        ("ns3", "node.down", "ns2"),
+    ]
+    assert [body["severity"] for body in nodes.received if "quorum" in body["event"]] == [
+        "critical",
+        "critical",
     ]
 
 
 def test_a_node_that_is_down_or_back_is_an_event() -> None:
     nodes = Nodes()
     del nodes.running["ns3"]
-    assert [("ns1", "node.down", "ns3")] == nodes.run(LONG, down("ns3"))
+    assert nodes.run(LONG, down("ns3")) == [("ns1", "node.down", "ns3")]
     nodes.start("ns3")
-    assert [("ns1", "node.up", "ns3")] == nodes.run(LONG)
-    assert ["ns3 is unreachable", "ns3 is back"] == nodes.recorded
+    assert nodes.run(LONG) == [("ns1", "node.up", "ns3")]
+    assert nodes.recorded == ["ns3 is unreachable", "ns3 is back"]
 
 
 def test_the_next_leader_sends_only_the_end() -> None:
     nodes = Nodes()
     nodes.run(LONG, SLOW)
     del nodes.running["ns1"]
-    assert [] == nodes.run(LONG, SLOW)
-    assert [("ns2", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
+    assert nodes.run(LONG, SLOW) == []
+    assert nodes.run(LONG) == [("ns2", "problem.ended", "answers_slow ns2")]
 
 
 def test_a_restarted_node_learns_what_it_has_sent() -> None:
     nodes = Nodes()
     nodes.run(LONG, SLOW)
     nodes.start("ns1")
-    assert [] == nodes.run(LONG, SLOW)
-    assert [("ns1", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
+    assert nodes.run(LONG, SLOW) == []
+    assert nodes.run(LONG) == [("ns1", "problem.ended", "answers_slow ns2")]
 
 
 def test_the_end_is_sent_if_the_sender_stops_right_after_the_beginning() -> None:
@@ -185,7 +188,7 @@ def test_the_end_is_sent_if_the_sender_stops_right_after_the_beginning() -> None
     while not nodes.received:
         nodes.run(1, SLOW)
     del nodes.running["ns1"]
-    assert [("ns2", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
+    assert nodes.run(LONG) == [("ns2", "problem.ended", "answers_slow ns2")]
 
 
 @pytest.mark.parametrize("names", [("ns1",), ("ns1", "ns2", "ns3")])
@@ -197,7 +200,7 @@ def test_a_problem_that_a_restart_of_all_nodes_solves_gets_one_end(names: tuple[
     for expected in ([("ns1", "problem.ended", "answers_slow ns2")], []):
         for name in names:
             nodes.start(name)
-        assert expected == nodes.run(LONG)
+        assert nodes.run(LONG) == expected
 
 
 def test_an_end_that_could_not_be_sent_survives_a_restart(tmp_path: Path) -> None:
@@ -205,10 +208,10 @@ def test_an_end_that_could_not_be_sent_survives_a_restart(tmp_path: Path) -> Non
     del nodes.running["ns2"], nodes.running["ns3"]
     nodes.run(LONG, SLOW)
     nodes.cannot_send = {"ns1"}
-    assert [] == nodes.run(LONG)
+    assert nodes.run(LONG) == []
     nodes.cannot_send = set()
     nodes.start("ns1")
-    assert [("ns1", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
+    assert nodes.run(LONG) == [("ns1", "problem.ended", "answers_slow ns2")]
 
 
 def test_the_pager_gets_the_end_of_a_problem_that_is_a_warning_after_a_restart(tmp_path: Path) -> None:
@@ -217,7 +220,7 @@ def test_the_pager_gets_the_end_of_a_problem_that_is_a_warning_after_a_restart(t
     nodes.run(LONG, SeenProblem("signatures_end", "example.org", "critical", "tomorrow"))
     nodes.start("ns1")
     nodes.run(LONG, SeenProblem("signatures_end", "example.org", "warning", "in a week"))
-    assert [("ns1", "problem.ended", "signatures_end example.org")] == nodes.run(LONG)
+    assert nodes.run(LONG) == [("ns1", "problem.ended", "signatures_end example.org")]
 
 
 def test_a_damaged_file_and_a_full_disk_hold_back_no_alarm(tmp_path: Path) -> None:
@@ -225,8 +228,8 @@ def test_a_damaged_file_and_a_full_disk_hold_back_no_alarm(tmp_path: Path) -> No
     (tmp_path / "ns1.new").symlink_to("/dev/full")
     with capture_logs() as lines:
         nodes = Nodes(tmp_path)
-        assert [("ns1", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW)
-    assert 1 == [line["event"] for line in lines].count("alarms.not_saved")
+        assert nodes.run(LONG, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
+    assert [line["event"] for line in lines].count("alarms.not_saved") == 1
 
 
 def test_a_restart_of_all_nodes_does_not_end_a_problem_that_one_follower_sees(tmp_path: Path) -> None:
@@ -234,7 +237,7 @@ def test_a_restart_of_all_nodes_does_not_end_a_problem_that_one_follower_sees(tm
     nodes.run(LONG, SLOW, seen_by="ns3")
     for name in ("ns1", "ns2", "ns3"):
         nodes.start(name)
-    assert [("ns3", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW, seen_by="ns3")
+    assert nodes.run(LONG, SLOW, seen_by="ns3") == [("ns3", "problem.started", "answers_slow ns2")]
 
 
 def test_a_node_that_restarts_without_a_quorum_ends_no_alarm_of_another_node(tmp_path: Path) -> None:
@@ -243,7 +246,7 @@ def test_a_node_that_restarts_without_a_quorum_ends_no_alarm_of_another_node(tmp
     nodes.running.clear()
     nodes.start("ns3")
     nodes.has_quorum = False
-    assert [("ns3", "quorum.lost", "cluster")] == nodes.run(LONG, NO_QUORUM)
+    assert nodes.run(LONG, NO_QUORUM) == [("ns3", "quorum.lost", "cluster")]
     nodes.has_quorum = True
     assert ("ns3", "problem.ended", "answers_slow ns2") in nodes.run(LONG)
 
@@ -253,37 +256,37 @@ def test_a_damaged_file_is_logged_and_replaced(content: bytes, tmp_path: Path) -
     (tmp_path / "ns1").write_bytes(content)
     with capture_logs() as lines:
         Nodes(tmp_path)
-    assert ["alarms.not_loaded"] == [line["event"] for line in lines]
-    assert b"[]" == (tmp_path / "ns1").read_bytes()
+    assert [line["event"] for line in lines] == ["alarms.not_loaded"]
+    assert (tmp_path / "ns1").read_bytes() == b"[]"
 
 
 def test_a_problem_that_one_follower_sees_does_not_flap() -> None:
     nodes = Nodes()
-    assert [("ns3", "problem.started", "answers_slow ns2")] == nodes.run(3 * LONG, SLOW, seen_by="ns3")
-    assert [("ns3", "problem.ended", "answers_slow ns2")] == nodes.run(LONG)
+    assert nodes.run(3 * LONG, SLOW, seen_by="ns3") == [("ns3", "problem.started", "answers_slow ns2")]
+    assert nodes.run(LONG) == [("ns3", "problem.ended", "answers_slow ns2")]
 
 
 def test_a_node_that_dies_has_not_solved_its_problem() -> None:
     nodes = Nodes()
     nodes.run(LONG, SLOW)
     del nodes.running["ns2"]
-    assert [("ns1", "node.down", "ns2")] == nodes.run(LONG, down("ns2"))
+    assert nodes.run(LONG, down("ns2")) == [("ns1", "node.down", "ns2")]
 
 
 def test_another_node_sends_if_the_leader_cannot() -> None:
     nodes = Nodes()
     nodes.cannot_send = {"ns1"}
-    assert [("ns2", "problem.started", "answers_slow ns2")] == nodes.run(LONG, SLOW)
+    assert nodes.run(LONG, SLOW) == [("ns2", "problem.started", "answers_slow ns2")]
 
 
 def test_failed_notifications_are_a_problem_and_are_repeated() -> None:
     nodes = Nodes()
     del nodes.running["ns2"], nodes.running["ns3"]
     nodes.cannot_send = {"ns1"}
-    assert [] == nodes.run(LONG, SLOW)
+    assert nodes.run(LONG, SLOW) == []
     assert ("receiver_failing", "ops") in [(fault.code, fault.subject) for fault in faults.present()]
     nodes.cannot_send = set()
-    assert [("ns1", "problem.started", "answers_slow ns2")] == nodes.run(3 * LONG, SLOW)
+    assert nodes.run(3 * LONG, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
     assert "receiver_failing" not in [fault.code for fault in faults.present()]
 
 
@@ -294,35 +297,36 @@ def test_filters_of_receivers() -> None:
         web=Subscription(services=("*.example.org",)),
     )
     nodes.run(LONG, SLOW, down("ns4"), SeenProblem("undecided", "www.example.org", "warning", "no majority"))
-    assert [("hosts", "node_unreachable"), ("web", "undecided")] == sorted(
-        (body["to"], body["data"]["code"]) for body in nodes.received
-    )
+    assert sorted((body["to"], body["data"]["code"]) for body in nodes.received) == [
+        ("hosts", "node_unreachable"),
+        ("web", "undecided"),
+    ]
 
 
 def test_a_warning_that_becomes_critical_reaches_the_pager_with_its_end() -> None:
     nodes = Nodes(pager=Subscription(severity="critical"))
     warning = SeenProblem("signatures_end", "example.org", "warning", "in a week")
-    assert [] == nodes.run(LONG, warning)
+    assert nodes.run(LONG, warning) == []
     nodes.run(LONG, SeenProblem("signatures_end", "example.org", "critical", "tomorrow"))
     nodes.run(LONG, warning)
     nodes.run(LONG)
-    assert ["problem.started", "problem.ended"] == [body["event"] for body in nodes.received]
+    assert [body["event"] for body in nodes.received] == ["problem.started", "problem.ended"]
 
 
 def test_problems_with_events_in_the_log_are_not_sent_twice() -> None:
-    assert [] == Nodes().run(LONG, SeenProblem("service_down", "www.example.org", "critical", "down"))
+    assert Nodes().run(LONG, SeenProblem("service_down", "www.example.org", "critical", "down")) == []
 
 
 def test_maintenance_sends_no_alarm() -> None:
-    assert [] == Nodes().run(LONG, SeenProblem("down_in_maintenance", "www.example.org", "critical", "down"))
+    assert Nodes().run(LONG, SeenProblem("down_in_maintenance", "www.example.org", "critical", "down")) == []
 
 
 def test_thousands_of_problems_are_a_few_notifications() -> None:
     nodes = Nodes()
     problems = [SeenProblem("signatures_end", f"z{number}.test", "critical", "soon") for number in range(2_000)]
-    assert SUBJECTS_MAX + 1 == len(nodes.run(10, *problems))
+    assert len(nodes.run(10, *problems)) == SUBJECTS_MAX + 1
     assert f"soon (and {2_000 - SUBJECTS_MAX - 1} more)" in [body["text"] for body in nodes.received]
-    assert [("ns1", "problem.ended", "signatures_end z0.test")] == nodes.run(10, *problems[1:])
+    assert nodes.run(10, *problems[1:]) == [("ns1", "problem.ended", "signatures_end z0.test")]
 
 
 def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
@@ -350,7 +354,7 @@ def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
         await run(NO_QUORUM)
 
     asyncio.run(main())
-    assert [("quorum.lost", "no_quorum"), ("problem.ended", "answers_slow")] == sent
+    assert sent == [("quorum.lost", "no_quorum"), ("problem.ended", "answers_slow")]
 
 
 @pytest.mark.parametrize("code", ["ds_mismatch", "name_server_dead"])
@@ -359,7 +363,7 @@ def test_a_correction_that_the_nodes_see_one_after_the_other_is_one_end(code: st
     sent = nodes.run(LONG, problem)
     sent += nodes.run(14, problem, seen_by="ns2")  # its next check is due after a minute
     sent += nodes.run(LONG)
-    assert 2 == len(sent), sent
+    assert len(sent) == 2, sent
 
 
 def test_consequence_is_sent_only_if_it_outlasts_its_cause() -> None:

@@ -91,14 +91,20 @@ def test_webhook() -> None:
                 send_webhook(Webhook(receiver.url, SECRET), NOTIFICATION, "ns1", lambda: 1_700_000_007.9)
             )
     (headers, body), (repeated_headers, repeated) = receiver.requests
-    assert ("48190-2", "endpoint.down", "ns1") == tuple(
-        headers[key] for key in ("idempotency-key", "qdns-event", "qdns-node")
+    assert tuple(headers[key] for key in ("idempotency-key", "qdns-event", "qdns-node")) == (
+        "48190-2",
+        "endpoint.down",
+        "ns1",
     )
     digest = hmac.new(SECRET, b"1700000007." + body, hashlib.sha256).hexdigest()
-    assert f"t=1700000007,v1={digest}" == headers["qdns-signature"]
+    assert headers["qdns-signature"] == f"t=1700000007,v1={digest}"
     reply = json.loads(body)
-    assert (48190, "endpoint.down", "warning", "problem", "2023-11-14T22:13:20.000+00:00") == tuple(
-        reply[key] for key in ("index", "event", "severity", "phase", "at")
+    assert tuple(reply[key] for key in ("index", "event", "severity", "phase", "at")) == (
+        48190,
+        "endpoint.down",
+        "warning",
+        "problem",
+        "2023-11-14T22:13:20.000+00:00",
     )
     assert DOWN.data == reply["data"]
     assert (body, headers["idempotency-key"]) == (repeated, repeated_headers["idempotency-key"])
@@ -114,8 +120,8 @@ def test_webhook_errors(status: int, is_permanent: bool) -> None:
     receiver = WebhookServer(status, {"Location": other_server.url}, b"because\x1b[31m of\nthis")
     with serving(other_server.server), serving(receiver.server), pytest.raises(NotificationError) as caught:
         asyncio.run(send_webhook(Webhook(receiver.url), NOTIFICATION, "ns1"))
-    assert (is_permanent, []) == (caught.value.is_permanent, other_server.requests)
-    assert f"the receiver answered HTTP {status}: because [31m of this" == str(caught.value)
+    assert (caught.value.is_permanent, other_server.requests) == (is_permanent, [])
+    assert str(caught.value) == f"the receiver answered HTTP {status}: because [31m of this"
     assert "hidden" not in str(caught.value)
 
 
@@ -173,8 +179,9 @@ def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.Monke
     monkeypatch.setattr(socket, "getaddrinfo", hang_once)
     with serving(receiver.server):
         asyncio.run(main())
-    assert ["first", "third"] == [
-        json.loads(request[1])["message"].split()[-1] for request in receiver.requests
+    assert [json.loads(request[1])["message"].split()[-1] for request in receiver.requests] == [
+        "first",
+        "third",
     ]
 
 
@@ -196,10 +203,10 @@ def test_chat(tmp_path: Path) -> None:
     receiver = WebhookServer(200, body=b"{}")
     address = receiver.url.removeprefix("http://").partition("/")[0]
     with serving(receiver.server):
-        assert "ntfy" == asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION))
+        assert asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION)) == "ntfy"
     body = json.loads(receiver.requests[0][1])
-    assert "www.example.com: 192.0.2.10 is down (connection refused)" == body["title"]
-    assert "up -> down (2 of 3 nodes: connection refused)\nCluster: prod" == body["message"]
+    assert body["title"] == "www.example.com: 192.0.2.10 is down (connection refused)"
+    assert body["message"] == "up -> down (2 of 3 nodes: connection refused)\nCluster: prod"
     with pytest.raises(NotificationError, match="onnection error") as closed:
         asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION))
     assert "hidden" not in str(closed.value)
@@ -211,7 +218,7 @@ def test_chat(tmp_path: Path) -> None:
         "syslog://",
         "https://x.test/",
     ):
-        assert "" == service_name(url)
+        assert service_name(url) == ""
 
 
 # --- script ---------------------------------------------------------------------------------------
@@ -225,12 +232,12 @@ def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OUR_SECRET", "hunter2")
     out = tmp_path / "out"
     code = "import os,sys,json; json.dump([dict(os.environ), json.load(sys.stdin), sys.argv[1:]], open(sys.argv[1],'w'))"
-    assert "exit 0" == asyncio.run(run_script(python_script(code, str(out), "$(touch x); *"), NOTIFICATION))
+    assert asyncio.run(run_script(python_script(code, str(out), "$(touch x); *"), NOTIFICATION)) == "exit 0"
     environment, body, words = json.loads(out.read_text())
     assert "OUR_SECRET" not in environment
     expected = ("endpoint.down", "warning", "problem", "48190-2", "192.0.2.10")
     keys = ("QDNS_EVENT", "QDNS_SEVERITY", "QDNS_PHASE", "QDNS_ID", "QDNS_ENDPOINT")
-    assert expected == tuple(environment[key] for key in keys)
+    assert tuple(environment[key] for key in keys) == expected
     assert (NOTIFICATION.body(), [str(out), "$(touch x); *"]) == (body, words)
 
 
@@ -313,20 +320,20 @@ def test_mail() -> None:
         local_event("notification.test", 7, 1_700_000_000_000, "x\r\nBcc: evil@test", "k", detail="a\n\n.\nb"),
     )
     with serving(server := MailServer()):
-        assert "2 in a mail" == asyncio.run(send_mail(server.channel(), [evil, NOTIFICATION]))
+        assert asyncio.run(send_mail(server.channel(), [evil, NOTIFICATION])) == "2 in a mail"
         asyncio.run(send_mail(server.channel(), [evil, NOTIFICATION]))
     first, second = server.messages
     assert first == second
     message = email.message_from_bytes(first, policy=email.policy.default)
-    assert "[prod] x Bcc: evil@test: a . b and 1 more" == message["Subject"]
+    assert message["Subject"] == "[prod] x Bcc: evil@test: a . b and 1 more"
     assert None is message["Bcc"]
-    assert ("dns@example.net", "ops@example.net, b@example.net", "auto-generated") == (
+    assert (
         message["From"],
         message["To"],
         message["Auto-Submitted"],
-    )
+    ) == ("dns@example.net", "ops@example.net, b@example.net", "auto-generated")
     lines = message.get_content().splitlines()
-    assert 2 == len(lines)
+    assert len(lines) == 2
     assert "endpoint.down www.example.com 192.0.2.10: up -> down (2 of 3 nodes: connection refused)" in lines[1]
     assert sorted([b"RCPT TO:<ops@example.net>\r\n", b"RCPT TO:<b@example.net>\r\n"] * 2) == sorted(
         line for line in server.lines if line.startswith(b"RCPT")

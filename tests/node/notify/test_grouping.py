@@ -66,27 +66,27 @@ def run_outage(receiver: Receiver, *addresses: str, seconds: float = 30) -> Worl
 @pytest.mark.parametrize("receiver", [CHAT, MAIL])
 def test_three_servers_fail_and_recover(receiver: Receiver) -> None:
     failure, recovery = run_outage(receiver, A, B, C).messages
-    assert f"api.example.org: {ALL_DOWN}; {A} is down; {B} is down" == failure[0]
-    assert [True] * 3 == [ALL_DOWN in line for line in failure]
-    assert [True] * 3 == ["an endpoint is up again" in line for line in recovery]
+    assert failure[0] == f"api.example.org: {ALL_DOWN}; {A} is down; {B} is down"
+    assert [ALL_DOWN in line for line in failure] == [True] * 3
+    assert ["an endpoint is up again" in line for line in recovery] == [True] * 3
 
 
 @pytest.mark.parametrize("receiver", [HOOK, Receiver("pager", Chat("pagerduty://key@key"))])
 def test_programs_get_every_event(receiver: Receiver) -> None:
-    assert [1] * 26 == run_outage(receiver, A, B, C).mails
+    assert run_outage(receiver, A, B, C).mails == [1] * 26
 
 
 @pytest.mark.parametrize("seconds", [30, 0])
 def test_services_that_lose_the_same_server_share_a_line(seconds: float) -> None:
     """A short outage is reported, too."""
     names = "api.example.org, www.example.org"
-    assert [[f"{names}: {A} is down"], [f"{names}: {A} is up"]] == run_outage(CHAT, A, seconds=seconds).messages
+    assert run_outage(CHAT, A, seconds=seconds).messages == [[f"{names}: {A} is down"], [f"{names}: {A} is up"]]
 
 
 def test_total_outage_is_one_critical_message() -> None:
     pager = Receiver("pager", CHAT.channel, Subscription(services=("www.*",), severity="critical"))
     failure, _ = run_outage(pager, A, B, C).messages
-    assert [f"www.example.org: {ALL_DOWN}"] == failure
+    assert failure == [f"www.example.org: {ALL_DOWN}"]
 
 
 def test_messages_wait_once() -> None:
@@ -116,7 +116,7 @@ def test_another_node_sends_the_whole_message() -> None:
         await until(lambda: bool(world.messages), "told", limit_s=world.settings.gather_s)
 
     run(world, scenario)
-    assert ([10], {second}) == (world.mails, {node for node, _ in world.accepted})
+    assert (world.mails, {node for node, _ in world.accepted}) == ([10], {second})
 
 
 def test_failed_message_is_sent_again() -> None:
@@ -129,7 +129,7 @@ def test_failed_message_is_sent_again() -> None:
         world.error = None
 
     run(world, scenario)
-    assert [10] == world.mails
+    assert world.mails == [10]
 
 
 @pytest.mark.parametrize("receiver", [CHAT, MAIL])

@@ -46,9 +46,9 @@ def test_only_assigned_node_notifies() -> None:
 
     run_notifiers(world, scenario)
     assert [(FIRST, key) for key in world.keys_of("verdict.changed")] == world.accepted
-    assert ["started", "delivered", "delivered", "skipped"] == [each.outcome for each in world.reports()]
+    assert [each.outcome for each in world.reports()] == ["started", "delivered", "delivered", "skipped"]
     progress = world.log.state.receivers["ops"]
-    assert (2, 0, FIRST) == (progress.delivered, progress.failures, progress.node)
+    assert (progress.delivered, progress.failures, progress.node) == (2, 0, FIRST)
 
 
 def test_no_notification_for_old_events() -> None:
@@ -67,7 +67,7 @@ def test_no_notification_for_old_events() -> None:
 
     restarted = World(log=world.log)
     run_notifiers(restarted, nothing)
-    assert (1, 0) == (len(world.accepted), len(restarted.accepted))
+    assert (len(world.accepted), len(restarted.accepted)) == (1, 0)
 
 
 @pytest.mark.parametrize(("is_known", "min_s", "max_s"), [(True, 0, 1), (False, 15, 25)])
@@ -83,7 +83,7 @@ def test_next_node_after_failure(is_known: bool, min_s: float, max_s: float) -> 
         took.append(await until(lambda: bool(world.accepted), "told"))
 
     run_notifiers(world, scenario, *[each for each in NODES if each != FIRST])
-    assert SECOND == world.accepted[0][0]
+    assert world.accepted[0][0] == SECOND
     assert min_s <= took[0] <= max_s
 
 
@@ -98,13 +98,13 @@ def test_failed_notification_is_repeated_by_all_nodes() -> None:
         await until(lambda: bool(world.accepted), "told", limit_s=400)
 
     run_notifiers(world, scenario)
-    assert 1 == len(world.accepted)
+    assert len(world.accepted) == 1
     assert set(NODES) == {node for _, node in world.attempts}
     pauses = [later - earlier for (earlier, _), (later, _) in itertools.pairwise(world.attempts)]
     assert max(pauses) > 250
     assert len(world.attempts) < 25
     assert len(world.reports()) <= len(world.attempts) + 3
-    assert "HTTP 503" == next(each.detail for each in world.reports() if each.outcome == "failed")
+    assert next(each.detail for each in world.reports() if each.outcome == "failed") == "HTTP 503"
 
 
 def test_old_notifications_are_abandoned() -> None:
@@ -119,9 +119,9 @@ def test_old_notifications_are_abandoned() -> None:
             await asyncio.sleep(60)
 
     run_notifiers(world, scenario)
-    assert 1 == world.log.state.receivers["ops"].abandoned
+    assert world.log.state.receivers["ops"].abandoned == 1
     assert 24 < len(world.reports()) < 24 + 15
-    assert [] == world.accepted
+    assert world.accepted == []
 
 
 def test_rejected_notification_does_not_block_others() -> None:
@@ -136,9 +136,9 @@ def test_rejected_notification_does_not_block_others() -> None:
         await until(lambda: bool(world.accepted), "told")
 
     run_notifiers(world, scenario)
-    assert 3 == sum(1 for _ in world.attempts) - 1
+    assert sum(1 for _ in world.attempts) - 1 == 3
     assert world.keys_of("verdict.changed")[1:] == world.keys()
-    assert 1 == len(world.keys_of("notification.abandoned"))
+    assert len(world.keys_of("notification.abandoned")) == 1
 
 
 def test_node_without_quorum_does_not_notify() -> None:
@@ -151,7 +151,7 @@ def test_node_without_quorum_does_not_notify() -> None:
         await asyncio.sleep(60)
 
     run_notifiers(world, scenario)
-    assert [SECOND] == [node for node, _ in world.accepted]
+    assert [node for node, _ in world.accepted] == [SECOND]
 
 
 def test_lost_report_is_repeated_without_notification() -> None:
@@ -166,7 +166,7 @@ def test_lost_report_is_repeated_without_notification() -> None:
         await until(lambda: world.log.state.receivers["ops"].delivered == 1, "known")
 
     run_notifiers(world, scenario)
-    assert 1 == len(world.accepted)
+    assert len(world.accepted) == 1
 
 
 def test_notification_without_report_is_repeated_with_same_key() -> None:
@@ -178,8 +178,8 @@ def test_notification_without_report_is_repeated_with_same_key() -> None:
         await until(lambda: len(world.accepted) == 2, "told twice", limit_s=60)
 
     run_notifiers(world, scenario)
-    assert [FIRST, SECOND] == [node for node, _ in world.accepted]
-    assert 1 == len(set(world.keys()))
+    assert [node for node, _ in world.accepted] == [FIRST, SECOND]
+    assert len(set(world.keys())) == 1
 
 
 def test_no_notifications_during_maintenance() -> None:
@@ -203,7 +203,7 @@ def test_no_notifications_during_maintenance() -> None:
         world.keys_of("verdict.changed")[2],
     ] == world.keys()
     ended = next(each for each in world.log.state.events.values() if each.kind == "maintenance.ended")
-    assert "192.0.2.1" == ended.data["down"]
+    assert ended.data["down"] == "192.0.2.1"
 
 
 def test_mail_has_several_events() -> None:
@@ -248,13 +248,13 @@ def test_a_busy_zone_leaves_the_notifications_of_others(
         pending.extend(world.keys_of("verdict.changed"))
         for number in range(200):
             world.log.do(write(number))
-        assert [] == world.keys_of("verdict.changed")
+        assert world.keys_of("verdict.changed") == []
         world.error = None
         state = world.log.state
         await until(lambda: world.log.state.receivers[receiver.name].next >= state.events_next, "told", 400)
 
     run_notifiers(world, scenario)
-    assert [1] == [world.keys().count(key) for key in pending]
+    assert [world.keys().count(key) for key in pending] == [1]
     assert any(key.startswith("events.missed-") for _, key in world.accepted)
 
 
@@ -263,7 +263,7 @@ def test_number_of_receivers_is_limited() -> None:
     for number in range(RECEIVERS_MAX + 5):
         world.log.do(ReportNotification(f"r{number}", "ns1", "started"))
     receivers = world.log.state.receivers
-    assert RECEIVERS_MAX == len(receivers)
+    assert len(receivers) == RECEIVERS_MAX
     assert "r4" not in receivers
     assert "r5" in receivers
 
@@ -281,7 +281,7 @@ def test_older_report_is_ignored() -> None:
     ):
         world.log.do(late)
     progress = world.log.state.receivers["ops"]
-    assert (end, 0, 1) == (progress.next, progress.failures, progress.delivered)
+    assert (progress.next, progress.failures, progress.delivered) == (end, 0, 1)
     world.log.do(ReportNotification("ops", "ns2", "skipped", end + 100))
     assert end == world.log.state.receivers["ops"].next
 
@@ -301,10 +301,10 @@ def test_reload_of_receivers() -> None:
         world.accepted.clear()
         world.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(100)
-        assert ["ops"] == [each.name for each in world.notifiers[FIRST].status()]
+        assert [each.name for each in world.notifiers[FIRST].status()] == ["ops"]
 
     run_notifiers(world, scenario)
-    assert 1 == len(world.accepted)
+    assert len(world.accepted) == 1
 
 
 def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:
@@ -336,6 +336,6 @@ def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:
         await restarted.start()
         await asyncio.sleep(30)
         await restarted.stop()
-        assert (2, []) == (len(states), sent)
+        assert (len(states), sent) == (2, [])
 
     run_notifiers(world, scenario, *[node for node in NODES if node != FIRST])

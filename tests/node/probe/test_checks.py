@@ -43,7 +43,8 @@ CASES = [
 def test_composite_result(results, options, up):
     """min_passing parts are needed, and all ``must`` parts. ``observe`` parts never count."""
     result = combine(results, **options)
-    assert (up, True) == (result.up, result.tried)
+    assert result.up == up
+    assert result.tried is True
 
 
 UNTRIED_CASES = [
@@ -64,11 +65,11 @@ def test_composite_with_untried_parts(results, options, up, tried):
 
 
 def test_composite_evidence():
-    assert "1 of 2 good, 2 needed; http 80: HTTP 503" == combine([GOOD, BAD]).evidence
-    assert "1 of 1 good, 1 needed; http 80: HTTP 503" == combine([GOOD, BAD], observe={1}).evidence
+    assert combine([GOOD, BAD]).evidence == "1 of 2 good, 2 needed; http 80: HTTP 503"
+    assert combine([GOOD, BAD], observe={1}).evidence == "1 of 1 good, 1 needed; http 80: HTTP 503"
     long = ProbeResult(False, 0, "x" * 150, True)
-    assert 300 == len(combine([long] * 8).evidence)
-    assert 7 == combine([GOOD, BAD]).latency_ms
+    assert len(combine([long] * 8).evidence) == 300
+    assert combine([GOOD, BAD]).latency_ms == 7
 
 
 def test_parts_are_probed_in_parallel():
@@ -82,7 +83,8 @@ def test_parts_are_probed_in_parallel():
             return await run(check, from_text("www.example.test"), "127.0.0.1", 0.3)
 
     result = asyncio.run(main())
-    assert (True, True) == (result.up, result.answered)
+    assert result.up is True
+    assert result.answered is True
     assert result.evidence.startswith("1 of 3 good, 1 needed; tcp ")
 
 
@@ -110,7 +112,7 @@ def test_no_timeout_after_block_ends():
         await asyncio.sleep(0.04)
         return "done"
 
-    assert "done" == asyncio.run(main())
+    assert asyncio.run(main()) == "done"
 
 
 def test_cancellation_is_not_a_timeout():
@@ -146,7 +148,8 @@ def test_response_during_blocked_loop_counts():
             return await run(Check("http", server.port), from_text("www.example.test"), "127.0.0.1", 0.2)
 
     result = asyncio.run(main())
-    assert (True, "HTTP 200") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "HTTP 200"
 
 
 def test_timeout_after_blocked_loop():
@@ -202,4 +205,6 @@ def test_probe_on_busy_node_is_untried():
             )
 
     result = asyncio.run(main())
-    assert (False, False, "this node is too busy to check") == (result.up, result.tried, result.evidence)
+    assert result.up is False
+    assert result.tried is False
+    assert result.evidence == "this node is too busy to check"

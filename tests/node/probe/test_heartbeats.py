@@ -34,9 +34,9 @@ def vote_commands(world: World) -> int:
 def test_endpoint_without_heartbeat_is_down_after_lease() -> None:
     async def script(world: World) -> None:
         await asyncio.sleep(18)
-        assert ("undecided", 0) == (verdict(world), vote_commands(world))
+        assert (verdict(world), vote_commands(world)) == ("undecided", 0)
         await asyncio.sleep(4)
-        assert "down" == verdict(world)
+        assert verdict(world) == "down"
 
     run(script)
 
@@ -44,7 +44,7 @@ def test_endpoint_without_heartbeat_is_down_after_lease() -> None:
 def test_heartbeats_write_no_log_entries() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 600, "ns2")
-        assert ("up", 1) == (verdict(world), vote_commands(world))
+        assert (verdict(world), vote_commands(world)) == ("up", 1)
 
     run(script)
 
@@ -52,7 +52,7 @@ def test_heartbeats_write_no_log_entries() -> None:
 def test_heartbeats_to_all_nodes() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 600, *NODES)
-        assert ("up", 3) == (verdict(world), vote_commands(world))
+        assert (verdict(world), vote_commands(world)) == ("up", 3)
 
     run(script)
 
@@ -61,13 +61,13 @@ def test_heartbeat_to_other_node_restores_endpoint() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 60, "ns1")
         await asyncio.sleep(13)
-        assert "up" == verdict(world)
+        assert verdict(world) == "up"
         await asyncio.sleep(4)
-        assert "down" == verdict(world)
+        assert verdict(world) == "down"
         world.probers["ns3"].record_heartbeat(JOBS, ADDRESS)
         await asyncio.sleep(1)
-        assert "up" == verdict(world)
-        assert {ADDRESS: True} == world.votes("jobs", "ns3")
+        assert verdict(world) == "up"
+        assert world.votes("jobs", "ns3") == {ADDRESS: True}
         assert {} == world.votes("jobs", "ns1") == world.votes("jobs", "ns2")
 
     run(script)
@@ -81,15 +81,15 @@ def test_endpoint_can_change_node_within_lease() -> None:
         await world.probers.pop("ns1").stop()
         world.do(ClearVotes("ns1"))
         await asyncio.sleep(15)
-        assert "up" == verdict(world)
+        assert verdict(world) == "up"
         await send_heartbeats(world, 60, "ns2")
-        assert "up" == verdict(world)
+        assert verdict(world) == "up"
         await world.probers.pop("ns2").stop()
         world.do(ClearVotes("ns2"))
         await asyncio.sleep(15)
-        assert "up" == verdict(world)
+        assert verdict(world) == "up"
         await asyncio.sleep(10)
-        assert "up" == verdict(world), "one of three cannot decide"
+        assert verdict(world) == "up", "one of three cannot decide"
 
     run(script)
 
@@ -100,9 +100,9 @@ def test_endpoint_without_heartbeat_after_node_failure() -> None:
         await world.probers.pop("ns1").stop()
         world.do(ClearVotes("ns1"))
         await asyncio.sleep(18)
-        assert "up" == verdict(world)
+        assert verdict(world) == "up"
         await asyncio.sleep(5)
-        assert "down" == verdict(world)
+        assert verdict(world) == "down"
 
     run(script)
 
@@ -113,8 +113,8 @@ def test_endpoint_that_changes_node_stays_up() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 60, "ns1")
         await send_heartbeats(world, 60, "ns2")
-        assert "up" == verdict(world)
-        assert ({ADDRESS: False}, {ADDRESS: True}) == (world.votes("jobs", "ns1"), world.votes("jobs", "ns2"))
+        assert verdict(world) == "up"
+        assert (world.votes("jobs", "ns1"), world.votes("jobs", "ns2")) == ({ADDRESS: False}, {ADDRESS: True})
         before = vote_commands(world)
         await send_heartbeats(world, 600, "ns2")
         assert before == vote_commands(world)
@@ -128,7 +128,7 @@ def test_heartbeats_missed_during_suspension_do_not_count() -> None:
         asyncio.get_running_loop()._now_s += 3600  # type: ignore[attr-defined]
         await asyncio.sleep(4)
         await send_heartbeats(world, 60, "ns1")
-        assert ("up", 1) == (verdict(world), vote_commands(world))
+        assert (verdict(world), vote_commands(world)) == ("up", 1)
 
     run(script)
 

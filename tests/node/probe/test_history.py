@@ -74,7 +74,7 @@ def test_latency_agrees_with_a_list_of_all_probes(steps, span, last_pause):
         good = [latency_ms for at, up, latency_ms in probes if up and at == period]
         mean_ms = round(sum(good) / len(good)) if good else 0
         expected.append(Cell(count, len(good), mean_ms, max(good, default=0)) if count else None)
-    assert expected == observer.history.cells(WWW, FIRST, span)
+    assert observer.history.cells(WWW, FIRST, span) == expected
 
 
 def test_bars_show_the_worst_state_and_unseen_time_is_unknown():
@@ -97,8 +97,9 @@ def test_bars_show_the_worst_state_and_unseen_time_is_unknown():
         == uptime_percent(bars)
         == uptime_percent(observer.history.availability(WWW, span="90d"))
     )
-    assert ["up", "down"] == [
-        observer.history.availability(WWW, address)[42].state for address in (FIRST, SECOND)
+    assert [observer.history.availability(WWW, address)[42].state for address in (FIRST, SECOND)] == [
+        "up",
+        "down",
     ]
 
 
@@ -106,10 +107,10 @@ def test_days_last_90_days():
     observer = Observer()
     observer.watch(60, observer.state("down", "down"))
     observer.now_s += 89 * DAY_S
-    assert 60 == observer.history.availability(WWW, span="90d")[0].down_s
+    assert observer.history.availability(WWW, span="90d")[0].down_s == 60
     observer.now_s += DAY_S
     observer.watch(60, observer.state("up", "up"))
-    assert 100 == uptime_percent(observer.history.availability(WWW, span="90d"))
+    assert uptime_percent(observer.history.availability(WWW, span="90d")) == 100
 
 
 def test_recording_continues_after_the_clock_was_wrong():
@@ -117,7 +118,7 @@ def test_recording_continues_after_the_clock_was_wrong():
     observer.watch(60, observer.state("down", "down"))
     observer.now_s -= 400 * DAY_S
     observer.watch(60, observer.state("up", "up"))
-    assert 100 == uptime_percent(observer.history.availability(WWW))
+    assert uptime_percent(observer.history.availability(WWW)) == 100
 
 
 def test_deleted_service_loses_its_history():
@@ -135,7 +136,7 @@ def test_number_of_endpoints_is_limited(monkeypatch):
     history = History()
     for address in (FIRST, SECOND):
         history.add(WWW, address, up=True, latency_ms=1)
-    assert [True, False] == [any(history.cells(WWW, address, "1h")) for address in (FIRST, SECOND)]
+    assert [any(history.cells(WWW, address, "1h")) for address in (FIRST, SECOND)] == [True, False]
 
 
 def test_files_survive_a_restart_and_damage_and_do_not_grow(tmp_path, monkeypatch):
@@ -157,7 +158,7 @@ def test_files_survive_a_restart_and_damage_and_do_not_grow(tmp_path, monkeypatc
     path.write_bytes(content[:700] + b"\xff" + content[701:] + b"rest")
     after = Observer(before.now_s + 29 * DAY_S)
     after.restart(tmp_path)
-    assert 600 == after.history.availability(WWW, span="90d")[-30].degraded_s
+    assert after.history.availability(WWW, span="90d")[-30].degraded_s == 600
     assert not any(after.history.cells(WWW, FIRST, "30d"))
     assert Cell(1, 1, 7, 7) in after.history.cells(WWW, SECOND, "30d")
     assert "history_damaged" in [fault.code for fault in faults.present()]
@@ -191,5 +192,5 @@ def test_prober_records_results():
     good, bad = run_probers(world, script)
     assert (good.probes, 3, 3) == (good.good, good.mean_ms, good.longest_ms)
     assert 29 <= good.probes <= 31
-    assert (0, 0) == (bad.good, bad.mean_ms)
+    assert (bad.good, bad.mean_ms) == (0, 0)
     assert bad.probes >= 29

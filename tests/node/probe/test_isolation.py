@@ -49,10 +49,10 @@ def test_node_without_network_is_isolated():
 
     summary = run_probers(world, script, "ns1", "ns2")
     assert summary.is_isolated
-    assert [] == down_votes(world)
+    assert down_votes(world) == []
     assert [ClearVotes("ns1")] == clear_votes_commands(world)
-    assert ({}, {}) == (world.votes("a"), world.votes("b"))
-    assert {True} == set(world.votes("a", "ns2").values())
+    assert (world.votes("a"), world.votes("b")) == ({}, {})
+    assert set(world.votes("a", "ns2").values()) == {True}
 
 
 def test_isolation_lasts_while_other_nodes_vote_up():
@@ -65,7 +65,7 @@ def test_isolation_lasts_while_other_nodes_vote_up():
         return prober.summary()
 
     assert run_probers(world, script, "ns1", "ns2").is_isolated
-    assert ([], 1) == (down_votes(world), len(clear_votes_commands(world)))
+    assert (down_votes(world), len(clear_votes_commands(world))) == ([], 1)
 
 
 def test_results_during_isolation_do_not_count():
@@ -81,9 +81,9 @@ def test_results_during_isolation_do_not_count():
         await asyncio.sleep(6)
 
     run_probers(world, script, "ns1", "ns2")
-    assert [] == down_votes(world)
-    assert {"192.0.2.1": True, "192.0.2.2": True} == world.votes("a")
-    assert {"198.51.100.1": True, "198.51.100.2": True} == world.votes("b")
+    assert down_votes(world) == []
+    assert world.votes("a") == {"192.0.2.1": True, "192.0.2.2": True}
+    assert world.votes("b") == {"198.51.100.1": True, "198.51.100.2": True}
 
 
 def test_endpoint_down_after_isolation_is_voted_down():
@@ -98,8 +98,8 @@ def test_endpoint_down_after_isolation_is_voted_down():
         await asyncio.sleep(15)
 
     run_probers(world, script)
-    assert ["192.0.2.1"] == down_votes(world)
-    assert {"192.0.2.1": False, "192.0.2.2": True} == world.votes("a")
+    assert down_votes(world) == ["192.0.2.1"]
+    assert world.votes("a") == {"192.0.2.1": False, "192.0.2.2": True}
 
 
 def test_single_lost_probes_do_not_isolate():
@@ -114,7 +114,7 @@ def test_single_lost_probes_do_not_isolate():
         await asyncio.sleep(20)
         return len(world.proposed) - before
 
-    assert 0 == run_probers(world, script)
+    assert run_probers(world, script) == 0
 
 
 def test_single_silent_endpoint_is_voted_down_at_once():
@@ -160,7 +160,7 @@ def test_isolation_with_rare_probes():
         return prober.summary()
 
     assert run_probers(world, script, "ns1", "ns2").is_isolated
-    assert [] == down_votes(world)
+    assert down_votes(world) == []
 
 
 def test_outage_of_only_service_is_voted_down():
@@ -172,8 +172,8 @@ def test_outage_of_only_service_is_voted_down():
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert {False} == set(world.votes("a").values())
-    assert [] == clear_votes_commands(world)
+    assert set(world.votes("a").values()) == {False}
+    assert clear_votes_commands(world) == []
 
 
 def test_outage_of_only_address_is_voted_down():
@@ -185,7 +185,7 @@ def test_outage_of_only_address_is_voted_down():
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert ({"192.0.2.1": False}, {"192.0.2.1": False}) == (world.votes("a"), world.votes("b"))
+    assert (world.votes("a"), world.votes("b")) == ({"192.0.2.1": False}, {"192.0.2.1": False})
 
 
 def test_refused_connections_do_not_isolate():
@@ -198,7 +198,7 @@ def test_refused_connections_do_not_isolate():
         return prober.summary()
 
     assert not run_probers(world, script).is_isolated
-    assert {False} == {*world.votes("a").values(), *world.votes("b").values()}
+    assert {*world.votes("a").values(), *world.votes("b").values()} == {False}
 
 
 def test_isolation_of_all_nodes_ends():
@@ -211,19 +211,19 @@ def test_isolation_of_all_nodes_ends():
         world.answers |= dict.fromkeys(nodes, SILENT)
         await until(lambda: prober.summary().is_isolated)
         await asyncio.sleep(13)
-        assert [] == down_votes(world)
+        assert down_votes(world) == []
         await asyncio.sleep(12)
-        assert {"down"} == {
+        assert {
             known.verdict for name in world.state.services for _, known in world.state.services[name].endpoints
-        }
+        } == {"down"}
         del world.answers["ns1"]
         await asyncio.sleep(10)
         return prober.summary()
 
     summary = run_probers(world, script, *nodes)
     assert not summary.is_isolated
-    assert {True} == {*world.votes("a").values(), *world.votes("b").values()}
-    assert {False} == {*world.votes("a", "ns2").values(), *world.votes("b", "ns2").values()}
+    assert {*world.votes("a").values(), *world.votes("b").values()} == {True}
+    assert {*world.votes("a", "ns2").values(), *world.votes("b", "ns2").values()} == {False}
 
 
 def test_node_started_without_network_is_isolated():
@@ -235,7 +235,7 @@ def test_node_started_without_network_is_isolated():
         return prober.summary()
 
     assert run_probers(world, script, "ns1", "ns2").is_isolated
-    assert [] == down_votes(world)
+    assert down_votes(world) == []
 
 
 def test_lost_clear_votes_is_proposed_again():
@@ -249,8 +249,8 @@ def test_lost_clear_votes_is_proposed_again():
         await asyncio.sleep(5)
 
     run_probers(world, script, "ns1")
-    assert 3 == len(clear_votes_commands(world))
-    assert ({}, {}) == (world.votes("a"), world.votes("b"))
+    assert len(clear_votes_commands(world)) == 3
+    assert (world.votes("a"), world.votes("b")) == ({}, {})
 
 
 def test_local_addresses_do_not_count_for_isolation():
@@ -272,14 +272,14 @@ def test_local_addresses_do_not_count_for_isolation():
         await asyncio.sleep(10)
 
     run_probers(world, wait, is_local=lambda address: address.startswith("10."))
-    assert ({"10.0.0.1": False}, {"10.0.0.2": False}) == (world.votes("a"), world.votes("b"))
+    assert (world.votes("a"), world.votes("b")) == ({"10.0.0.1": False}, {"10.0.0.2": False})
 
 
 @needs_ipv6
 def test_is_own_address():
-    assert [True, True, True, False, False] == [
+    assert [
         is_own_address(address) for address in ("127.0.0.1", "127.0.0.13", "::1", "192.0.2.1", "2001:db8::1")
-    ]
+    ] == [True, True, True, False, False]
 
 
 def test_silent_references_isolate():
@@ -295,9 +295,9 @@ def test_silent_references_isolate():
         return isolated, prober.summary().is_isolated
 
     table = ChecksTable(references=["203.0.113.1:443", "203.0.113.2:53"])
-    assert (True, False) == run_probers(world, script, table=table)
-    assert [True, True] == [vote.up for command in vote_commands(world) for vote in command.votes]
-    assert 1 == len(clear_votes_commands(world))
+    assert run_probers(world, script, table=table) == (True, False)
+    assert [vote.up for command in vote_commands(world) for vote in command.votes] == [True, True]
+    assert len(clear_votes_commands(world)) == 1
 
 
 def test_answering_reference_prevents_isolation():
@@ -312,7 +312,7 @@ def test_answering_reference_prevents_isolation():
 
     summary = run_probers(world, script, table=ChecksTable(references=["[2001:db8::1]:443"]))
     assert not summary.is_isolated
-    assert {False} == {*world.votes("a").values(), *world.votes("b").values()}
+    assert {*world.votes("a").values(), *world.votes("b").values()} == {False}
 
 
 @pytest.mark.parametrize("text", ["example.com:443", "192.0.2.1", "192.0.2.1:", ""])
@@ -379,7 +379,7 @@ def test_lost_uplink_starts_no_hold(others, seconds, late_s):
         await lose_uplink(world, seconds, late_s=late_s)
 
     run_probers(world, script, *NODES)
-    assert ((ACTIVE,), []) == published_and_holds(world)
+    assert published_and_holds(world) == ((ACTIVE,), [])
 
 
 @OTHER_SERVICES
@@ -398,7 +398,8 @@ def test_standby_is_not_published_when_the_uplink_returns(others, seconds):
 
     before = run_probers(world, script, *NODES)
     after = world.state.services[from_text("www", ZONE)]
-    assert (True, False) == (before.is_down, after.is_down)
+    assert before.is_down is True
+    assert after.is_down is False
     assert ((ACTIVE,), before.published_index) == (after.published, after.published_index)
 
 
@@ -413,7 +414,7 @@ def test_standby_takes_over_from_a_primary_that_died_without_uplink():
         await asyncio.sleep(6)
 
     run_probers(world, script, *NODES)
-    assert ((STANDBY,), []) == published_and_holds(world)
+    assert published_and_holds(world) == ((STANDBY,), [])
 
 
 @OTHER_SERVICES
@@ -428,11 +429,11 @@ def test_real_outage_starts_a_hold_that_outlasts_a_lost_uplink(others, late, int
         await until(lambda: published_and_holds(world)[0] == (STANDBY,))
         del world.answers[ACTIVE]
         await asyncio.sleep(40)
-        assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+        assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
         await lose_uplink(world, 40, late)
 
     run_probers(world, script, *NODES)
-    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+    assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
 
 
 @OTHER_SERVICES
@@ -444,7 +445,7 @@ def test_outage_that_outlasts_a_lost_uplink_starts_a_hold(others):
         await lose_uplink(world, 30, late_s=RECOVERY_S + 10)
 
     run_probers(world, script, *NODES)
-    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+    assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
 
 
 def test_lost_uplink_starts_no_hold_in_a_service_of_services():
@@ -460,9 +461,9 @@ def test_lost_uplink_starts_no_hold_in_a_service_of_services():
     async def script(_):
         await asyncio.sleep(20)
         await lose_uplink(world, 30)
-        assert (("fra.example.test", ACTIVE), []) == published_and_holds(world)
+        assert published_and_holds(world) == (("fra.example.test", ACTIVE), [])
         await lose_uplink(world, 30, late_s=RECOVERY_S + 10)
-        assert (("nyc.example.test", STANDBY), ["fra.example.test"]) == published_and_holds(world)
+        assert published_and_holds(world) == (("nyc.example.test", STANDBY), ["fra.example.test"])
 
     run_probers(world, script, *NODES)
 
@@ -484,7 +485,7 @@ def test_lost_uplink_starts_no_hold_for_the_addresses_of_host_names():
         await lose_uplink(world, 30)
 
     run_probers(world, script, *NODES)
-    assert (("fra.example.test", ACTIVE), []) == published_and_holds(world)
+    assert published_and_holds(world) == (("fra.example.test", ACTIVE), [])
 
 
 async def fail_for_a_while(world, failure=SILENT):
@@ -503,7 +504,7 @@ def test_outage_soon_after_a_lost_uplink_starts_a_hold():
         await fail_for_a_while(world)
 
     run_probers(world, script, *NODES)
-    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+    assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
 
 
 @pytest.mark.parametrize("other", [SILENT, UNTRIED], ids=["dead", "uncheckable"])
@@ -519,7 +520,7 @@ def test_addresses_that_never_respond_do_not_prevent_a_hold(other, local):
         await fail_for_a_while(world)
 
     run_probers(world, script, *NODES, is_local=local.__contains__)
-    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+    assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
 
 
 def test_standby_that_fails_its_exec_check_until_it_takes_over_does_not_prevent_a_hold():
@@ -534,7 +535,7 @@ def test_standby_that_fails_its_exec_check_until_it_takes_over_does_not_prevent_
         await fail_for_a_while(world, exit_1)
 
     run_probers(world, script, *NODES)
-    assert ((STANDBY,), [ACTIVE]) == published_and_holds(world)
+    assert published_and_holds(world) == ((STANDBY,), [ACTIVE])
 
 
 @pytest.mark.parametrize("is_uplink_lost", [True, False])
@@ -572,4 +573,4 @@ def test_uplink_that_returns_for_a_moment_starts_no_hold():
         await lose_uplink(world, 120)
 
     run_probers(world, script, *NODES)
-    assert ((ACTIVE,), []) == published_and_holds(world)
+    assert published_and_holds(world) == ((ACTIVE,), [])

@@ -74,7 +74,7 @@ def test_forbidden_check_sends_nothing_and_has_its_reason_in_the_state():
     evidence, votes = asyncio.run(main())
     assert "127.0.0.1 is a loopback address" in evidence
     assert not votes
-    assert {b"/admin"} == {request.split()[1] for request in requests}
+    assert {request.split()[1] for request in requests} == {b"/admin"}
 
 
 def test_redirect_and_part_do_not_reach_a_port_of_a_node():
@@ -93,7 +93,7 @@ def test_redirect_and_part_do_not_reach_a_port_of_a_node():
     for result in asyncio.run(main()):
         assert not result.up
         assert "is a port of a node" in result.evidence
-    assert 1 == len(requests)
+    assert len(requests) == 1
 
 
 @pytest.mark.parametrize("check", [Check("http", 80, credentials="shop"), Check("exec", 0, command="shop")])
@@ -133,7 +133,8 @@ def test_slow_patterns_use_up_the_share_and_then_nothing_is_read():
 
     first, _, last = asyncio.run(main())
     assert "takes more than" in first.evidence
-    assert (False, EXHAUSTED) == (last.tried, last.evidence)
+    assert last.tried is False
+    assert last.evidence == EXHAUSTED
 
 
 def test_share_is_charged_processor_time():
@@ -162,11 +163,11 @@ def test_greedy_zone_delays_neither_administrators_nor_other_zones(is_silent):
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert 5 <= len(probe_times(world, "192.0.2.1"))
-    assert 5 <= len(probe_times(world, "192.0.2.2"))
+    assert len(probe_times(world, "192.0.2.1")) >= 5
+    assert len(probe_times(world, "192.0.2.2")) >= 5
     assert world.running_max <= 102
     assert (100 if is_silent else 4_000) <= len(world.probed) <= 12 * 400 + 20
-    assert ["example.test"] == [fault.subject for fault in faults.present() if fault.code == "probes_limited"]
+    assert [fault.subject for fault in faults.present() if fault.code == "probes_limited"] == ["example.test"]
 
 
 def test_large_requests_are_sent_less_often():
@@ -201,7 +202,7 @@ def test_stray_datagrams_use_up_the_share(monkeypatch):
         async with datagram_server(lambda query: [b"stray", query[:2] + b"\x80" + query[3:]]) as port:
             return await run_limited(Check("dns", port), EgressPolicy(LOOPBACK))
 
-    assert EXHAUSTED == asyncio.run(main()).evidence
+    assert asyncio.run(main()).evidence == EXHAUSTED
 
 
 def test_redirects_use_up_the_share(monkeypatch):
@@ -219,4 +220,4 @@ def test_redirects_use_up_the_share(monkeypatch):
             return await run_limited(Check("http", server.port, follow_redirects=True), EgressPolicy(LOOPBACK))
 
     assert EXHAUSTED in asyncio.run(main()).evidence
-    assert 1 == len(followed)
+    assert len(followed) == 1

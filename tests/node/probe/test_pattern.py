@@ -27,14 +27,14 @@ def search(*searches, then=None):
 
 def test_cannot_backtrack():
     """Only such patterns are searched in the event loop."""
-    assert [True] * 4 == [cannot_backtrack(text) for text in ("healthy", "^ok$", '"status": "ok"', r"[a-f]\.x")]
+    assert [cannot_backtrack(text) for text in ("healthy", "^ok$", '"status": "ok"', r"[a-f]\.x")] == [True] * 4
     branching = ("a*", "a+", "a?", "a{3}", "a|b", "(a)", r"(.)\1", "a" * 201)
-    assert [False] * 8 == [cannot_backtrack(text) for text in branching]
+    assert [cannot_backtrack(text) for text in branching] == [False] * 8
 
 
 def test_search():
     searches = [("ok", "it is ok"), ("^ok$", "it is ok"), ("o+k", "it is ook"), ("(x|y)z", "it is ok")]
-    assert [True, False, True, False] == search(*searches)
+    assert search(*searches) == [True, False, True, False]
 
 
 @pytest.mark.parametrize("pattern", ["[", "("], ids=["event loop", "worker"])

@@ -55,8 +55,8 @@ def test_no_vote_before_rise_or_fall():
             await asyncio.sleep(0.01)
         return probes
 
-    assert {"192.0.2.1": 3, "192.0.2.2": 4} == run_probers(world, script)
-    assert {"192.0.2.1": True, "192.0.2.2": False} == world.votes("www")
+    assert run_probers(world, script) == {"192.0.2.1": 3, "192.0.2.2": 4}
+    assert world.votes("www") == {"192.0.2.1": True, "192.0.2.2": False}
 
 
 def test_recheck_interval_after_failure():
@@ -73,10 +73,10 @@ def test_recheck_interval_after_failure():
         return after, voted
 
     after, voted = run_probers(world, script)
-    assert 3 == len(after)
-    assert [0.5, 0.5] == [round(later - sooner, 2) for sooner, later in pairwise(after)]
+    assert len(after) == 3
+    assert [round(later - sooner, 2) for sooner, later in pairwise(after)] == [0.5, 0.5]
     assert voted - after[-1] < 0.1
-    assert [True, False] == [command.votes[0].up for command in vote_commands(world)]
+    assert [command.votes[0].up for command in vote_commands(world)] == [True, False]
 
 
 def test_one_probe_per_endpoint_at_a_time():
@@ -88,8 +88,8 @@ def test_one_probe_per_endpoint_at_a_time():
 
     run_probers(world, script)
     times = probe_times(world, "192.0.2.1")
-    assert [1.0, 1.0] == [round(later - sooner, 1) for sooner, later in pairwise(times[:3])]
-    assert {"192.0.2.1": False} == world.votes("www")
+    assert [round(later - sooner, 1) for sooner, later in pairwise(times[:3])] == [1.0, 1.0]
+    assert world.votes("www") == {"192.0.2.1": False}
 
 
 def test_votes_have_evidence():
@@ -101,8 +101,8 @@ def test_votes_have_evidence():
 
     run_probers(world, script)
     by_address = {vote.address: vote for command in vote_commands(world) for vote in command.votes}
-    assert ("HTTP 200", 3) == (by_address["192.0.2.1"].evidence, by_address["192.0.2.1"].latency_ms)
-    assert ("connection refused", 0) == (by_address["192.0.2.2"].evidence, by_address["192.0.2.2"].latency_ms)
+    assert (by_address["192.0.2.1"].evidence, by_address["192.0.2.1"].latency_ms) == ("HTTP 200", 3)
+    assert (by_address["192.0.2.2"].evidence, by_address["192.0.2.2"].latency_ms) == ("connection refused", 0)
 
 
 def test_down_vote_follows_the_reason_but_not_each_probe():
@@ -115,17 +115,17 @@ def test_down_vote_follows_the_reason_but_not_each_probe():
 
     async def script(_):
         await asyncio.sleep(20)
-        assert ["connection refused"] == stored_evidence()
+        assert stored_evidence() == ["connection refused"]
         world.answers["192.0.2.2"] = ProbeResult(False, 1, "HTTP 503")
         await asyncio.sleep(5)
-        assert ["HTTP 503"] == stored_evidence()
+        assert stored_evidence() == ["HTTP 503"]
         before = len(vote_commands(world))
         for second in range(100):
             world.answers["192.0.2.2"] = ProbeResult(False, 1, f"{second} " + "long " * 100)
             await asyncio.sleep(1)
         await asyncio.sleep(120)
         assert stored_evidence()[0].startswith("99 long")
-        assert 3 == len(vote_commands(world)) - before
+        assert len(vote_commands(world)) - before == 3
 
     run_probers(world, script)
 
@@ -141,7 +141,7 @@ def test_changing_evidence_is_written_ever_more_rarely_until_the_next_outage():
         for result in (ProbeResult(True, 1, "HTTP 200"), REFUSED, ProbeResult(False, 1, "HTTP 503")):
             world.answers["192.0.2.2"] = result
             await asyncio.sleep(20)
-        assert ["HTTP 503"] == [vote.evidence for vote in vote_commands(world)[-1].votes]
+        assert [vote.evidence for vote in vote_commands(world)[-1].votes] == ["HTTP 503"]
 
     run_probers(world, script)
 
@@ -160,7 +160,7 @@ def test_lost_proposal_is_repeated_with_backoff():
         return times
 
     times = run_probers(world, script)
-    assert 6 == len(world.proposed)
+    assert len(world.proposed) == 6
     pauses = [later - sooner for sooner, later in pairwise(times)]
     assert pauses == sorted(pauses)
     assert pauses[0] < 0.3
@@ -174,12 +174,12 @@ def test_cleared_vote_is_cast_again():
     async def script(_):
         await asyncio.sleep(10)
         world.do(ClearVotes("ns1"))
-        assert {} == world.votes("www")
+        assert world.votes("www") == {}
         await asyncio.sleep(1)
 
     run_probers(world, script)
-    assert {"192.0.2.1": True} == world.votes("www")
-    assert [0, 1] == [command.epoch for command in vote_commands(world)]
+    assert world.votes("www") == {"192.0.2.1": True}
+    assert [command.epoch for command in vote_commands(world)] == [0, 1]
 
 
 def test_vote_of_old_epoch_is_cast_again():
@@ -192,8 +192,8 @@ def test_vote_of_old_epoch_is_cast_again():
         await asyncio.sleep(5)
 
     run_probers(world, script)
-    assert {"192.0.2.1": True} == world.votes("www")
-    assert 3 == len(vote_commands(world))
+    assert world.votes("www") == {"192.0.2.1": True}
+    assert len(vote_commands(world)) == 3
 
 
 def test_votes_are_batched():
@@ -209,7 +209,7 @@ def test_votes_are_batched():
         return len(world.proposed) - before
 
     assert run_probers(world, script) <= 2.5 / 0.06  # they fail over an interval and its rechecks
-    assert {False} == set(world.votes("www").values())
+    assert set(world.votes("www").values()) == {False}
 
 
 def test_only_changed_votes_are_proposed():
@@ -233,9 +233,9 @@ def test_only_changed_votes_are_proposed():
         return start, changes, len(world.proposed) - proposals, prober.summary()
 
     start, changes, proposals, summary = run_probers(world, script)
-    assert (200, 20, 20) == (start, changes, proposals)
+    assert (start, changes, proposals) == (200, 20, 20)
     assert summary.probes >= 6_000
-    assert (0, 0) == (summary.started_late, summary.overdue)
+    assert (summary.started_late, summary.overdue) == (0, 0)
 
 
 def test_probes_are_distributed_over_interval():
@@ -251,7 +251,7 @@ def test_probes_are_distributed_over_interval():
     for at, node, _, address in world.probed:
         firsts.setdefault((node, address), at)
     tenths = [int(at * 10) % 10 for at in firsts.values()]
-    assert 300 == len(firsts)
+    assert len(firsts) == 300
     assert all(10 <= tenths.count(tenth) <= 60 for tenth in range(10))
     for address in addresses:
         turns = sorted(firsts[node, address] % 1 for node in ("ns1", "ns2", "ns3"))
@@ -268,7 +268,7 @@ def test_first_probe_of_long_interval():
 
     first, second, *_, before, last = run_probers(world, script)
     assert first < 10 < second
-    assert 3600 == round(last - before)
+    assert round(last - before) == 3600
 
 
 def test_changed_service_is_probed_at_once():
@@ -291,7 +291,7 @@ def test_changed_service_is_probed_at_once():
     votes_of_unchanged = [
         command for command in vote_commands(world) for vote in command.votes if vote.address == "192.0.2.1"
     ]
-    assert 1 == len(votes_of_unchanged)
+    assert len(votes_of_unchanged) == 1
     slow = [at for at in probe_times(world, "192.0.2.1") if at > committed + 1.1]
     assert 4 <= len(slow) <= 5
 
@@ -307,7 +307,7 @@ def test_changed_check_discards_results():
         await asyncio.sleep(0.2)
         return [slot.streak.vote for slot in world.slots()]
 
-    assert [None] == run_probers(world, script)
+    assert run_probers(world, script) == [None]
 
 
 def test_probes_from_before_an_undrain_do_not_count():
@@ -323,10 +323,10 @@ def test_probes_from_before_an_undrain_do_not_count():
         world.do(ClearOverrides(keys))
         for _ in range(100):
             await asyncio.sleep(0.05)
-            assert ("192.0.2.2",) == world.state.services[fqdn].published
+            assert world.state.services[fqdn].published == ("192.0.2.2",)
         return dict(world.state.services[fqdn].endpoints)["192.0.2.1"].verdict
 
-    assert "down" == run_probers(world, script, "ns1", "ns2", "ns3")
+    assert run_probers(world, script, "ns1", "ns2", "ns3") == "down"
 
 
 def test_vote_from_before_an_undrain_is_void():
@@ -343,7 +343,7 @@ def test_vote_from_before_an_undrain_is_void():
         world.do(prober._voter.next_command())
         return dict(world.state.services[fqdn].endpoints)["192.0.2.1"].votes
 
-    assert () == run_probers(world, script)
+    assert run_probers(world, script) == ()
 
 
 def test_probe_from():
@@ -353,8 +353,8 @@ def test_probe_from():
         await asyncio.sleep(10)
 
     run_probers(world, script, "ns1", "ns2")
-    assert {"ns2"} == {node for _, node, _, address in world.probed if address == "192.0.2.1"}
-    assert {"ns1", "ns2"} == {node for _, node, _, address in world.probed if address == "192.0.2.2"}
+    assert {node for _, node, _, address in world.probed if address == "192.0.2.1"} == {"ns2"}
+    assert {node for _, node, _, address in world.probed if address == "192.0.2.2"} == {"ns1", "ns2"}
 
 
 def test_same_address_in_two_services():
@@ -365,7 +365,7 @@ def test_same_address_in_two_services():
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert ({"192.0.2.1": True}, {"192.0.2.1": False}) == (world.votes("a"), world.votes("b"))
+    assert (world.votes("a"), world.votes("b")) == ({"192.0.2.1": True}, {"192.0.2.1": False})
 
 
 def test_non_member_neither_probes_nor_votes():
@@ -376,7 +376,7 @@ def test_non_member_neither_probes_nor_votes():
         return prober.summary().probes
 
     assert run_probers(world, script, "ns9") == 0
-    assert [] == world.proposed
+    assert world.proposed == []
 
 
 def test_concurrent_probes_are_limited():
@@ -390,7 +390,7 @@ def test_concurrent_probes_are_limited():
         return prober.summary()
 
     summary = run_probers(world, script, limits=ProberLimits(probes_max=10))
-    assert 10 == world.running_max
+    assert world.running_max == 10
     assert summary.running == 10
     assert summary.started_late > 100
     assert summary.overdue > 0
@@ -417,7 +417,7 @@ def test_exception_in_probe_is_untried():
     summary = run_virtually(main)
     (slot,) = world.slots()
     assert summary.failures == summary.probes > 3
-    assert ("internal error in the probe", None) == (slot.last.evidence, slot.streak.vote)
+    assert (slot.last.evidence, slot.streak.vote) == ("internal error in the probe", None)
 
 
 def test_untried_probe_keeps_vote():
@@ -431,8 +431,9 @@ def test_untried_probe_keeps_vote():
         return since, *world.slots()
 
     since, slot = run_probers(world, script)
-    assert {"192.0.2.1": True} == world.votes("www")
-    assert (True, False) == (slot.streak.vote, slot.last.tried)
+    assert world.votes("www") == {"192.0.2.1": True}
+    assert slot.streak.vote is True
+    assert slot.last.tried is False
     assert 2 <= len([at for at in probe_times(world, "192.0.2.1") if at > since]) <= 4
 
 
@@ -449,8 +450,8 @@ def test_probe_address():
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert {"10.0.0.1", "10.0.0.2"} == {address for *_, address in world.probed}
-    assert {"192.0.2.1": False} == world.votes("www")
+    assert {address for *_, address in world.probed} == {"10.0.0.1", "10.0.0.2"}
+    assert world.votes("www") == {"192.0.2.1": False}
 
 
 def test_late_probes_are_logged_once():
@@ -467,7 +468,7 @@ def test_late_probes_are_logged_once():
     with structlog.testing.capture_logs() as lines:
         run_probers(world, script, limits=ProberLimits(probes_max=2))
     events = [line for line in lines if line["event"].startswith("probe.")]
-    assert ["probe.behind", "probe.schedule_recovered"] == [line["event"] for line in events]
+    assert [line["event"] for line in events] == ["probe.behind", "probe.schedule_recovered"]
     assert events[0]["late_percent"] > 1
     assert events[0]["longest_delay_ms"] > 100
 
@@ -494,11 +495,11 @@ def test_contrary_vote_of_other_node_triggers_probe():
         return both, world.votes("www"), len(world.probed) - before
 
     both, votes, probes = run_probers(world, script)
-    assert ["192.0.2.1", "192.0.2.2"] == both
-    assert {"192.0.2.1": False, "192.0.2.2": True} == votes
+    assert both == ["192.0.2.1", "192.0.2.2"]
+    assert votes == {"192.0.2.1": False, "192.0.2.2": True}
     assert probes <= 8
     good = probe_times(world, "192.0.2.2")
-    assert 0 == round(good[-1] - good[1]) % 60  # what came in between did not move the beat
+    assert round(good[-1] - good[1]) % 60 == 0  # what came in between did not move the beat
 
 
 def test_stop_cancels_probes():
@@ -513,11 +514,11 @@ def test_stop_cancels_probes():
         proposed = len(world.proposed)
         await prober.stop()
         await asyncio.sleep(10)
-        assert 1 == len(asyncio.all_tasks())
+        assert len(asyncio.all_tasks()) == 1
         return len(world.proposed) - proposed
 
-    assert 0 == run_virtually(main)
-    assert UP == world.answer("ns2", from_text("www.example.test"), "192.0.2.1")
+    assert run_virtually(main) == 0
+    assert world.answer("ns2", from_text("www.example.test"), "192.0.2.1") == UP
 
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -551,6 +552,6 @@ def test_votes_over_real_sockets():
 
     world, summary = asyncio.run(main())
     evidence = [vote.evidence for command in world.proposed for vote in command.votes]
-    assert ["HTTP 200", "HTTP 503", "HTTP 200"] == evidence
+    assert evidence == ["HTTP 200", "HTTP 503", "HTTP 200"]
     assert summary.probes >= 6
     assert summary.failures >= 2

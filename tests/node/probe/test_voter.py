@@ -75,7 +75,7 @@ def test_automatic_hints_count_for_the_size_of_an_entry():
         await until(lambda: all(world.votes(label) for label in labels))
 
     run_probers(world, script)
-    assert 3 == max(len(command.votes) for command in world.proposed if isinstance(command, CastVotes))
+    assert max(len(command.votes) for command in world.proposed if isinstance(command, CastVotes)) == 3
 
 
 def test_slow_keys_count_for_the_size_of_an_entry():
@@ -149,17 +149,17 @@ def test_hanging_probe_withdraws_only_its_vote():
 
     async def script(prober):
         await until_voted_up(world)
-        assert 0 == prober.summary().stale
+        assert prober.summary().stale == 0
         world.delay_s[TWO] = 1e9
         await until(lambda: world.votes("www") == {ONE: True})
         await asyncio.sleep(60)
-        assert 1 == prober.summary().stale
+        assert prober.summary().stale == 1
 
     run_probers(world, script)
-    assert {ONE: True} == world.votes("www")
+    assert world.votes("www") == {ONE: True}
     (command,) = withdrawals(world)
-    assert [(TWO, f"no result for more than {VOTE_S:g} s")] == [
-        (each.address, each.evidence) for each in command.votes
+    assert [(each.address, each.evidence) for each in command.votes] == [
+        (TWO, f"no result for more than {VOTE_S:g} s")
     ]
 
 
@@ -170,9 +170,9 @@ def test_withdrawn_vote_does_not_count():
         await until_voted_up(world, "www", "ns1", "ns2")
         world.answers["ns1"] = UNTRIED
         await until(lambda: not world.votes("www", "ns1"))
-        assert {ONE: True} == world.votes("www", "ns2")
+        assert world.votes("www", "ns2") == {ONE: True}
         (service_,) = world.state.services.values()
-        assert "up" == dict(service_.endpoints)[ONE].verdict  # silence is on no side
+        assert dict(service_.endpoints)[ONE].verdict == "up"  # silence is on no side
 
     run_probers(world, script, "ns1", "ns2")
 
@@ -191,8 +191,8 @@ def test_failed_probes_keep_down_vote(result, options):
         await asyncio.sleep(120)
 
     run_probers(world, script)
-    assert {ONE: False} == world.votes("www")
-    assert [] == withdrawals(world)
+    assert world.votes("www") == {ONE: False}
+    assert withdrawals(world) == []
 
 
 def test_suspension_withdraws_no_votes():
@@ -206,9 +206,9 @@ def test_suspension_withdraws_no_votes():
             await asyncio.sleep(5)
 
     run_probers(world, script)
-    assert {ONE: True, TWO: True} == world.votes("www")
-    assert [] == withdrawals(world)
-    assert 2 >= len([each for each in world.proposed if isinstance(each, CastVotes)])
+    assert world.votes("www") == {ONE: True, TWO: True}
+    assert withdrawals(world) == []
+    assert len([each for each in world.proposed if isinstance(each, CastVotes)]) <= 2
 
 
 def test_a_lost_withdrawal_is_proposed_again():
@@ -221,7 +221,7 @@ def test_a_lost_withdrawal_is_proposed_again():
         await until(lambda: not world.votes("www"))
 
     run_probers(world, script)
-    assert 3 == len(withdrawals(world))
+    assert len(withdrawals(world)) == 3
 
 
 def test_alternating_untried_probes_write_few_entries():

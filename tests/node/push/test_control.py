@@ -27,8 +27,8 @@ def test_control_push_events():
     before = log.state.events_next
     log.do(ControlPush("far", "pause"), ControlPush("far", "pause"), ControlPush("far", "resume"))
     kinds = [log.state.events[n].kind for n in range(before, log.state.events_next)]
-    assert ["push.paused", "push.resumed"] == kinds
-    assert "not-found" == log.do(ControlPush("near", "pause")).result.code
+    assert kinds == ["push.paused", "push.resumed"]
+    assert log.do(ControlPush("near", "pause")).result.code == "not-found"
     assert not log.state.deliveries.get("far", Delivery()).paused
 
 

@@ -81,10 +81,10 @@ def test_removed_address_family_is_desired_empty() -> None:
     """With ownership = "name", both families always are desired."""
     log = with_target("192.0.2.1", "2001:db8::1")
     log.do(DeleteEndpoint(WWW, "2001:db8::1"))
-    assert () == desired_of(log)[(WWW, AAAA)].rdatas
-    assert () != desired_of(log)[(WWW, AAAA)].owned
+    assert desired_of(log)[(WWW, AAAA)].rdatas == ()
+    assert desired_of(log)[(WWW, AAAA)].owned != ()
     other = with_target("192.0.2.1", ownership="name")
-    assert () == desired_of(other)[(WWW, AAAA)].rdatas
+    assert desired_of(other)[(WWW, AAAA)].rdatas == ()
 
 
 def test_deleted_service_is_desired_empty_until_report() -> None:
@@ -94,9 +94,9 @@ def test_deleted_service_is_desired_empty_until_report() -> None:
     goal = latest_change_index(log.state, log.state.targets["far"].spec)
     assert log.state.index == goal
     assert addresses("192.0.2.1") == desired_of(log)[(WWW, A)].owned
-    assert () == desired_of(log)[(WWW, A)].rdatas
+    assert desired_of(log)[(WWW, A)].rdatas == ()
     log.do(ReportPush("far", "ns1", goal, True))
-    assert {} == desired_of(log)
+    assert desired_of(log) == {}
     assert goal == latest_change_index(log.state, log.state.targets["far"].spec)
 
 
@@ -132,8 +132,8 @@ def test_recreated_service_knows_former_addresses() -> None:
 
 def test_zones_of_target() -> None:
     other_zones = (from_text("example.net"),)
-    assert {} == desired_of(with_target("192.0.2.1", zones=other_zones))
-    assert {} != desired_of(with_target("192.0.2.1", zones=()))
+    assert desired_of(with_target("192.0.2.1", zones=other_zones)) == {}
+    assert desired_of(with_target("192.0.2.1", zones=())) != {}
 
 
 def test_unrelated_entries_make_no_new_plan() -> None:
@@ -157,8 +157,8 @@ def test_all_records_except_soa_and_apex_ns() -> None:
     log.do(ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 15),)))
     assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
     gone = desired_of(log)[(from_text("mail", ZONE), 15)]
-    assert ((), 1) == (gone.rdatas, len(gone.owned))
-    assert [gone] == [each for each in desired_of(log, log.state.index - 1).values() if not each.rdatas]
+    assert (gone.rdatas, len(gone.owned)) == ((), 1)
+    assert [each for each in desired_of(log, log.state.index - 1).values() if not each.rdatas] == [gone]
 
 
 @pytest.mark.parametrize("apex_ns", [True, False])
@@ -200,7 +200,7 @@ def test_records_removed_during_outage(removal: tuple[Command, ...]) -> None:
     for number in range(HISTORY_DELTAS_MAX + 1):
         log.do(ChangeZone(ZONE, (PutRRset(rrset("busy", "TXT", str(number))),)))
     result = apply_desired(present, desired_of(log))
-    assert {"static2", "busy"} == {to_text(name).partition(".")[0] for name, _ in result}
+    assert {to_text(name).partition(".")[0] for name, _ in result} == {"static2", "busy"}
 
 
 def test_deleted_zone_stays_on_target() -> None:
@@ -213,7 +213,7 @@ def test_deleted_zone_stays_on_target() -> None:
     log.do(TARGET.put(target("another")), PutZone(ZONE, SETTINGS), *step("static", 2))
     assert [from_text("static2", ZONE)] == [name for name, _ in apply_desired(present, desired_of(log))]
     sync(log)
-    assert () == log.state.deliveries["far"].removed_records
+    assert log.state.deliveries["far"].removed_records == ()
 
 
 def test_too_many_removed_records_make_target_partial(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -223,10 +223,10 @@ def test_too_many_removed_records_make_target_partial(monkeypatch: pytest.Monkey
     for number in range(6):
         log.do(ChangeZone(ZONE, (PutRRset(rrset("busy", "TXT", str(number))),)))
     sync(log)
-    assert "partial" == describe_delivery(log.state.deliveries["far"], 1)[0]
+    assert describe_delivery(log.state.deliveries["far"], 1)[0] == "partial"
     log.do(ControlPush("far", "refresh"))
     sync(log)
-    assert "synced" == describe_delivery(log.state.deliveries["far"], 1)[0]
+    assert describe_delivery(log.state.deliveries["far"], 1)[0] == "synced"
 
 
 def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -247,8 +247,8 @@ def test_too_large_zone_is_omitted() -> None:
     log = Log(TARGET.put(target(records="all")), zones=True)
     large = msgspec.structs.replace(log.state.zones[ZONE], rrset_count=100_001)
     state = msgspec.structs.replace(log.state, zones=log.state.zones.set(ZONE, large))
-    assert (ZONE,) == too_large(state, state.targets["far"].spec)
-    assert () == desired_rrsets(state, state.targets["far"].spec)
+    assert too_large(state, state.targets["far"].spec) == (ZONE,)
+    assert desired_rrsets(state, state.targets["far"].spec) == ()
 
 
 steps = st.lists(
@@ -314,18 +314,18 @@ def test_replacement_keeps_foreign_records(
     change = replacement(each, present, "addresses")
     result = present if change is None else change.after
     expected = {rdatas[number] for number in ours | (existing - ours - former)}
-    assert expected == set(result.rdatas if result is not None else ())
+    assert set(result.rdatas if result is not None else ()) == expected
     if ours and result is not None:
-        assert 5 == result.ttl
+        assert result.ttl == 5
     if change is not None:
         assert change.before != change.after
 
 
 def test_sentinel_round_trip() -> None:
     name = sentinel_name(ZONE)
-    assert 48_240 == plan_of(sentinel(name, 48_240))
-    assert 0 == plan_of(None)
-    assert 0 == plan_of(rrset("_quorumdns", "TXT", '"plan=x"', '"something"', '"plan="'))
+    assert plan_of(sentinel(name, 48_240)) == 48_240
+    assert plan_of(None) == 0
+    assert plan_of(rrset("_quorumdns", "TXT", '"plan=x"', '"something"', '"plan="')) == 0
 
 
 def test_assignment_order() -> None:
@@ -333,7 +333,7 @@ def test_assignment_order() -> None:
     ranked = rendezvous_order(NODES, "far")
     assert sorted(NODES) == sorted(ranked)
     assert ranked == rendezvous_order(tuple(reversed(NODES)), "far")
-    assert 1 < len({rendezvous_order(NODES, f"target{number}")[0] for number in range(20)})
+    assert len({rendezvous_order(NODES, f"target{number}")[0] for number in range(20)}) > 1
     last = ranked[2]
     delivery = Delivery(
         applied_index=7, attempts=((last, PushAttempt(7, True, 0)), (ranked[0], PushAttempt(7, False, 0)))
@@ -342,7 +342,7 @@ def test_assignment_order() -> None:
     assert (last, ranked[0], ranked[1]) == ordered
     assert delivery.has_failed(ranked[0])
     assert (last,) == preferred_nodes(ranked[1], ordered, delivery, None)
-    assert () == preferred_nodes(ranked[1], ordered, delivery, {ranked[0], ranked[1]})
+    assert preferred_nodes(ranked[1], ordered, delivery, {ranked[0], ranked[1]}) == ()
 
 
 def test_drained_endpoint_is_not_desired() -> None:
@@ -357,7 +357,7 @@ def test_drained_endpoint_is_not_desired() -> None:
 
 def test_zone_without_history_is_searched_once() -> None:
     zone = new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], 7)
-    assert 7 == zone_change_index(zone)
+    assert zone_change_index(zone) == 7
     msgspec.structs.force_setattr(zone.nodes[WWW], "index", 8)  # a second search would find this
-    assert 7 == zone_change_index(zone)
-    assert 9 == zone_change_index(new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], 9))
+    assert zone_change_index(zone) == 7
+    assert zone_change_index(new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], 9)) == 9

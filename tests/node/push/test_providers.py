@@ -97,25 +97,25 @@ def desired(*texts: str, known: tuple[str, ...] = (), name: str = "www", ttl: in
 
 def test_push_is_idempotent(service: FakeService) -> None:
     """The TTL is at least the provider's minimum."""
-    assert 1 == len(service.push(desired("192.0.2.1", "192.0.2.2")))
-    assert ["192.0.2.1", "192.0.2.2"] == service.texts()
+    assert len(service.push(desired("192.0.2.1", "192.0.2.2"))) == 1
+    assert service.texts() == ["192.0.2.1", "192.0.2.2"]
     assert max(5, service.fake.ttl_min) == service.fake.rrsets[("www.example.org", "A")][0]
     writes = service.fake.writes
-    assert () == service.push(desired("192.0.2.1", "192.0.2.2"))
+    assert service.push(desired("192.0.2.1", "192.0.2.2")) == ()
     assert writes == service.fake.writes
     service.push(desired("192.0.2.3", known=("192.0.2.1", "192.0.2.2")))
-    assert ["192.0.2.3"] == service.texts()
+    assert service.texts() == ["192.0.2.3"]
     service.push(desired(known=("192.0.2.3",)))
-    assert [] == service.texts()
+    assert service.texts() == []
 
 
 def test_apex_and_ipv6(service: FakeService) -> None:
     six = rrset("@", "AAAA", "2001:db8::1", "2001:db8::2")
     service.push(desired("192.0.2.1", name="@"), DesiredRRset(ZONE, AAAA, 5, six.rdatas, six.rdatas))
-    assert ["192.0.2.1"] == service.texts("example.org")
-    assert ["2001:db8::1", "2001:db8::2"] == service.texts("example.org", "AAAA")
-    assert () == service.push(
-        desired("192.0.2.1", name="@"), DesiredRRset(ZONE, AAAA, 5, six.rdatas, six.rdatas)
+    assert service.texts("example.org") == ["192.0.2.1"]
+    assert service.texts("example.org", "AAAA") == ["2001:db8::1", "2001:db8::2"]
+    assert (
+        service.push(desired("192.0.2.1", name="@"), DesiredRRset(ZONE, AAAA, 5, six.rdatas, six.rdatas)) == ()
     )
 
 
@@ -123,11 +123,11 @@ def test_foreign_records_are_kept(service: FakeService) -> None:
     """Except with ``own="name"``."""
     service.fake.put("www.example.org", "A", 3600, ["198.51.100.7"])
     service.push(desired("192.0.2.1"))
-    assert ["192.0.2.1", "198.51.100.7"] == service.texts()
+    assert service.texts() == ["192.0.2.1", "198.51.100.7"]
     service.push(desired(known=("192.0.2.1",)))
-    assert ["198.51.100.7"] == service.texts()
+    assert service.texts() == ["198.51.100.7"]
     service.push(desired("192.0.2.1"), own="name")
-    assert ["192.0.2.1"] == service.texts()
+    assert service.texts() == ["192.0.2.1"]
 
 
 def test_rrset_is_never_empty_during_change(service: FakeService) -> None:
@@ -139,7 +139,7 @@ def test_rrset_is_never_empty_during_change(service: FakeService) -> None:
 def test_ttl_change_keeps_records(service: FakeService) -> None:
     service.push(desired("192.0.2.1", "192.0.2.2", ttl=4000))
     service.push(desired("192.0.2.1", "192.0.2.2", ttl=8000))
-    assert (8000, ["192.0.2.1", "192.0.2.2"]) == service.fake.rrsets[("www.example.org", "A")]
+    assert service.fake.rrsets[("www.example.org", "A")] == (8000, ["192.0.2.1", "192.0.2.2"])
 
 
 def test_pagination(service: FakeService) -> None:
@@ -147,9 +147,9 @@ def test_pagination(service: FakeService) -> None:
         service.fake.put(f"a{number:03}.example.org", "A", 4000, ["198.51.100.7"])
     service.fake.put("mail.example.org", "TXT", 4000, ['"text"'])
     rrsets = [desired("192.0.2.1", name=f"{name}{number}", ttl=4000) for number in range(5) for name in "mz"]
-    assert 10 == len(service.push(*rrsets))
+    assert len(service.push(*rrsets)) == 10
     service.fake.requests.clear()
-    assert () == service.push(*rrsets)
+    assert service.push(*rrsets) == ()
     assert len(service.fake.requests) < 20
 
 
@@ -160,8 +160,8 @@ def test_other_record_types() -> None:
             rrsets = [
                 DesiredRRset(each.name, each.type, each.ttl, each.rdatas, each.rdatas) for each in sources
             ]
-            assert 2 == len(service.push(*rrsets))
-            assert () == service.push(*rrsets)
+            assert len(service.push(*rrsets)) == 2
+            assert service.push(*rrsets) == ()
 
 
 @pytest.mark.parametrize("kind", RECORD_KINDS)
@@ -175,7 +175,7 @@ def test_providers_with_single_records_support_only_addresses(kind: str) -> None
         assert [((text.name, type_from_text("TXT")), "type")] == [
             (key, error.code) for key, error in result.failed.items()
         ]
-        assert ["192.0.2.1"] == service.texts()
+        assert service.texts() == ["192.0.2.1"]
 
 
 def test_refused_record_does_not_stop_others(service: FakeService) -> None:
@@ -192,44 +192,44 @@ def test_unknown_names_and_types_are_ignored(service: FakeService) -> None:
     service.fake.put("odd..name.example.org", "A", 4000, ["192.0.2.9"])
     service.fake.put("odd.example.org", "ALIASED", 4000, ["elsewhere.test."])
     service.push(*(desired("192.0.2.1", name=f"a{number}") for number in range(6)))
-    assert ["192.0.2.1"] == service.texts("a5.example.org")
+    assert service.texts("a5.example.org") == ["192.0.2.1"]
 
 
 def test_retry_after(service: FakeService) -> None:
     service.fake.next_answers = [service.fake.limited()] * 2
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert ("retryable", "rate", 7.0) == (caught.value.kind, caught.value.code, caught.value.retry_after_s)
+    assert (caught.value.kind, caught.value.code, caught.value.retry_after_s) == ("retryable", "rate", 7.0)
 
 
 def test_provider_errors_are_retryable(service: FakeService) -> None:
     service.fake.next_answers = [(503, {}, b"<html>down</html>")] * 2
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert "retryable" == caught.value.kind
+    assert caught.value.kind == "retryable"
     service.fake.next_answers.clear()
     service.fake.next_answers = [(200, {}, b"<html>welcome</html>")]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert ("retryable", "garbage") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("retryable", "garbage")
     service.fake.next_answers = [(200, {}, {"unexpected": []})]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert ("retryable", "garbage") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("retryable", "garbage")
     service.fake.next_answers = [None, None]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert ("retryable", "unreachable") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("retryable", "unreachable")
     service.fake.next_answers.clear()
     service.push(desired("192.0.2.1"))
-    assert ["192.0.2.1"] == service.texts()
+    assert service.texts() == ["192.0.2.1"]
 
 
 def test_wrong_token_is_permanent(service: FakeService) -> None:
     """The error does not contain the token."""
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"), token="another-token")
-    assert ("permanent", "token") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("permanent", "token")
     assert "another-token" not in str(caught.value)
 
 
@@ -238,7 +238,7 @@ def test_missing_zone_is_permanent(service: FakeService) -> None:
     rdatas = addresses("192.0.2.1")
     with pytest.raises(PushError) as caught:
         service.push(DesiredRRset(from_text("www.example.net"), A, 4000, rdatas, rdatas), zone=zone)
-    assert "permanent" == caught.value.kind
+    assert caught.value.kind == "permanent"
 
 
 def test_redirect_is_not_followed(service: FakeService) -> None:
@@ -246,7 +246,7 @@ def test_redirect_is_not_followed(service: FakeService) -> None:
     service.fake.next_answers = [(302, {"Location": "http://127.0.0.1:1/"}, None)]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert ("permanent", "redirect") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("permanent", "redirect")
 
 
 def test_fence_is_not_supported(service: FakeService) -> None:
@@ -263,8 +263,8 @@ def test_record_added_meanwhile_is_a_conflict() -> None:
             change = PushReplacement(WWW, A, None, rrset("www", "A", "192.0.2.1"))
             with contextlib.closing(client), pytest.raises(PushError) as caught:
                 asyncio.run(client.replace(ZONE, [change]))
-            assert "conflict" == caught.value.kind
-            assert ["192.0.2.1"] == service.texts()
+            assert caught.value.kind == "conflict"
+            assert service.texts() == ["192.0.2.1"]
 
 
 def test_cloudflare_proxied_records_stay_proxied() -> None:
@@ -273,8 +273,8 @@ def test_cloudflare_proxied_records_stay_proxied() -> None:
         service.fake.proxied = {"www.example.org"}
         service.fake.put("www.example.org", "A", 300, ["192.0.2.1"])
         service.push(desired("192.0.2.1", "192.0.2.2"))
-        assert ["192.0.2.1", "192.0.2.2"] == service.texts()
-        assert () == service.push(desired("192.0.2.1", "192.0.2.2"))
+        assert service.texts() == ["192.0.2.1", "192.0.2.2"]
+        assert service.push(desired("192.0.2.1", "192.0.2.2")) == ()
 
 
 def test_dynu_errors_in_body() -> None:
@@ -285,10 +285,10 @@ def test_dynu_errors_in_body() -> None:
         ]
         with pytest.raises(PushError, match=r"Invalid\.") as caught:
             service.push(desired("192.0.2.1"))
-        assert "permanent" == caught.value.kind
+        assert caught.value.kind == "permanent"
         service.fake.next_answers = [None]  # a dropped connection is asked once more
         service.push(desired("192.0.2.1"))
-        assert ["192.0.2.1"] == service.texts()
+        assert service.texts() == ["192.0.2.1"]
 
 
 def test_hetzner_waits_for_actions(hetzner_service: FakeService) -> None:
@@ -312,7 +312,7 @@ def test_total_timeout_of_request(monkeypatch: pytest.MonkeyPatch) -> None:
     fake = SlowFake()
     with fake.running() as url, pytest.raises(PushError) as caught:
         push(Target("far", "powerdns", url=url, token="far"), desired("192.0.2.1"))
-    assert ("retryable", "silent") == (caught.value.kind, caught.value.code)
+    assert (caught.value.kind, caught.value.code) == ("retryable", "silent")
 
 
 @pytest.mark.parametrize(
@@ -341,7 +341,7 @@ def test_retry_after_date_and_rate_limit_reset() -> None:
         <= http_client.retry_after_s({"RateLimit-Remaining": "0", "RateLimit-Reset": str(int(now) + 600)})
         <= 600
     )
-    assert 0 == http_client.retry_after_s({"RateLimit-Remaining": "5", "RateLimit-Reset": str(int(now) + 60)})
+    assert http_client.retry_after_s({"RateLimit-Remaining": "5", "RateLimit-Reset": str(int(now) + 60)}) == 0
 
 
 def test_invalid_target_settings() -> None:
@@ -371,8 +371,8 @@ def test_route53_conflict_changes_nothing() -> None:
             pytest.raises(PushError, match="does not match the current") as caught,
         ):
             asyncio.run(client.replace(ZONE, changes))
-        assert "conflict" == caught.value.kind
-        assert {("www.example.org", "A")} == set(service.fake.rrsets)
+        assert caught.value.kind == "conflict"
+        assert set(service.fake.rrsets) == {("www.example.org", "A")}
 
 
 def test_route53_alias_is_not_changed() -> None:
@@ -416,11 +416,11 @@ def test_route53_wildcards_and_many_records() -> None:
     for service in serve("route53"):
         assert isinstance(service.fake, FakeRoute53)
         service.push(desired("192.0.2.1", name="*"))
-        assert () == service.push(desired("192.0.2.1", name="*"))
+        assert service.push(desired("192.0.2.1", name="*")) == ()
         service.fake.batch_records_max = 400
         texts = [f"198.51.100.{number}" for number in range(100)]
         service.push(*(desired(*texts, name=f"big{number}") for number in range(6)))
-        assert 7 == len(service.fake.rrsets)
+        assert len(service.fake.rrsets) == 7
 
 
 def test_aws_signature() -> None:
@@ -451,11 +451,11 @@ def test_powerdns_server(tmp_path: Any) -> None:
         text = rrset("t", "TXT", '"a b" "c"')
         rrsets = [desired(f"192.0.2.{number}", name=f"host{number}") for number in range(20)]
         rrsets.append(DesiredRRset(text.name, text.type, 60, text.rdatas, text.rdatas))
-        assert 21 == len(push(target, *rrsets, token=server.api_key))
-        assert () == push(target, *rrsets, token=server.api_key)
-        assert ["192.0.2.7"] == server.ask("host7.example.org")
+        assert len(push(target, *rrsets, token=server.api_key)) == 21
+        assert push(target, *rrsets, token=server.api_key) == ()
+        assert server.ask("host7.example.org") == ["192.0.2.7"]
         push(target, desired(name="host7", known=("192.0.2.7",)), token=server.api_key)
-        assert [] == server.ask("host7.example.org")
+        assert server.ask("host7.example.org") == []
         server.tool("add-record", "example.org", "taken", "CNAME", "elsewhere.test.")
         names = ("free", "taken", "zfree")
         result = deliver_to(target, *(desired("192.0.2.9", name=name) for name in names), token=server.api_key)
@@ -463,6 +463,6 @@ def test_powerdns_server(tmp_path: Any) -> None:
         assert ["192.0.2.9"] == server.ask("free.example.org") == server.ask("zfree.example.org")
         with pytest.raises(PushError) as caught:
             push(target, desired("192.0.2.1"), token="wrong")
-        assert "token" == caught.value.code
+        assert caught.value.code == "token"
     finally:
         server.stop()

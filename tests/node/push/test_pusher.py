@@ -53,8 +53,8 @@ def test_only_assigned_node_pushes() -> None:
         await asyncio.sleep(20)
 
     nodes = run_pushers(scenario)
-    assert [(FIRST, 1), (FIRST, 1)] == nodes.server.updates
-    assert [(FIRST, True), (FIRST, True)] == [(each.node, each.ok) for each in nodes.reports()]
+    assert nodes.server.updates == [(FIRST, 1), (FIRST, 1)]
+    assert [(each.node, each.ok) for each in nodes.reports()] == [(FIRST, True), (FIRST, True)]
 
 
 def test_next_node_pushes_after_failure() -> None:
@@ -67,7 +67,7 @@ def test_next_node_pushes_after_failure() -> None:
         assert await until(lambda: len(nodes.server.updates) == 2, "pushed again") < 0.1
 
     nodes = run_pushers(scenario)
-    assert [SECOND, SECOND] == [node for node, _ in nodes.server.updates]
+    assert [node for node, _ in nodes.server.updates] == [SECOND, SECOND]
 
 
 def test_next_node_waits_for_silent_assigned_node() -> None:
@@ -77,7 +77,7 @@ def test_next_node_waits_for_silent_assigned_node() -> None:
         nodes = PusherNodes(log, MemoryServer())
         async with nodes.running(SECOND, THIRD):
             assert 2.5 < await until(lambda: nodes.server.updates, "taken over") < 4.5
-        assert [SECOND] == [node for node, _ in nodes.server.updates]
+        assert [node for node, _ in nodes.server.updates] == [SECOND]
 
     run_virtually(main())
 
@@ -100,12 +100,12 @@ def test_node_without_quorum_does_not_push() -> None:
         nodes.without_quorum = {FIRST, SECOND, THIRD}
         nodes.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(60)
-        assert 1 == len(nodes.server.updates)
-        assert 1 == len(nodes.reports())
+        assert len(nodes.server.updates) == 1
+        assert len(nodes.reports()) == 1
         nodes.without_quorum = {FIRST}
         nodes.reachable = {SECOND, THIRD}
         await until(lambda: len(nodes.server.updates) == 2, "pushed by the majority")
-        assert SECOND == nodes.server.updates[1][0]
+        assert nodes.server.updates[1][0] == SECOND
 
     run_pushers(scenario)
 
@@ -118,7 +118,7 @@ def test_target_converges_soon_after_outage() -> None:
         for number in range(30):
             nodes.log.vote("192.0.2.1", up=number % 2 == 1)
             await asyncio.sleep(100)
-        assert "failing" == state_of(nodes.pushers[THIRD])
+        assert state_of(nodes.pushers[THIRD]) == "failing"
         assert len(nodes.reports()) - before <= len(NODES)
         nodes.log.vote("192.0.2.2", up=False)
         nodes.server.unreachable_for = set()
@@ -207,9 +207,9 @@ def test_refused_name_does_not_stop_others() -> None:
         await until(lambda: state_of(nodes.pushers[THIRD]) == "partial", "reported")
         assert "www.example.org. A: may the key" in state_and_reason(nodes.pushers[THIRD])[1]
         ((_, change),) = await nodes.pushers[THIRD].diff("far") or ()
-        assert WWW == change.name
-        assert ["push.partially_failed"] == [
-            each.kind for each in nodes.log.state.events.values() if each.kind.startswith("push.")
+        assert change.name == WWW
+        assert [each.kind for each in nodes.log.state.events.values() if each.kind.startswith("push.")] == [
+            "push.partially_failed"
         ]
         nodes.log.vote("192.0.2.8", up=False, fqdn=SHOP)
         assert await until(lambda: nodes.server.rdatas(SHOP) == addresses("192.0.2.9"), "the other one") < 0.1
@@ -232,7 +232,7 @@ def test_refused_deletion_is_repeated() -> None:
         nodes.log.vote("192.0.2.8", up=False, fqdn=SHOP)
         await until(lambda: nodes.server.rdatas(SHOP) == addresses("192.0.2.9"), "the other one")
         await asyncio.sleep(100)
-        assert 3 == len(nodes.server.rdatas())
+        assert len(nodes.server.rdatas()) == 3
         nodes.server.refused = set()
         await until(lambda: not nodes.server.rdatas(), "taken away")
         await until(nodes.is_synced, "synced")
@@ -284,7 +284,7 @@ def test_lost_report_is_repeated() -> None:
         pusher._propose = propose
         async with nodes.running(FIRST):
             await until(lambda: nodes.log.delivered() > 0, "reported")
-            assert 1 == len(nodes.server.updates)
+            assert len(nodes.server.updates) == 1
 
     run_virtually(main())
 
@@ -325,8 +325,8 @@ def test_new_and_deleted_targets() -> None:
         nodes.log.do(TARGET.delete("far"), TARGET.delete("second"))
         nodes.log.vote("192.0.2.1", up=False)
         await asyncio.sleep(30)
-        assert () == nodes.pushers[FIRST].progress()
-        assert 1 == len(nodes.server.updates)
+        assert nodes.pushers[FIRST].progress() == ()
+        assert len(nodes.server.updates) == 1
 
     run_pushers(scenario)
 
@@ -360,7 +360,7 @@ def test_node_without_key_is_replaced() -> None:
         nodes.pushers[FIRST]._create_client = without_key
         async with nodes.running():
             await until(lambda: nodes.server.updates, "taken over")
-            assert [SECOND] == [node for node, _ in nodes.server.updates]
+            assert [node for node, _ in nodes.server.updates] == [SECOND]
             attempts = dict(nodes.log.state.deliveries["far"].attempts)
             assert "TSIG key" in attempts[FIRST].detail
 
@@ -404,7 +404,7 @@ def test_diff() -> None:
 
 def test_diff_without_records_contacts_the_target() -> None:
     async def scenario(nodes: PusherNodes) -> None:
-        assert () == await nodes.pushers[THIRD].diff("far")
+        assert await nodes.pushers[THIRD].diff("far") == ()
         nodes.server.unreachable_for = {THIRD}
         with pytest.raises(PushError, match="does not answer"):
             await nodes.pushers[THIRD].diff("far")
@@ -455,7 +455,7 @@ def test_many_refused_names_do_not_delay_others(monkeypatch: pytest.MonkeyPatch)
         assert len(names) == nodes.log.state.deliveries["far"].failed
         nodes.log.vote("192.0.2.8", up=False, fqdn=SHOP)
         assert await until(lambda: nodes.server.rdatas(SHOP) == addresses("192.0.2.9"), "changed") < 1
-        assert "partial" == state_of(nodes.pushers[THIRD])
+        assert state_of(nodes.pushers[THIRD]) == "partial"
         nodes.server.refused = set()
         await until(nodes.is_synced, "synced", 120)
 
@@ -488,7 +488,7 @@ def test_long_outage_of_target_writes_few_entries(monkeypatch: pytest.MonkeyPatc
         await until(team.is_synced, "synced again", limit_s=180)
         assert addresses("192.0.2.1", "192.0.2.2", "192.0.2.3") == team.server.rdatas()
         assert {from_text("www", ZONE)} == {name for name, type_ in team.server.rrsets if type_ == A}
-        assert () == team.log.state.deliveries["far"].removed_records
+        assert team.log.state.deliveries["far"].removed_records == ()
 
     run_pushers(scenario, retry_max_s=120.0)
 
@@ -503,7 +503,7 @@ def test_progress_can_be_read_in_a_thread() -> None:
         await asyncio.sleep(5)
         with ThreadPoolExecutor() as pool:
             (progress,) = pool.submit(nodes.pushers[FIRST].progress).result()
-        assert 5 == pytest.approx(progress.behind_s, abs=1)
+        assert pytest.approx(progress.behind_s, abs=1) == 5
 
     run_pushers(scenario)
 
@@ -584,8 +584,8 @@ def test_large_push_prolongs_only_the_waits_for_its_servers() -> None:
     )
     log = with_target("192.0.2.1")
     log.do(ReportPush("far", FIRST, log.state.index, ok=True, former=former))
-    assert [3600] == [row.ttl for row in find_exposure(log.state, "10.0.0.1").former]
-    assert [] == find_exposure(log.state, "198.51.100.7").former
+    assert [row.ttl for row in find_exposure(log.state, "10.0.0.1").former] == [3600]
+    assert find_exposure(log.state, "198.51.100.7").former == []
 
 
 def test_reload_retries_a_failing_target_without_a_new_secret() -> None:

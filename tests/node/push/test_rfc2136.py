@@ -83,7 +83,7 @@ def test_invalid_responses(respond: Respond, kind: str, code: str) -> None:
 def test_update_without_effect_is_an_error() -> None:
     """After NOERROR, the server is read again."""
     error, _ = push_error(lambda wire, _: reply(wire))
-    assert ("retryable", "not-applied") == (error.kind, error.code)
+    assert (error.kind, error.code) == ("retryable", "not-applied")
 
 
 def test_malformed_record_fails_alone() -> None:
@@ -101,28 +101,28 @@ def test_malformed_record_fails_alone() -> None:
         return list(delivered.failed.values())
 
     [error] = asyncio.run(main())
-    assert ("malformed-record", "records") == (error.code, error.scope)
+    assert (error.code, error.scope) == ("malformed-record", "records")
 
 
 def test_repeated_conflicts_end() -> None:
     error, scripted_server = push_error(
         lambda wire, _: reply(wire, rcode=dns.rcode.NXRRSET if is_update(wire) else 0)
     )
-    assert "contended" == error.code
+    assert error.code == "contended"
     assert len(scripted_server.transports) < 20
 
 
 def test_unsigned_response_to_signed_update() -> None:
     """RFC 8945 section 5.3."""
     error, _ = push_error(lambda wire, _: reply(wire), signed=True)
-    assert ("retryable", "unsigned") == (error.kind, error.code)
+    assert (error.kind, error.code) == ("retryable", "unsigned")
 
 
 def test_tcp_after_udp_timeout() -> None:
     _, scripted_server = push_error(
         lambda wire, transport: None if transport == "udp" else reply(wire), udp_timeout_s=0.2
     )
-    assert {"udp", "tcp"} == set(scripted_server.transports)
+    assert set(scripted_server.transports) == {"udp", "tcp"}
 
 
 @needs_ipv6
@@ -133,18 +133,18 @@ def test_server_address_formats() -> None:
             client = Rfc2136(address.replace(host, name) if name else address)
             return len(await client.read(ZONE, [(WWW, A)]))
 
-    assert 1 == asyncio.run(read("::1", ""))
-    assert 1 == asyncio.run(read("127.0.0.1", "localhost"))
+    assert asyncio.run(read("::1", "")) == 1
+    assert asyncio.run(read("127.0.0.1", "localhost")) == 1
 
 
 def test_unresolvable_server_name() -> None:
     with pytest.raises(PushError, match="bad") as caught:
         asyncio.run(Rfc2136("bad..name:53").serial(ZONE))
-    assert "retryable" == caught.value.kind
+    assert caught.value.kind == "retryable"
 
 
 def test_invalid_secret_is_not_in_error() -> None:
     with pytest.raises(PushError, match="push") as caught:
         Rfc2136("192.0.2.53:53", "push", TsigSecret("hmac-sha256", "not base64!"))
     assert "not base64" not in str(caught.value).replace("is its secret base64", "")
-    assert "permanent" == caught.value.kind
+    assert caught.value.kind == "permanent"

@@ -78,14 +78,15 @@ def _aliased(cluster: Cluster) -> Cluster:
 
 def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
     applied = cluster.do(change(PutRRset(TO_LB)))
-    assert ["198.51.100.1", "2001:db8::1"] == addresses(cluster)
-    assert {"zone.changed"} == {event.kind for event in applied.changed.events}
+    assert addresses(cluster) == ["198.51.100.1", "2001:db8::1"]
+    assert {event.kind for event in applied.changed.events} == {"zone.changed"}
     assert cluster.state.zones[ZONE].serial == applied.result.serial
-    assert (1, 1) == tuple(zone_usage(cluster.state, ZONE)[limit] for limit in ("services", "aliases"))
+    assert tuple(zone_usage(cluster.state, ZONE)[limit] for limit in ("services", "aliases")) == (1, 1)
     accept(cluster, change(PutRRset(rrset("shop", "ALIAS", "CDN.example.net.", ttl=30))))
-    assert (["198.51.100.2"], 30) == (addresses(cluster), cluster.state.zones[ZONE].get(SHOP, A).ttl)
+    assert (addresses(cluster), cluster.state.zones[ZONE].get(SHOP, A).ttl) == (["198.51.100.2"], 30)
     accept(cluster, change(PutRRset(replace(TO_LB, disabled=True))))
-    assert ([], False) == (addresses(cluster), SHOP in cluster.state.aliases)
+    assert addresses(cluster) == []
+    assert SHOP not in cluster.state.aliases
 
 
 def test_cname_at_the_apex_suggests_an_alias(cluster: Cluster) -> None:
@@ -95,12 +96,13 @@ def test_cname_at_the_apex_suggests_an_alias(cluster: Cluster) -> None:
 
 def test_swaps_take_one_entry(aliased: Cluster) -> None:
     accept(aliased, change(AddRdatas(STATIC), DeleteRRset(SHOP, ALIAS)))
-    assert (["192.0.2.80"], False) == (addresses(aliased), SHOP in aliased.state.aliases)
+    assert addresses(aliased) == ["192.0.2.80"]
+    assert SHOP not in aliased.state.aliases
     for _ in range(2):
         accept(aliased, change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
-        assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
+        assert addresses(aliased) == ["198.51.100.1", "2001:db8::1"]
     accept(aliased, change(DeleteRRset(SHOP, ALIAS), PutRRset(rrset("shop", "CNAME", "www"))))
-    assert [CNAME] == [present.type for present in aliased.state.zones[ZONE].nodes[SHOP].rrsets]
+    assert [present.type for present in aliased.state.zones[ZONE].nodes[SHOP].rrsets] == [CNAME]
 
 
 @pytest.mark.parametrize(
@@ -157,7 +159,8 @@ def test_the_default_quota_keeps_entries_short() -> None:
 def test_undo(cluster: Cluster) -> None:
     accept(cluster, DeleteService(WWW), change(PutRRset(STATIC)), change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
     undo_last(cluster)
-    assert (["192.0.2.80"], False) == (addresses(cluster), SHOP in cluster.state.aliases)
+    assert addresses(cluster) == ["192.0.2.80"]
+    assert SHOP not in cluster.state.aliases
     undo_last(cluster)
     assert SHOP in cluster.state.aliases
     accept(cluster, DeleteZone(ZONE))
@@ -182,11 +185,11 @@ def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: Cluster
 def test_plan(aliased: Cluster) -> None:
     services = (aliased.state.services[WWW].service,)
     same = DesiredState((PutZone(ZONE, SETTINGS, (TO_LB,)),), services)
-    assert () == make_plan(aliased.state, same, prune=True).differences
+    assert make_plan(aliased.state, same, prune=True).differences == ()
     plan = make_plan(aliased.state, DesiredState((PutZone(ZONE, SETTINGS, (STATIC,)),), services))
-    assert ["shop.example.org A", "shop.example.org ALIAS"] == [row.name for row in plan.differences]
+    assert [row.name for row in plan.differences] == ["shop.example.org A", "shop.example.org ALIAS"]
     accept(aliased, BatchCommand(plan.steps))
-    assert ["192.0.2.80"] == addresses(aliased)
+    assert addresses(aliased) == ["192.0.2.80"]
 
 
 def test_import_in_parts(aliased: Cluster) -> None:
@@ -196,8 +199,8 @@ def test_import_in_parts(aliased: Cluster) -> None:
         StageImport("id", ZONE, 1, (PutRRset(STATIC), PutRRset(rrset("@", "ALIAS", "lb.example.net.")))),
         CommitImport(ZONE, "id", 2, first_addresses=FOUND),
     )
-    assert (["192.0.2.80"], ["198.51.100.1", "2001:db8::1"]) == (addresses(aliased), addresses(aliased, ZONE))
-    assert ({WWW}, {ZONE}) == (set(aliased.state.services), set(aliased.state.aliases))
+    assert (addresses(aliased), addresses(aliased, ZONE)) == (["192.0.2.80"], ["198.51.100.1", "2001:db8::1"])
+    assert (set(aliased.state.services), set(aliased.state.aliases)) == ({WWW}, {ZONE})
 
 
 def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Cluster) -> None:
@@ -207,7 +210,7 @@ def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Clust
         StageImport("id", ZONE, 1, (PutRRset(TO_LB), PutRRset(rrset("new", "TXT", "x")))),
         CommitImport(ZONE, "id", 2),
     )
-    assert ["198.51.100.1", "2001:db8::1"] == addresses(aliased)
+    assert addresses(aliased) == ["198.51.100.1", "2001:db8::1"]
 
 
 def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: Cluster) -> None:
@@ -225,7 +228,7 @@ def test_an_import_ends_with_its_zone(aliased: Cluster) -> None:
     accept(aliased, StageImport("id", ZONE, 0, ()), DeleteService(WWW), DeleteZone(ZONE))
     accept(aliased, PutZone(ZONE, SETTINGS, (soa,)))
     assert serial == aliased.state.zones[ZONE].serial
-    assert "import the zone again" == aliased.do(CommitImport(ZONE, "id", 1)).result.hint
+    assert aliased.do(CommitImport(ZONE, "id", 1)).result.hint == "import the zone again"
 
 
 def test_the_quota_holds_for_the_parts_of_an_import(cluster: Cluster) -> None:
@@ -263,7 +266,9 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
     applied = cluster.do(PromoteZone(ZONE))
     assert isinstance(applied.result, Accepted), applied.result
     zone = cluster.state.zones[ZONE]
-    assert (True, 7, before) == (zone.get(SHOP, ALIAS).disabled, zone.serial, addresses(cluster))
+    assert zone.get(SHOP, ALIAS).disabled is True
+    assert zone.serial == 7
+    assert addresses(cluster) == before
     assert not cluster.state.services
     assert not cluster.state.aliases
     (event,) = [event for event in applied.changed.events if event.kind == "zone.aliases_disabled"]
@@ -286,7 +291,7 @@ def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:
         rrset("b", "A", "192.0.2.2"),
     )
     accept(cluster, PromoteZone(ZONE))
-    assert ([], ["192.0.2.2"]) == (addresses(cluster), addresses(cluster, from_text("a", ZONE)))
+    assert (addresses(cluster), addresses(cluster, from_text("a", ZONE))) == ([], ["192.0.2.2"])
 
 
 def test_the_quota_holds_for_a_primary(cluster: Cluster) -> None:
@@ -315,7 +320,7 @@ def test_an_alias_without_addresses_gives_a_signed_nodata(owner: str, asked: str
     name, keys = from_text(asked, ZONE), respond(ZONE, DNSKEY).answer[0]
     for type_ in (A, AAAA, ALIAS):
         response = respond(name, type_)
-        assert "nodata" == validate(response, response.question[0].name, type_, keys.name, keys, signing.TIME_S)
+        assert validate(response, response.question[0].name, type_, keys.name, keys, signing.TIME_S) == "nodata"
         assert "TYPE65401" not in "".join(map(str, response.authority))
 
 
@@ -337,19 +342,20 @@ def test_dns_never_shows_the_record() -> None:
     accept(cluster, TARGET.put(target), change(PutRRset(TO_LB)))
     zone = cluster.zone
     findings = check_zone(zone.iter_rrsets(), ZONE, now_s=signing.TIME_S)
-    assert [] == [finding for finding in findings if finding.name == SHOP]
+    assert [finding for finding in findings if finding.name == SHOP] == []
     assert rdata_to_text(NSEC, zone.get(SHOP, NSEC).rdatas[0]).endswith(" A AAAA RRSIG NSEC")
-    assert ["shop.example.org. A 198.51.100.1"] == lines(ask({ZONE: zone}, "shop.example.org. A").answer)
+    assert lines(ask({ZONE: zone}, "shop.example.org. A").answer) == ["shop.example.org. A 198.51.100.1"]
     assert not ask({ZONE: zone}, "shop.example.org. TYPE65401").answer
     table = AnswerTable({ZONE: zone})
     for type_ in (A, ALIAS, ANY):
         asked = packet(SHOP, type_, edns=1232, dnssec=True)
         answer = table.answer(asked) or b""
-        assert (True, False) == (table.is_expected(asked, answer), b"\2lb" in answer)
+        assert table.is_expected(asked, answer) is True
+        assert b"\2lb" not in answer
     question, soa = parse(query("example.org. AXFR")), zone.get(ZONE, SOA)
     for packets in (axfr(question, zone, soa), ixfr(question, zone, soa, serial)):
         messages = [dns.message.from_wire(data, xfr=True) for data in packets]
         types = {int(records.rdtype) for message in messages for records in message.answer}
-        assert {A, AAAA} == types & {A, AAAA, ALIAS}
+        assert types & {A, AAAA, ALIAS} == {A, AAAA}
     (plan,) = desired_rrsets(cluster.state, target, 0)
-    assert {A, AAAA} == {desired.key[1] for desired in plan.rrsets if desired.key[0] == SHOP}
+    assert {desired.key[1] for desired in plan.rrsets if desired.key[0] == SHOP} == {A, AAAA}

@@ -146,7 +146,7 @@ def _check_aliases(state: State) -> None:
                 assert (publisher is not None and publisher.zone == zone.name) == (rrset.comments != WRITTEN), (
                     rrset
                 )
-    assert expected == {fqdn: stored.definition for fqdn, stored in state.aliases.items()}
+    assert {fqdn: stored.definition for fqdn, stored in state.aliases.items()} == expected
     assert expected.keys().isdisjoint(state.services)
     for name, alias in expected.items():
         addresses = filter(None, (state.zones[alias.zone].get(name, type_) for type_ in (A, AAAA)))
@@ -228,7 +228,7 @@ def test_random_commands(seed: int) -> None:
                 _check_ixfr(zone, cluster.state.zones[apex])
             _check_aliases(cluster.state)
             for apex in cluster.state.signing:
-                assert [] == signing.findings(cluster.state.zones[apex], cluster.now_ms // 1000)
+                assert signing.findings(cluster.state.zones[apex], cluster.now_ms // 1000) == []
     assert changes >= 10
     _check_aliases(snapshot.load(snapshot.dump(cluster.state)))
     if not cluster.state.signing:  # the other cluster lacks the keyring

@@ -98,39 +98,39 @@ def test_bad_text(text: str) -> None:
 @pytest.mark.parametrize("is_signed", [False, True])
 def test_hints_follow_a_service_in_the_same_version(is_signed: bool) -> None:
     server = Server(put("www", "HTTPS", AUTO), put("@", "HTTPS", AUTO.replace(".", "WWW")), *[SIGN] * is_signed)
-    assert ALL == answered(server)
+    assert answered(server) == ALL
     serial = server.cluster.state.zones[ZONE].serial
     server.vote("192.0.2.2", up=False)
-    assert WITHOUT_SECOND == answered(server)
+    assert answered(server) == WITHOUT_SECOND
     assert WITHOUT_SECOND.replace(" . ", " WWW.example.org. ") == answered(server, "@")
     zone = server.cluster.state.zones[ZONE]
     assert serial + 1 == zone.serial
-    assert [] == findings(zone)
+    assert findings(zone) == []
     server.do(put("www", "HTTPS", AUTO))
     assert zone is server.cluster.state.zones[ZONE]
     server.do(DeleteService(WWW))
-    assert NO_HINTS == answered(server)
+    assert answered(server) == NO_HINTS
 
 
 def test_hints_follow_plain_records_and_leave_mandatory() -> None:
     server = Server(put("a", "HTTPS", "1 . mandatory=ipv4hint,ipv6hint ipv4hint=auto ipv6hint=auto"), SIGN)
-    assert "1 ." == answered(server, "a")
+    assert answered(server, "a") == "1 ."
     server.do(put("a", "AAAA", "2001:db8::1"))
-    assert '1 . mandatory="ipv6hint" ipv6hint="2001:db8::1"' == answered(server, "a")
+    assert answered(server, "a") == '1 . mandatory="ipv6hint" ipv6hint="2001:db8::1"'
 
 
 def test_records_that_become_equal_are_answered_once() -> None:
     server = Server(ChangeZone(ZONE, (PutRRset(rrset("a", "HTTPS", AUTO, NO_HINTS)),)), SIGN)
-    assert NO_HINTS == answered(server, "a")
+    assert answered(server, "a") == NO_HINTS
 
 
 def test_no_hints_while_answers_vary() -> None:
     server = Server(put("www", "HTTPS", AUTO), put("mail", "HTTPS", AUTO))
-    assert NO_HINTS == answered(server, "mail")
+    assert answered(server, "mail") == NO_HINTS
     server.do(for_class("office", "mail", "A"))
-    assert f'{NO_HINTS} ipv4hint="192.0.2.25"' == answered(server, "mail")
+    assert answered(server, "mail") == f'{NO_HINTS} ipv4hint="192.0.2.25"'
     server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="sticky")))
-    assert NO_HINTS == answered(server)
+    assert answered(server) == NO_HINTS
     state = server.cluster.state
     (finding,) = iter_hint_findings(state, state.zones[ZONE])
     assert "differ by client or weight" in finding.text
@@ -151,10 +151,10 @@ def test_transfers_and_pushes_have_addresses() -> None:
         (ixfr(query, zone, soa, serial), [WITHOUT_SECOND]),
     ):
         answer = dns.message.from_wire(next(messages), xfr=True, one_rr_per_rrset=True).answer
-        assert expected == [str(records[0]) for records in answer if records.rdtype == HTTPS][-1:]
+        assert [str(records[0]) for records in answer if records.rdtype == HTTPS][-1:] == expected
     (pushed,) = (desired for desired in desired_rrsets(state, target)[0].rrsets if desired.type == HTTPS)
-    assert [WITHOUT_SECOND] == list(map(wire_text, pushed.rdatas))
-    assert [ALL] == list(map(wire_text, pushed.owned))
+    assert list(map(wire_text, pushed.rdatas)) == [WITHOUT_SECOND]
+    assert list(map(wire_text, pushed.owned)) == [ALL]
 
 
 def test_remove_and_undo_after_a_failover() -> None:
@@ -164,17 +164,17 @@ def test_remove_and_undo_after_a_failover() -> None:
     assert entry is not None
     server.vote("192.0.2.2", up=False)
     (difference,) = plan_undo(cluster.state, entry, lambda: None).differences
-    assert "removed" == difference.change
+    assert difference.change == "removed"
     server.do(ChangeZone(ZONE, (RemoveRdatas(rrset("www", "HTTPS", AUTO)),)))
     zone = cluster.state.zones[ZONE]
-    assert (None, {}) == (zone.get(WWW, HTTPS), dict(zone.hint_followers))
+    assert (zone.get(WWW, HTTPS), dict(zone.hint_followers)) == (None, {})
 
 
 def test_hints_follow_after_a_restart() -> None:
     server = Server(put("www", "HTTPS", AUTO))
     server.cluster.state = snapshot.load(snapshot.dump(server.cluster.state))
     server.vote("192.0.2.2", up=False)
-    assert WITHOUT_SECOND == answered(server)
+    assert answered(server) == WITHOUT_SECOND
 
 
 def test_failover_during_an_import() -> None:
@@ -182,7 +182,7 @@ def test_failover_during_an_import() -> None:
     server.do(StageImport("i", ZONE, 0, (PutRRset(rrset("new", "HTTPS", AUTO.replace(".", "www"))),)))
     server.vote("192.0.2.2", up=False)
     server.do(CommitImport(ZONE, "i", 1))
-    assert WITHOUT_SECOND == answered(server)
+    assert answered(server) == WITHOUT_SECOND
     assert WITHOUT_SECOND.replace(" . ", " www.example.org. ") == answered(server, "new")
 
 
@@ -192,7 +192,7 @@ def test_new_zone_has_hints(cluster: Cluster) -> None:
     cluster.do(PutZone(apex, SETTINGS, rrsets))
     stored = cluster.state.zones[apex].get(apex, HTTPS)
     assert stored is not None
-    assert f'{NO_HINTS} ipv4hint="192.0.2.9"' == wire_text(served_rrset(stored).rdatas[0])
+    assert wire_text(served_rrset(stored).rdatas[0]) == f'{NO_HINTS} ipv4hint="192.0.2.9"'
 
 
 def test_refusals() -> None:
@@ -228,9 +228,9 @@ def test_hints_of_an_alias_follow_the_service_behind_it() -> None:
     alias = put_alias(from_text("a", ZONE), ZONE, "www.example.org")
     server = Server(alias, put("a", "HTTPS", AUTO), SIGN)
     server.vote("192.0.2.2", up=False)
-    assert WITHOUT_SECOND == answered(server, "a")
+    assert answered(server, "a") == WITHOUT_SECOND
     server.do(PutService(service("192.0.2.1", "192.0.2.2", "192.0.2.3", selection="weighted")))
-    assert NO_HINTS == answered(server, "a")
+    assert answered(server, "a") == NO_HINTS
 
 
 def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> None:
@@ -238,9 +238,9 @@ def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> Non
     outer = put_alias(from_text("a", ZONE), ZONE, "b.example.org")
     server = Server(inner, outer, put("a", "HTTPS", AUTO), SIGN)
     server.do(for_class("office", "www", "A", "10.0.0.1"))
-    assert ("10.0.0.1", NO_HINTS) == (server.data("a", OFFICE), answered(server, "a"))
+    assert (server.data("a", OFFICE), answered(server, "a")) == ("10.0.0.1", NO_HINTS)
     server.do(for_class("office", "www", "A"))
-    assert ALL == answered(server, "a")
+    assert answered(server, "a") == ALL
 
 
 def test_alias_follows_the_nearest_records_of_a_class_in_a_chain() -> None:
@@ -283,7 +283,7 @@ def test_plan_has_no_difference(cluster: Cluster) -> None:
         plan = make_plan(cluster.state, DesiredState(zones, (cluster.state.services[WWW].service,)))
         return len(plan.differences)
 
-    assert (0, 1) == (count_differences(AUTO), count_differences(ALL))
+    assert (count_differences(AUTO), count_differences(ALL)) == (0, 1)
 
 
 def test_lease_of_a_record_ends_after_a_failover() -> None:
@@ -291,7 +291,7 @@ def test_lease_of_a_record_ends_after_a_failover() -> None:
     key = LeaseKey(ZONE, WWW, HTTPS, written.rdatas[0])
     server = Server(ChangeZone(ZONE, (AddRdatas(written),), leases=(LeaseRequest(key, 60),)))
     server.vote("192.0.2.2", up=False)
-    assert WITHOUT_SECOND == answered(server)
+    assert answered(server) == WITHOUT_SECOND
     server.do(ExpireLeases((LeasePeriod(key, server.cluster.state.leases[key].index),)))
     assert server.cluster.state.zones[ZONE].get(WWW, HTTPS) is None
 
@@ -320,7 +320,7 @@ def test_schedule_counts_hints(pools: HostCluster, monkeypatch: pytest.MonkeyPat
     pools.do(SetOverrides(endpoints, "drain", until_ms=pools.now_ms + 1000))
     for expected in ([2, 1], [2, 2]):
         pools.wait(1)
-        assert expected == count_addresses(pools)
+        assert count_addresses(pools) == expected
 
 
 def test_evaluation_for_new_members_counts_hints(pools: HostCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -330,5 +330,5 @@ def test_evaluation_for_new_members_counts_hints(pools: HostCluster, monkeypatch
     pools.state = msgspec.structs.replace(pools.state, members=pools.state.members[:1], evaluate_from=ROOT)
     for expected in ([1, 2], [1, 1]):
         pools.do(ApplySchedule(0))
-        assert expected == count_addresses(pools)
+        assert count_addresses(pools) == expected
     assert pools.state.evaluate_from is None

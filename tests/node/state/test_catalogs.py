@@ -60,19 +60,20 @@ def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> Non
     )
     before = members_of(cluster.state, ONE)
     group = cluster.state.zones[ONE].get(from_text(f"group.{before[SHOP].decode()}.zones", ONE), TXT)
-    assert (b"\x05shops",) == group.rdatas
+    assert group.rdatas == (b"\x05shops",)
     accept(cluster, BatchCommand((DeleteZone(SHOP), PutZone(SHOP, SETTINGS))))
     after = members_of(cluster.state, ONE)
-    assert (True, False) == (before[ZONE] == after[ZONE], before[SHOP] == after[SHOP])
+    assert before[ZONE] == after[ZONE]
+    assert before[SHOP] != after[SHOP]
 
 
 def test_a_moved_zone_keeps_its_label(cluster: Cluster) -> None:
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
     label, rest = members_of(cluster.state, ONE)[SHOP], CATALOG.put(Catalog(ONE, ("*", "!shop.*")))
     accept(cluster, BatchCommand((CATALOG.put(Catalog(TWO, ("shop.*",))), rest)))
-    assert ({SHOP: label}, TWO) == (members_of(cluster.state, TWO), new_owner(cluster.state.zones[ONE], label))
+    assert (members_of(cluster.state, TWO), new_owner(cluster.state.zones[ONE], label)) == ({SHOP: label}, TWO)
     accept(cluster, rest)
-    assert [ZONE] == list(dict(iter_members(cluster.state.zones[ONE])))
+    assert list(dict(iter_members(cluster.state.zones[ONE]))) == [ZONE]
 
 
 _WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
@@ -109,15 +110,15 @@ def test_a_signed_zone_does_not_delegate_a_catalog(cluster: Cluster) -> None:
 def test_plan_backup_and_undo(cluster: Cluster) -> None:
     desired = decode(encode(DesiredState(objects=(CATALOG.put(ALL),)))).desired
     accept(cluster, BatchCommand(make_plan(cluster.state, desired).steps))
-    assert () == make_plan(cluster.state, desired).steps
+    assert make_plan(cluster.state, desired).steps == ()
     assert DeleteZone(ONE) not in make_plan(cluster.state, desired, prune=True).steps
     for state in (restored(cluster.state), snapshot.load(snapshot.dump(cluster.state))):
-        assert ALL == state.catalogs[ONE].spec
+        assert state.catalogs[ONE].spec == ALL
         assert list(members_of(cluster.state, ONE).items()) == list(iter_members(state.zones[ONE]))
     for command in (CATALOG.delete(ONE, force=True), PutZone(SHOP, SETTINGS)):
         accept(cluster, command)
         undo_last(cluster)
-        assert [ZONE] == list(members_of(cluster.state, ONE))
+        assert list(members_of(cluster.state, ONE)) == [ZONE]
 
 
 @pytest.mark.parametrize(
@@ -135,11 +136,11 @@ def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> 
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
     cluster.do(ChangeZone(SHOP, (PutRRset(rrset("shop.example.", "TXT", "a")),)), 100_000)
     lag = find_lag(cluster.state, SHOP, "192.0.2.53:53", serial, 1000 * now_s)
-    assert expected == (lag.state, lag.behind_s, bool(lag.warning))
+    assert (lag.state, lag.behind_s, bool(lag.warning)) == expected
 
 
 def test_push_targets_get_no_catalog() -> None:
     cluster, target = seeded(), Target("all", "rfc2136", "127.0.0.1:1", records="all")
     cluster.state = replace(cluster.state, targets=cluster.state.targets.set(target.name, Row(target, 1)))
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS), DeleteZone(SHOP))
-    assert {ZONE} == {ZONE, ONE} & set(zones_of(cluster.state, target))
+    assert {ZONE, ONE} & set(zones_of(cluster.state, target)) == {ZONE}

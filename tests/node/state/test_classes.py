@@ -43,13 +43,13 @@ def contents(state: State) -> object:
 def test_own_networks_come_first_then_maps_by_name() -> None:
     state = with_classes(put_map("carriers", mobile="203.0.112.0/23")).state
     assert [
+        match_client(state, each).describe()
+        for each in ("10.1.2.3", "::ffff:198.51.100.1", "203.0.113.9", "127.0.0.1")
+    ] == [
         "the class office by its own networks, like all of 10.0.0.0/8",
         "the class eu by the map regions, like all of 198.51.100.0/25",
         "the class mobile by the map carriers, like all of 203.0.112.0/23",
         "no class, like all of 64.0.0.0/2",
-    ] == [
-        match_client(state, each).describe()
-        for each in ("10.1.2.3", "::ffff:198.51.100.1", "203.0.113.9", "127.0.0.1")
     ]
     assert not any("10.0.0.0" in repr(each) for each in state.events.values())
 
@@ -121,8 +121,8 @@ def test_plan_moves_a_network_and_prunes_only_unused_classes() -> None:
         )
     ).desired
     cluster.do(BatchCommand(make_plan(cluster.state, desired, prune=True).steps))
-    assert {"eu", "us", "lab", "office"} == set(cluster.state.classes)
-    assert () == make_plan(cluster.state, desired, prune=True).steps
+    assert set(cluster.state.classes) == {"eu", "us", "lab", "office"}
+    assert make_plan(cluster.state, desired, prune=True).steps == ()
 
 
 def test_staged_change_cannot_end_records_of_a_class() -> None:

@@ -53,7 +53,7 @@ def test_any_bytes_decode_or_raise_bad_command(position: int, flip: int, other: 
 def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_new_commands(monkeypatch, ClearVotes)
     old, new = encode(ENTRY), encode(Entry(ClearVotes("ns1"), 0))
-    assert (1, 2) == (old[0], new[0])
+    assert (old[0], new[0]) == (1, 2)
     assert ENTRY == decode(old, 1) == decode(old, 2)
     assert ClearVotes("ns1") == decode(new, 2).command
     with pytest.raises(
@@ -64,10 +64,10 @@ def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_batch_has_newest_format_of_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_new_commands(monkeypatch, Delete)
-    assert [1, 2] == [
+    assert [
         encode(Entry(BatchCommand(steps), 0))[0]
         for steps in ((DeleteZone(ZONE),), (DeleteZone(ZONE), TARGET.delete("t")))
-    ]
+    ] == [1, 2]
 
 
 def with_invalid_name(value: Any, type_: Any) -> Iterator[Any]:

@@ -60,7 +60,7 @@ class TestApply:
                 RaftError, match=r"has format 2, .* reads formats up to 1: upgrade this node"
             ) as raised:
                 node.apply(1, encode(Entry(SetFormat(2), 0)))
-            assert 3 == raised.value.exit_code
+            assert raised.value.exit_code == 3
             assert State() == node.state
         assert node.skipped is None
 
@@ -70,7 +70,7 @@ class TestApply:
         older = Machine(lambda _: None, newest=1)
         with pytest.raises(RaftError, match=r"has format 2, .* upgrade this node") as raised:
             older.prepare(newer.snapshot())
-        assert 3 == raised.value.exit_code
+        assert raised.value.exit_code == 3
 
     def test_format_never_decreases(self) -> None:
         state = machine.apply_entry(State(), 1, Entry(SetFormat(3), 0)).state
@@ -106,33 +106,33 @@ class TestLeader:
 
     def test_format_readable_by_all_nodes(self) -> None:
         """Including learners."""
-        assert [2] == self.do({"ns2": 2, "ns3": 2})
-        assert [2] == self.do({"ns2": 2, "ns3": 3, "edge": 2})
+        assert self.do({"ns2": 2, "ns3": 2}) == [2]
+        assert self.do({"ns2": 2, "ns3": 3, "edge": 2}) == [2]
 
     def test_upgrade_is_left_to_the_operator(self) -> None:
-        assert [] == self.do({"ns2": 2, "ns3": 2}, is_empty=False, after_s=1000)
+        assert self.do({"ns2": 2, "ns3": 2}, is_empty=False, after_s=1000) == []
 
     def test_leader_with_outdated_state_finishes_no_upgrade(self) -> None:
         seeded = machine.apply_entry(State(), 1, Entry(SEED, 0)).state
         entry = Entry(SetFormat(2, only_if_empty=True), 0)
-        assert [2, 1] == [machine.apply_entry(state, 2, entry).state.format for state in (State(), seeded)]
+        assert [machine.apply_entry(state, 2, entry).state.format for state in (State(), seeded)] == [2, 1]
 
     @pytest.mark.parametrize("reads", [{"ns2": 2, "ns3": 1}, {"ns2": 2, "ns3": 2, "edge": 1}])
     def test_format_unreadable_by_one_node(self, reads: dict[str, int | None]) -> None:
-        assert [] == self.do(reads, after_s=1000)
+        assert self.do(reads, after_s=1000) == []
 
     @pytest.mark.parametrize("replica_reads", [1, None])
     def test_replica_blocks_no_format(self, replica_reads: int | None) -> None:
-        assert [2] == self.do({"ns2": 2, "ns3": 2, "replica": replica_reads})
+        assert self.do({"ns2": 2, "ns3": 2, "replica": replica_reads}) == [2]
 
     def test_new_cluster_needs_only_majority(self) -> None:
         """After a short wait for the other nodes."""
-        assert [] == self.do({"ns2": 2, "ns3": None})
-        assert [2] == self.do({"ns2": 2, "ns3": None}, after_s=3)
-        assert [] == self.do({"ns2": 1, "ns3": None}, after_s=3)
+        assert self.do({"ns2": 2, "ns3": None}) == []
+        assert self.do({"ns2": 2, "ns3": None}, after_s=3) == [2]
+        assert self.do({"ns2": 1, "ns3": None}, after_s=3) == []
 
     def test_old_leader_proposes_no_format(self) -> None:
-        assert [] == self.do({"ns2": 2, "ns3": 2}, newest=1)
+        assert self.do({"ns2": 2, "ns3": 2}, newest=1) == []
 
 
 class ThreeNodes:
@@ -207,7 +207,7 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             await nodes.stop("ns3")
             for _ in range(5):
                 await nodes.run_leader_tasks()
-            assert {1} == {each.state.format for each in nodes.nodes.values()}
+            assert {each.state.format for each in nodes.nodes.values()} == {1}
             await nodes.start("ns3", 2)
             await nodes.propose("ns1", SetFormat(2))
             await nodes.until(lambda: all(each.state.format == 2 for each in nodes.nodes.values()))
@@ -215,7 +215,7 @@ def test_rolling_upgrade(tmp_path: Path) -> None:
             assert isinstance(outcome, Committed)
             assert isinstance(outcome.result, Accepted)
             await nodes.until(lambda: all(ZONE in each.state.zones for each in nodes.nodes.values()))
-            assert 1 == len({snapshot.digest(each.state) for each in nodes.nodes.values()})
+            assert len({snapshot.digest(each.state) for each in nodes.nodes.values()}) == 1
 
     run_with_timeout(main)
 
@@ -229,8 +229,8 @@ def test_downgraded_node_stops(tmp_path: Path) -> None:
             await nodes.stop("ns3")
             await nodes.start("ns3", 1)
             await nodes.until(lambda: "ns3" in nodes.ended)
-            assert {"ns3": 3} == nodes.ended
-            assert 1 == nodes.nodes["ns3"].state.format
+            assert nodes.ended == {"ns3": 3}
+            assert nodes.nodes["ns3"].state.format == 1
             await nodes.stop("ns3")
             assert isinstance(await nodes.propose("ns1", ClearVotes("ns3")), Committed)
 

@@ -68,7 +68,7 @@ def test_reused_key_with_other_body_is_refused() -> None:
     first = do(seeded().state, put("192.0.2.1"), request_id("k"))
     other = do(first.state, put("192.0.2.2"), request_id("k", b"two"))
     assert isinstance(other.result, Refused)
-    assert ("key-reused", 3) == (other.result.code, other.result.index)
+    assert (other.result.code, other.result.index) == ("key-reused", 3)
     assert first.result == do(other.state, put("192.0.2.1"), request_id("k")).result
 
 
@@ -83,7 +83,7 @@ def test_request_ids_are_per_node_and_type() -> None:
         applied = do(state, put("192.0.2.1"), request)
         assert applied.result.index == applied.state.index
         state = applied.state
-    assert (2, 2) == (len(state.node_requests.rows), len(state.client_requests.rows))
+    assert (len(state.node_requests.rows), len(state.client_requests.rows)) == (2, 2)
 
 
 def test_no_result_is_stored_without_request_id() -> None:
@@ -96,15 +96,15 @@ def test_evicted_request_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
     state = seeded().state
     for number in range(1, 6):
         state = do(state, put(f"192.0.2.{number}"), request_id(number, since=state.index)).state
-    assert (3, 5, 3) == (
+    assert (
         len(state.node_requests.rows),
         state.node_requests.next,
         state.node_requests.forgotten_index,
-    )
-    assert {("ns1", 3), ("ns1", 4), ("ns1", 5)} == set(state.node_requests.numbers)
+    ) == (3, 5, 3)
+    assert set(state.node_requests.numbers) == {("ns1", 3), ("ns1", 4), ("ns1", 5)}
     late = do(state, put("192.0.2.1"), request_id(1, since=1))
     assert isinstance(late.result, Refused)
-    assert "stale" == late.result.code
+    assert late.result.code == "stale"
     assert with_index(state, late.state.index) == late.state
     assert isinstance(do(state, put("192.0.2.9"), request_id(9, since=3)).result, Accepted)
     assert isinstance(do(state, put("192.0.2.9"), request_id("k", since=1)).result, Accepted)

@@ -32,14 +32,14 @@ class TwoEndpoints(TimedState):
 
 def test_details_of_withdrawal() -> None:
     cluster = TwoEndpoints()
-    assert () == cluster.vote("n1", ONE, up=False).records
+    assert cluster.vote("n1", ONE, up=False).records == ()
     details = cluster.vote("n3", ONE, up=False)
     vote, verdict, *_ = details.events
-    assert ("n3", "HTTP 503", "down") == (vote.data["node"], vote.data["evidence"], verdict.data["after"])
+    assert (vote.data["node"], vote.data["evidence"], verdict.data["after"]) == ("n3", "HTTP 503", "down")
     (records,) = details.records
-    assert (("www.example.org. 5 A 192.0.2.1",), ()) == (records.removed, records.added)
-    assert 1 == records.serial_to - records.serial_from
-    assert ("alice", "work", 1_700_000_000_000) == (details.actor, details.reason, details.at_ms)
+    assert (records.removed, records.added) == (("www.example.org. 5 A 192.0.2.1",), ())
+    assert records.serial_to - records.serial_from == 1
+    assert (details.actor, details.reason, details.at_ms) == ("alice", "work", 1_700_000_000_000)
 
 
 def test_details_without_service() -> None:
@@ -47,10 +47,10 @@ def test_details_without_service() -> None:
     cluster = TwoEndpoints()
     cluster.vote("n1", ONE, up=True)
     details = cluster.do_and_explain(ClearVotes("n1"))
-    assert ["node.votes_cleared"] == [event.kind for event in details.events]
+    assert [event.kind for event in details.events] == ["node.votes_cleared"]
     changes = tuple(PutRRset(rrset(f"a{number}", "A", ONE)) for number in range(RECORDS_SHOWN_MAX + 7))
     (records,) = cluster.do_and_explain(ChangeZone(ZONE, changes)).records
-    assert (RECORDS_SHOWN_MAX, 7) == (len(records.added), records.more)
+    assert (len(records.added), records.more) == (RECORDS_SHOWN_MAX, 7)
 
 
 def test_entry_without_events() -> None:
@@ -70,10 +70,10 @@ def test_details_of_old_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(6):
         cluster.do(ChangeZone(ZONE, (PutRRset(rrset(f"a{number}", "A", ONE)),)))
     details = entry_details(cluster.state, created)
-    assert "service.created" == details.events[0].kind
-    assert ("some of its events may no longer be kept",) == details.notes
+    assert details.events[0].kind == "service.created"
+    assert details.notes == ("some of its events may no longer be kept",)
     with pytest.raises(UnknownEntry, match="are no longer kept") as raised:
         entry_details(cluster.state, created + 1)
     assert raised.value.is_old
     details = entry_details(cluster.state, cluster.state.index - 2)
-    assert ((), ("the changed records of example.org are no longer kept",)) == (details.records, details.notes)
+    assert (details.records, details.notes) == ((), ("the changed records of example.org are no longer kept",))

@@ -45,13 +45,13 @@ def test_alias_follows_a_chain_of_services_with_ttl_min() -> None:
     cluster.do(pool(APP, "192.0.2.1", ttl=30, ttl_min=3))
     cluster.do(unchecked(SHOP, APP, "192.0.2.9", ttl=40))
     cluster.do(alias(APEX, SHOP))
-    assert [3, 3] == [ttl_of(cluster, SHOP), ttl_of(cluster, APEX)]
+    assert [ttl_of(cluster, SHOP), ttl_of(cluster, APEX)] == [3, 3]
     cluster.vote(APP, "192.0.2.1", up=True)
-    assert [30, 30] == [ttl_of(cluster, SHOP), ttl_of(cluster, APEX)]
+    assert [ttl_of(cluster, SHOP), ttl_of(cluster, APEX)] == [30, 30]
     cluster.do(pool(APP, "192.0.2.1", ttl=300))
-    assert [40, 40] == [ttl_of(cluster, SHOP), ttl_of(cluster, APEX)]
+    assert [ttl_of(cluster, SHOP), ttl_of(cluster, APEX)] == [40, 40]
     cluster.do(unchecked(SHOP, APP, "192.0.2.9", ttl=400))
-    assert [300, 60, 60] == [ttl_of(cluster, SHOP), ttl_of(cluster, APEX), ttl_of(cluster, APEX, ALIAS)]
+    assert [ttl_of(cluster, SHOP), ttl_of(cluster, APEX), ttl_of(cluster, APEX, ALIAS)] == [300, 60, 60]
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_every_record_on_the_way_counts(label: str, type_: str, text: str) -> No
     cluster.do(alias(APEX, "a.example.org"))
     for ttl, expected in ((20, 20), (0, 0), (300, 60)):
         cluster.do(put(label, type_, text, ttl))
-        assert expected == ttl_of(cluster, APEX)
+        assert ttl_of(cluster, APEX) == expected
         assert cluster.state.index == cluster.state.aliases[ORG].published_index
 
 
@@ -83,9 +83,9 @@ def test_only_published_host_names_of_the_family_count() -> None:
             ttl=100,
         )
     )
-    assert 100 == ttl_of(cluster, SHOP)
+    assert ttl_of(cluster, SHOP) == 100
     cluster.vote(SHOP, "192.0.2.1", up=False)
-    assert ("192.0.2.2", 20) == (cluster.answer(SHOP), ttl_of(cluster, SHOP))
+    assert (cluster.answer(SHOP), ttl_of(cluster, SHOP)) == ("192.0.2.2", 20)
 
 
 def test_cname_keeps_its_ttl_and_an_alias_to_it_does_not() -> None:
@@ -93,9 +93,9 @@ def test_cname_keeps_its_ttl_and_an_alias_to_it_does_not() -> None:
     cluster.do(put("app", "A", "192.0.2.2", 20))
     cluster.do(unchecked(SHOP, APP, answer="cname", ttl=50))
     cluster.do(alias(APEX, SHOP))
-    assert [50, 20] == [ttl_of(cluster, SHOP, CNAME), ttl_of(cluster, APEX)]
+    assert [ttl_of(cluster, SHOP, CNAME), ttl_of(cluster, APEX)] == [50, 20]
     cluster.do(put("app", "A", "192.0.2.2", 10))
-    assert [50, 10] == [ttl_of(cluster, SHOP, CNAME), ttl_of(cluster, APEX)]
+    assert [ttl_of(cluster, SHOP, CNAME), ttl_of(cluster, APEX)] == [50, 10]
 
 
 def test_kept_records_get_the_ttl_of_the_service() -> None:
@@ -103,7 +103,7 @@ def test_kept_records_get_the_ttl_of_the_service() -> None:
     cluster.do(put("app", "A", "192.0.2.2", 20))
     cluster.do(unchecked(SHOP, APP, ttl=50))
     cluster.do(DeleteService(from_text(SHOP), keep_records=True))
-    assert 50 == ttl_of(cluster, SHOP)
+    assert ttl_of(cluster, SHOP) == 50
 
 
 def test_foreign_ttl_moves_only_with_a_majority() -> None:
@@ -112,13 +112,13 @@ def test_foreign_ttl_moves_only_with_a_majority() -> None:
     serial = cluster.state.zones[ORG].serial
     for ttls in ({"ns1": 5}, {"ns2": 30}, {"ns1": 3600}, {"ns3": 30}, {"ns1": 5}):
         report(cluster, APEX, **ttls)
-        assert (30, serial) == (ttl_of(cluster, APEX), cluster.state.zones[ORG].serial)
+        assert (ttl_of(cluster, APEX), cluster.state.zones[ORG].serial) == (30, serial)
     report(cluster, APEX, ns2=10)
-    assert 10 == ttl_of(cluster, APEX)
+    assert ttl_of(cluster, APEX) == 10
     report(cluster, APEX, **dict.fromkeys(NODES, -1))
-    assert 5 == ttl_of(cluster, APEX)
+    assert ttl_of(cluster, APEX) == 5
     cluster.agree(APEX, "")
-    assert ("192.0.2.1", 5) == (cluster.answer(APEX), ttl_of(cluster, APEX))
+    assert (cluster.answer(APEX), ttl_of(cluster, APEX)) == ("192.0.2.1", 5)
 
 
 def test_own_cname_to_a_foreign_name() -> None:
@@ -126,12 +126,12 @@ def test_own_cname_to_a_foreign_name() -> None:
     cluster.do(put("app", "CNAME", f"{LB}.", 20))
     cluster.do(unchecked(SHOP, APP, ttl=100))
     report(cluster, SHOP, **dict.fromkeys(NODES, 60))
-    assert 20 == ttl_of(cluster, SHOP)
+    assert ttl_of(cluster, SHOP) == 20
     cluster.do(put("app", "CNAME", f"{LB}.", 300))
-    assert 60 == ttl_of(cluster, SHOP)
+    assert ttl_of(cluster, SHOP) == 60
     # The addresses of the former target stay for a moment, and must not be cached for long.
     cluster.do(record(APP, "CNAME", "other.cloud.example."))
-    assert ("192.0.2.1", 5) == (cluster.answer(SHOP), ttl_of(cluster, SHOP))
+    assert (cluster.answer(SHOP), ttl_of(cluster, SHOP)) == ("192.0.2.1", 5)
 
 
 def with_service_ttl(server: Server, ttl: int) -> None:
@@ -160,7 +160,7 @@ def test_answers_transfers_and_pushes(is_signed: bool) -> None:
             if is_signed:
                 server.validate(response)
                 assert ttl == response.answer[1][0].original_ttl
-        assert not is_signed or [] == findings(zone)
+        assert not is_signed or findings(zone) == []
         soa = zone.get(ZONE, SOA)
         assert soa is not None
         for messages in (axfr(query, zone, soa), ixfr(query, zone, soa, serial)):
@@ -171,12 +171,12 @@ def test_answers_transfers_and_pushes(is_signed: bool) -> None:
             assert not is_signed or expected.items() <= signed.items()
         pushed = {row.type: row.ttl for row in desired_rrsets(state, target)[0].rrsets if row.name == ZONE}
         assert expected.items() <= pushed.items()
-        assert [3600, 600] == [zone.nodes[ZONE].get(type_).ttl for type_ in (ALIAS, HTTPS)]
+        assert [zone.nodes[ZONE].get(type_).ttl for type_ in (ALIAS, HTTPS)] == [3600, 600]
 
 
 def test_record_without_hints_keeps_its_ttl() -> None:
     server = Server(put("www", "HTTPS", "1 . ipv6hint=auto", 600))
-    assert 600 == server.ask(question("www", HTTPS), OTHER).answer[0].ttl
+    assert server.ask(question("www", HTTPS), OTHER).answer[0].ttl == 600
 
 
 def test_records_of_a_class_through_an_alias() -> None:
@@ -184,7 +184,7 @@ def test_records_of_a_class_through_an_alias() -> None:
     for service_ttl, expected in ((7, 7), (900, 30)):
         with_service_ttl(server, service_ttl)
         (answer,) = server.ask(question("@"), OFFICE).answer
-        assert ("10.0.0.80", expected) == (str(answer[0]), answer.ttl)
+        assert (str(answer[0]), answer.ttl) == ("10.0.0.80", expected)
 
 
 @pytest.mark.parametrize(("type_", "text"), [("ALIAS", "www"), ("HTTPS", "1 www ipv4hint=auto")])
@@ -199,4 +199,5 @@ def test_repeated_write_and_undo_see_only_the_own_ttl(type_: str, text: str) -> 
     server.do(put("@", type_, text, 300))
     assert zone is cluster.state.zones[ZONE]
     (difference,) = plan_undo(cluster.state, entry, lambda: None).differences
-    assert ("changed", True) == (difference.change, "600" in difference.text)
+    assert difference.change == "changed"
+    assert "600" in difference.text

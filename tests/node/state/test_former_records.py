@@ -58,17 +58,17 @@ def published(state: State, server: str = SERVER) -> list[str]:
 
 def cached_s(log: HostCluster, server: str = SERVER) -> float:
     """Return the seconds until caches have forgotten a server that is not published."""
-    assert [] == published(log.state, server)
+    assert published(log.state, server) == []
     return max(0, cached_until_ms(log.state, server) - log.now_ms) / 1000
 
 
 def test_removed_address_is_cached_for_its_ttl(log: HostCluster) -> None:
     log.do(put("www", SERVER))
     log.do(put("www", SERVER, OTHER, ttl=90))
-    assert ([f"{WWW} A"], 0) == (published(log.state), len(log.state.former_records))
+    assert (published(log.state), len(log.state.former_records)) == ([f"{WWW} A"], 0)
     log.do(put("www", OTHER, ttl=5))
     log.wait(20)
-    assert (70, 0) == (cached_s(log), cached_s(log, "192.0.2.9"))
+    assert (cached_s(log), cached_s(log, "192.0.2.9")) == (70, 0)
 
 
 def test_end_of_a_longer_ttl_never_moves_back(log: HostCluster) -> None:
@@ -76,13 +76,13 @@ def test_end_of_a_longer_ttl_never_moves_back(log: HostCluster) -> None:
     log.do(put("www", SERVER, ttl=5))
     log.wait(600)
     log.do(put("www", OTHER, ttl=5))
-    assert 3000 == cached_s(log)
+    assert cached_s(log) == 3000
 
 
 def test_no_resolver_keeps_a_record_for_years(log: HostCluster) -> None:
     log.do(put("www", SERVER, ttl=2**31 - 1))
     log.do(put("www", OTHER))
-    assert CACHED_S_MAX == cached_s(log)
+    assert cached_s(log) == CACHED_S_MAX
 
 
 def test_disabled_record_has_left(log: HostCluster) -> None:
@@ -90,32 +90,32 @@ def test_disabled_record_has_left(log: HostCluster) -> None:
     log.do(ChangeZone(ORG, (PutRRset(replace(rrset("www", "A", SERVER), disabled=True)),)))
     log.wait(10)
     log.do(record(WWW, "A"))
-    assert 50 == cached_s(log)
+    assert cached_s(log) == 50
 
 
 def test_failover_reaches_aliases_and_hints(log: HostCluster) -> None:
     log.do(pool(WWW, SERVER, OTHER, ttl=30))
     log.do(alias("example.com", WWW))
     log.do(record(WWW, "HTTPS", "1 . ipv4hint=auto"))
-    assert {f"{WWW} A", f"{WWW} HTTPS", "example.com A"} == set(published(log.state))
+    assert set(published(log.state)) == {f"{WWW} A", f"{WWW} HTTPS", "example.com A"}
     log.vote(WWW, SERVER, up=False)
     rows = find_exposure(log.state, SERVER).former
-    assert 3 == len({(row.name, row.type) for row in rows})
-    assert 30 <= cached_s(log)
+    assert len({(row.name, row.type) for row in rows}) == 3
+    assert cached_s(log) >= 30
 
 
 def test_host_name_counts_where_records_lead_to_it(log: HostCluster) -> None:
     log.do(record("mail.example.org", "A", SERVER))
     log.do(record("example.org", "MX", "10 MAIL.example.org."))
-    assert ["example.org MX"] == published(log.state, "mail.example.org")
+    assert published(log.state, "mail.example.org") == ["example.org MX"]
     log.do(record("example.org", "MX", "10 other.example.org."))
-    assert 60 == cached_s(log, "mail.example.org")
+    assert cached_s(log, "mail.example.org") == 60
 
 
 def test_host_name_as_endpoint_is_remembered_after_its_service(log: HostCluster) -> None:
     log.do(unchecked(WWW, LB, ttl=5))
     log.agree(WWW, SERVER)
-    assert [f"{WWW} ALIAS"] == published(log.state, LB)
+    assert published(log.state, LB) == [f"{WWW} ALIAS"]
     log.do(DeleteService(from_text(WWW)))
     assert 5 == cached_s(log, LB) == cached_s(log)
 
@@ -124,16 +124,16 @@ def test_cname_target_by_weight_is_not_in_the_zone(log: HostCluster) -> None:
     command = pool(WWW, "a.example.net", "b.example.net", answer="cname", selection="weighted", ttl=30)
     endpoints = tuple(replace(endpoint, priority=1) for endpoint in command.service.endpoints)
     log.do(replace(command, service=replace(command.service, endpoints=endpoints)))
-    assert ("a.example.net", [f"{WWW} CNAME"]) == (log.answer(WWW), published(log.state, "b.example.net"))
+    assert (log.answer(WWW), published(log.state, "b.example.net")) == ("a.example.net", [f"{WWW} CNAME"])
     log.vote(WWW, "b.example.net", up=False)
-    assert 30 == cached_s(log, "b.example.net")
+    assert cached_s(log, "b.example.net") == 30
 
 
 def test_service_that_only_push_targets_have(log: HostCluster) -> None:
     log.do(pool("www.pushed.test", SERVER, OTHER, ttl=30))
-    assert ["www.pushed.test A"] == published(log.state)
+    assert published(log.state) == ["www.pushed.test A"]
     log.vote("www.pushed.test", SERVER, up=False)
-    assert 30 == cached_s(log)
+    assert cached_s(log) == 30
 
 
 @pytest.mark.parametrize(("existing", "is_covered"), [("mail", True), ("www", False), ("below.www", False)])
@@ -150,8 +150,9 @@ def test_many_names_below_a_large_wildcard_make_few_rows(log: HostCluster) -> No
     log.do(put("*", *(f"10.0.0.{number}" for number in range(200))))
     log.do(ChangeZone(ORG, tuple(alias(f"a{number}.example.org", LB).changes[0] for number in range(9))))
     rows = log.state.former_records[ORG].rows
-    assert {("a0.example.org", A, 60), ("example.org", ANY, 60)} == {
-        (plain(row.name), row.type, row.ttl) for row in rows
+    assert {(plain(row.name), row.type, row.ttl) for row in rows} == {
+        ("a0.example.org", A, 60),
+        ("example.org", ANY, 60),
     }
 
 
@@ -161,7 +162,7 @@ def test_redirection_outlasts_the_service_that_replaced_it(log: HostCluster, typ
     log.do(record(WWW, type_))
     log.do(unchecked(WWW, SERVER, ttl=5))
     log.do(DeleteService(from_text(WWW)))
-    assert 60 == cached_s(log)
+    assert cached_s(log) == 60
 
 
 def test_name_servers_of_a_deleted_zone_are_no_delegation(log: HostCluster) -> None:
@@ -169,7 +170,7 @@ def test_name_servers_of_a_deleted_zone_are_no_delegation(log: HostCluster) -> N
         log.do(ChangeZone(ORG, (PutRRset(rrset("@", "NS", server, ttl=86_400)),)))
     log.do(put("www", SERVER, ttl=5))
     log.do(DeleteZone(ORG))
-    assert 5 == cached_s(log)
+    assert cached_s(log) == 5
 
 
 def test_cname_to_a_name_that_now_points_elsewhere_counts(log: HostCluster) -> None:
@@ -181,7 +182,7 @@ def test_cname_to_a_name_that_now_points_elsewhere_counts(log: HostCluster) -> N
     log.do(record(WWW, "CNAME"))
     log.do(put("www", SERVER, ttl=5))
     log.do(put("www", OTHER, ttl=5))
-    assert 60 == cached_s(log, "web.example.org")
+    assert cached_s(log, "web.example.org") == 60
 
 
 def test_cname_that_an_alias_of_a_service_replaced(log: HostCluster) -> None:
@@ -190,21 +191,21 @@ def test_cname_that_an_alias_of_a_service_replaced(log: HostCluster) -> None:
     log.do(unchecked(WWW, SERVER, OTHER, ttl=5))
     log.do(alias("shop.example.com", WWW))
     log.do(unchecked(WWW, OTHER, ttl=5))
-    assert 60 == cached_s(log)
+    assert cached_s(log) == 60
 
 
 def test_records_of_classes() -> None:
     cluster = with_classes()
-    assert ["mail.example.org A"] == published(cluster.state, "10.0.0.25")
+    assert published(cluster.state, "10.0.0.25") == ["mail.example.org A"]
     cluster.do(for_class("office", "mail", "A"), at_ms=5_000)
     exposure = find_exposure(cluster.state, "10.0.0.25")
-    assert ([], 65_000) == (exposure.published, exposure.former[0].until_ms)
+    assert (exposure.published, exposure.former[0].until_ms) == ([], 65_000)
 
 
 def test_signing_lowers_the_ttl_of_records_of_classes() -> None:
     cluster = with_classes()
     cluster.do(SIGN, at_ms=5_000)
-    assert 65_000 == cached_until_ms(cluster.state, "10.0.0.25")
+    assert cached_until_ms(cluster.state, "10.0.0.25") == 65_000
 
 
 def test_alias_loses_the_records_of_classes_with_its_target() -> None:
@@ -213,7 +214,7 @@ def test_alias_loses_the_records_of_classes_with_its_target() -> None:
         for_class("office", "www", "A", "10.0.0.80"), put_alias(name, zone, "www.example.org")
     )
     cluster.do(put_alias(name, zone, "mail.example.org"), at_ms=5_000)
-    assert [name] == [row.name for row in find_exposure(cluster.state, "10.0.0.80").former]
+    assert [row.name for row in find_exposure(cluster.state, "10.0.0.80").former] == [name]
 
 
 def test_signing_covers_the_records_of_classes_that_an_alias_inherits() -> None:
@@ -228,10 +229,10 @@ def test_signing_covers_the_records_of_classes_that_an_alias_inherits() -> None:
 def test_deleted_zone_keeps_its_ends_and_a_new_owner_sees_no_names(log: HostCluster) -> None:
     log.do(put("secret", SERVER, ttl=100_000))
     log.do(DeleteZone(ORG))
-    assert (100_000, 0) == (cached_s(log), cached_s(log, OTHER))
+    assert (cached_s(log), cached_s(log, OTHER)) == (100_000, 0)
     log.do(PutZone(ORG, SETTINGS))
-    assert 100_000 == cached_s(log)
-    assert [(ORG, ANY)] == [(row.name, row.type) for row in log.state.former_records[ORG].rows]
+    assert cached_s(log) == 100_000
+    assert [(row.name, row.type) for row in log.state.former_records[ORG].rows] == [(ORG, ANY)]
 
 
 @pytest.mark.parametrize(("names_max", "other_s"), [(100, 0), (1, 100_000)])
@@ -242,8 +243,8 @@ def test_import_is_compared_or_folded(
     log.do(put("www", SERVER, ttl=100_000))
     log.do(StageImport("one", ORG, 0, (DeleteRRset(from_text(WWW), A),)))
     log.do(CommitImport(ORG, "one", 1))
-    assert (100_000, other_s) == (cached_s(log), cached_s(log, OTHER))
-    assert 100_000 > log.state.zones[ORG].longest_ttl
+    assert (cached_s(log), cached_s(log, OTHER)) == (100_000, other_s)
+    assert log.state.zones[ORG].longest_ttl < 100_000
 
 
 def test_busy_zone_does_not_prolong_an_import_for_ever(
@@ -256,7 +257,7 @@ def test_busy_zone_does_not_prolong_an_import_for_ever(
     log.now_ms += 1000 * int(cached_s(log, OTHER))
     for number in range(2 * ROWS_MAX):
         log.do(put("www", f"10.0.{number // 200}.{number % 200}"))
-    assert 0 == cached_s(log, OTHER)
+    assert cached_s(log, OTHER) == 0
 
 
 def test_rows_that_do_not_fit_keep_their_ends(log: HostCluster) -> None:
@@ -289,7 +290,7 @@ def test_entry_from_a_clock_that_is_ahead_drops_nothing(log: HostCluster) -> Non
     log.do(put("www", "192.0.2.9"))
     log.now_ms -= 400 * KEPT_MS
     log.do(ExpireFormerRecords(log.now_ms, (ORG,)))
-    assert (3600, 5) == (cached_s(log), cached_s(log, OTHER))
+    assert (cached_s(log), cached_s(log, OTHER)) == (3600, 5)
 
 
 def test_entry_from_a_clock_that_is_behind_ends_no_earlier(log: HostCluster) -> None:
@@ -297,7 +298,7 @@ def test_entry_from_a_clock_that_is_behind_ends_no_earlier(log: HostCluster) -> 
     log.now_ms -= KEPT_MS
     log.do(put("www", OTHER))
     log.now_ms += KEPT_MS
-    assert 60 == cached_s(log)
+    assert cached_s(log) == 60
 
 
 def test_rows_go_a_day_after_their_end(log: HostCluster) -> None:
@@ -321,8 +322,8 @@ def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostClu
     log.do(put("www", SERVER, ttl=200_000))
     log.do(put("www", OTHER, ttl=100_000))
     state = restore(log.state).state
-    assert [(ANY, 100_000)] == [(row.type, row.ttl) for row in state.former_records[ORG].rows]
-    assert 1_000 + 100_000_000 == cached_until_ms(state, SERVER)
+    assert [(row.type, row.ttl) for row in state.former_records[ORG].rows] == [(ANY, 100_000)]
+    assert cached_until_ms(state, SERVER) == 1_000 + 100_000_000
 
 
 def test_ds_waits_for_a_ttl_that_has_fallen() -> None:
@@ -331,4 +332,4 @@ def test_ds_waits_for_a_ttl_that_has_fallen() -> None:
     cluster.do(put("www", SERVER, ttl=60), at_ms)
     cluster.do(SignZone(ORG, signing.KEY, signing.TIME_S))
     assert cluster.zone.longest_ttl < signing.DAY_S - SLACK_S
-    assert signing.TIME_S - SLACK_S + signing.DAY_S == cluster.state.signing[ORG].ds_from_s
+    assert cluster.state.signing[ORG].ds_from_s == signing.TIME_S - SLACK_S + signing.DAY_S

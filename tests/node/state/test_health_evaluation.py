@@ -89,9 +89,9 @@ def test_next_due_time_of_holds() -> None:
     votes = [CastVotes("n1", (HealthVote(WWW, MIXED[0], up),)) for up in (True, False, True)]
     for command in (Seed((Member("n1"),)), PutService(service), *votes):
         state = apply(state, state.index + 1, encode(Entry(command, 1_000))).state
-    assert 0 == next_due_ms(state.services[WWW])
+    assert next_due_ms(state.services[WWW]) == 0
     state = apply(state, state.index + 1, encode(Entry(ApplySchedule(5_000), 0))).state
-    assert 25_000 == next_due_ms(state.services[WWW])
+    assert next_due_ms(state.services[WWW]) == 25_000
     manual = msgspec.structs.replace(service, failback=Failback("manual"))
     state = apply(state, state.index + 1, encode(Entry(PutService(manual), 0))).state
     assert next_due_ms(state.services[WWW]) is None
@@ -111,9 +111,9 @@ def test_changes_within_window(times: list[int], count: int, per_ms: int) -> Non
 def test_hold_duration() -> None:
     limit = FlapLimit(hold_ms=7_000)
     flapping, failback = Hold("flapping", 1, 1), Hold("failback", 1, 1)
-    assert 7_000 == hold_duration_ms(flapping, limit, Failback())
-    assert 9_000 == hold_duration_ms(failback, None, Failback("after", 9_000))
-    assert 0 == hold_duration_ms(failback, limit, Failback("manual"))
+    assert hold_duration_ms(flapping, limit, Failback()) == 7_000
+    assert hold_duration_ms(failback, None, Failback("after", 9_000)) == 9_000
+    assert hold_duration_ms(failback, limit, Failback("manual")) == 0
 
 
 def test_event_of_a_verdict_counts_the_agreeing_votes() -> None:

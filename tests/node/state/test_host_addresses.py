@@ -109,17 +109,17 @@ def many(count: int, network: int = 0) -> list[str]:
 def test_a_name_is_up_while_one_address_is_and_only_that_one_is_published():
     cluster = site([ONE, TWO], [THREE], mode="active-standby")
     cluster.votes(ONE, up=False)
-    assert ([TWO], "up") == (cluster.www, cluster.verdict(FRA))
+    assert (cluster.www, cluster.verdict(FRA)) == ([TWO], "up")
     cluster.votes(TWO, up=False)
-    assert ([THREE], "down") == (cluster.www, cluster.verdict(FRA))
+    assert (cluster.www, cluster.verdict(FRA)) == ([THREE], "down")
     cluster.votes(ONE, up=True)
-    assert ([ONE], "up") == (cluster.www, cluster.verdict(FRA))
+    assert (cluster.www, cluster.verdict(FRA)) == ([ONE], "up")
 
 
 def test_votes_on_the_name_itself_are_ignored():
     cluster = site([ONE], [THREE])
     cluster.votes(FRA, up=False)
-    assert [ONE, THREE] == cluster.www
+    assert cluster.www == [ONE, THREE]
 
 
 def test_addresses_inherit_the_settings_of_their_name():
@@ -134,16 +134,18 @@ def test_a_probe_address_gives_all_addresses_one_verdict():
     cluster = site([ONE, TWO], [THREE])
     cluster.do(with_endpoints(Endpoint(HostName(FRA), probe_address=FOUR), Endpoint(HostName(NYC))))
     cluster.votes(FRA, up=False)
-    assert [THREE] == cluster.www
+    assert cluster.www == [THREE]
 
 
 def test_most_addresses_down_fail_open_but_a_dead_name_counts_once():
     cluster = site([ONE, TWO, THREE], fail_open=FailOpen(50))
     cluster.votes(ONE, TWO, up=False)
-    assert ([ONE, TWO, THREE], True) == (cluster.www, cluster.stored.fail_open)
+    assert cluster.www == [ONE, TWO, THREE]
+    assert cluster.stored.fail_open is True
     cluster = site([ONE, TWO, THREE], [FOUR], fail_open=FailOpen(50))
     cluster.votes(ONE, TWO, THREE, up=False)
-    assert ([FOUR], False) == (cluster.www, cluster.stored.fail_open)
+    assert cluster.www == [FOUR]
+    assert cluster.stored.fail_open is False
 
 
 @pytest.mark.parametrize(("is_separate", "expected"), [(False, [SIX]), (True, [FOUR, SIX])])
@@ -151,14 +153,15 @@ def test_a_dead_family_gets_no_address_or_that_of_the_standby(is_separate, expec
     fields = {"mode": "active-standby", "separate_families": is_separate, "fail_open": FailOpen(90)}
     cluster = site([ONE, TWO, THREE, SIX], [FOUR, STANDBY_SIX], **fields)
     cluster.votes(ONE, TWO, THREE, up=False)
-    assert expected == cluster.www
+    assert cluster.www == expected
 
 
 def test_a_family_of_its_own_gets_only_that_family_of_a_fallback():
     cluster = site([ONE, SIX], separate_families=True, when_down="fallback", fallback=(HostName(NYC),))
     cluster.register(NYC, FOUR, STANDBY_SIX)
     cluster.votes(SIX, up=False)
-    assert ([ONE, STANDBY_SIX], True) == (cluster.www, NYC in cluster.stored.published)
+    assert cluster.www == [ONE, STANDBY_SIX]
+    assert NYC in cluster.stored.published
 
 
 def test_an_address_that_no_node_can_check_does_not_stop_the_failover():
@@ -168,9 +171,9 @@ def test_an_address_that_no_node_can_check_does_not_stop_the_failover():
     for node in NODES:
         cluster.do(WithdrawVotes(node, (WithdrawnVote(FQDN, SIX, "network is unreachable"),)))
     cluster.votes(ONE, THREE, up=True)
-    assert [ONE, SIX] == cluster.www
+    assert cluster.www == [ONE, SIX]
     cluster.votes(ONE, up=False)
-    assert [THREE] == cluster.www
+    assert cluster.www == [THREE]
 
 
 @pytest.mark.parametrize("returning", [ONE, TWO])
@@ -179,9 +182,9 @@ def test_manual_failback_also_holds_a_name_that_returns_with_another_address(ret
     cluster.votes(ONE, up=False)
     cluster.register(FRA, returning)
     cluster.votes(returning, up=True)
-    assert ([THREE], "waiting") == (cluster.www, cluster.reason(FRA))
+    assert (cluster.www, cluster.reason(FRA)) == ([THREE], "waiting")
     cluster.do(EndHolds(keys(FRA)))
-    assert [returning] == cluster.www
+    assert cluster.www == [returning]
 
 
 # --- addresses that come and go -------------------------------------------------------------------
@@ -190,13 +193,13 @@ def test_manual_failback_also_holds_a_name_that_returns_with_another_address(ret
 def test_a_new_address_waits_until_it_is_up():
     cluster = site([ONE])
     cluster.register(FRA, ONE, TWO, THREE)
-    assert ([ONE], "new") == (cluster.www, cluster.reason(TWO))
+    assert (cluster.www, cluster.reason(TWO)) == ([ONE], "new")
     cluster.votes(TWO, THREE, up=False)
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
     cluster.votes(TWO, up=True)
-    assert [ONE, TWO] == cluster.www
+    assert cluster.www == [ONE, TWO]
     cluster.register(FRA, TWO)
-    assert [TWO] == cluster.www
+    assert cluster.www == [TWO]
 
 
 @pytest.mark.parametrize(("address", "up", "expected"), [(TWO, True, TWO), (ONE, False, THREE)])
@@ -204,32 +207,34 @@ def test_old_addresses_stay_until_a_new_one_is_up_or_they_are_down(address, up, 
     cluster = site([ONE], [THREE], mode="active-standby")
     cluster.register(FRA, TWO)
     cluster.votes(TWO, up=False)
-    assert ([ONE], False) == (cluster.www, ONE in cluster.stored.retired)
+    assert cluster.www == [ONE]
+    assert ONE not in cluster.stored.retired
     cluster.votes(address, up=up)
-    assert ([expected], False) == (cluster.www, ONE in dict(cluster.stored.endpoints))
+    assert cluster.www == [expected]
+    assert ONE not in dict(cluster.stored.endpoints)
     assert ONE in cluster.stored.retired
 
 
 def test_old_addresses_stay_in_each_family():
     cluster = site([ONE, SIX])
     cluster.register(FRA, TWO, SIX)
-    assert [ONE, SIX] == cluster.www
+    assert cluster.www == [ONE, SIX]
 
 
 def test_old_addresses_stay_if_the_only_other_one_that_is_up_is_drained():
     cluster = site([ONE, TWO])
     cluster.do(SetOverrides(keys(TWO), "drain"))
     cluster.register(FRA, TWO, THREE)
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
 
 
 def test_a_fallback_answers_until_a_new_address_is_up():
     cluster = site([ONE], when_down="fallback", fallback=(IpAddress(FOUR),))
     cluster.register(FRA, ONE, TWO)
     cluster.votes(ONE, up=False)
-    assert [FOUR] == cluster.www
+    assert cluster.www == [FOUR]
     cluster.votes(TWO, up=True)
-    assert [TWO] == cluster.www
+    assert cluster.www == [TWO]
 
 
 def test_a_new_address_does_not_follow_an_undecided_one_out_of_the_fallback():
@@ -266,9 +271,9 @@ def test_problems_end_when_their_endpoint_or_service_is_deleted(keep_records):
 
     for address in (ONE, TWO, THREE):
         cluster.votes(address, up=False)
-    assert {ONE, TWO, THREE, FRA, f"{WWW}."} == open_incidents()
+    assert open_incidents() == {ONE, TWO, THREE, FRA, f"{WWW}."}
     cluster.do(pool(WWW, THREE))
-    assert {THREE, f"{WWW}."} == open_incidents()
+    assert open_incidents() == {THREE, f"{WWW}."}
     cluster.do(DeleteService(from_text(WWW), keep_records=keep_records))
     assert not open_incidents()
     ends = [event for event in newest_events(cluster.state) if event.kind == "service.up"]
@@ -282,24 +287,24 @@ def test_a_drain_of_an_inner_service_takes_effect_at_once():
     cluster.do(pool(WWW, FRA, THREE, mode="active-standby"))
     cluster.votes(ONE, THREE, up=True)
     cluster.do(SetOverrides((EndpointKey(inner, ONE),), "drain"))
-    assert [TWO] == cluster.www
+    assert cluster.www == [TWO]
 
 
 def test_an_added_inner_service_is_new_too():
     cluster = site([ONE])
     cluster.do(pool("pool.example.org", TWO))
     cluster.do(pool(WWW, FRA, "pool.example.org"))
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
     cluster.votes(TWO, up=True)
-    assert [ONE, TWO] == cluster.www
+    assert cluster.www == [ONE, TWO]
 
 
 def test_a_deleted_name_goes_at_once_if_another_endpoint_is_up():
     cluster = site([ONE, TWO], [THREE])
     cluster.register(FRA)
-    assert [THREE] == cluster.www
+    assert cluster.www == [THREE]
     cluster.register(NYC)
-    assert [THREE] == cluster.www
+    assert cluster.www == [THREE]
 
 
 def test_a_deleted_name_goes_although_it_shares_the_only_address_of_another():
@@ -330,9 +335,9 @@ def test_kept_addresses_follow_drains_and_verdicts():
     cluster.register(FRA)
     cluster.votes(ONE, up=False)
     cluster.do(SetOverrides(keys(TWO), "drain"))
-    assert [FOUR] == cluster.www
+    assert cluster.www == [FOUR]
     cluster.votes(THREE, up=True)
-    assert [THREE] == cluster.www
+    assert cluster.www == [THREE]
 
 
 def test_end_of_a_maintenance_waits_for_the_answers_of_sites():
@@ -357,9 +362,9 @@ def test_maintenance_ignores_verdicts_but_follows_the_name():
     cluster.do(SetMaintenance(FQDN, True))
     cluster.votes(ONE, up=False)
     cluster.register(FRA, ONE, FOUR)
-    assert [ONE, TWO] == cluster.www
+    assert cluster.www == [ONE, TWO]
     cluster.votes(FOUR, up=True)
-    assert [ONE, FOUR] == cluster.www
+    assert cluster.www == [ONE, FOUR]
 
 
 @pytest.mark.parametrize("nyc", [[THREE], [ONE]])
@@ -370,9 +375,9 @@ def test_maintenance_publishes_no_new_address_beside_one_that_is_up(nyc):
     cluster.do(SetMaintenance(FQDN, True))
     cluster.do(ClearOverrides(keys(NYC)))
     cluster.register(NYC, TWO, FOUR)
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
     cluster.votes(FOUR, up=True)
-    assert [ONE, FOUR] == cluster.www
+    assert cluster.www == [ONE, FOUR]
 
 
 def test_maintenance_brings_back_no_dead_address_of_a_name_that_shares_its_other_one():
@@ -380,7 +385,7 @@ def test_maintenance_brings_back_no_dead_address_of_a_name_that_shares_its_other
     cluster.votes(TWO, up=False)
     cluster.do(SetMaintenance(FQDN, True))
     cluster.vote(WWW, ONE, up=False)
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
 
 
 def test_maintenance_withdraws_unchecked_addresses_when_one_is_up():
@@ -388,9 +393,9 @@ def test_maintenance_withdraws_unchecked_addresses_when_one_is_up():
     cluster.do(SetMaintenance(FQDN, True))
     cluster.votes(ONE, up=False)
     cluster.register(FRA, TWO, THREE)
-    assert [TWO, THREE] == cluster.www
+    assert cluster.www == [TWO, THREE]
     cluster.votes(TWO, up=True)
-    assert [TWO] == cluster.www
+    assert cluster.www == [TWO]
 
 
 def test_registration_changes_neither_the_definition_nor_the_audit_log_of_the_service():
@@ -401,7 +406,7 @@ def test_registration_changes_neither_the_definition_nor_the_audit_log_of_the_se
     assert (before.service, before.index) == (cluster.stored.service, cluster.stored.index)
     assert not read_changes(find_entry(cluster.state.audit, applied.result.index)).objects
     assert not make_plan(cluster.state, DesiredState((), (before.service,))).steps
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
 
 
 # --- overrides ------------------------------------------------------------------------------------
@@ -413,10 +418,10 @@ def test_a_drained_address_is_still_drained_when_it_registers_again():
     cluster.register(FRA, ONE)
     cluster.register(FRA, ONE, TWO)
     cluster.votes(TWO, up=True)
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
     cluster.register(FRA, ONE)
     cluster.do(ClearOverrides(keys(TWO)))
-    assert [FRA, ONE] == list(dict(cluster.stored.endpoints))
+    assert list(dict(cluster.stored.endpoints)) == [FRA, ONE]
 
 
 def test_overrides_of_absent_addresses_displace_only_the_oldest_of_them():
@@ -424,9 +429,9 @@ def test_overrides_of_absent_addresses_displace_only_the_oldest_of_them():
     cluster.do(SetOverrides(keys(*many(ENDPOINTS_MAX)), "drain"))
     cluster.do(SetOverrides(keys(TWO), "drain"))
     cluster.register(NYC, FOUR)
-    assert [ONE, THREE] == cluster.www
+    assert cluster.www == [ONE, THREE]
     cluster.votes(FOUR, up=True)
-    assert (ENDPOINTS_MAX, "drained") == (len(cluster.stored.overrides), cluster.reason(TWO))
+    assert (len(cluster.stored.overrides), cluster.reason(TWO)) == (ENDPOINTS_MAX, "drained")
 
 
 def test_a_drained_name_drains_later_addresses_too():
@@ -435,11 +440,11 @@ def test_a_drained_name_drains_later_addresses_too():
     cluster.register(FRA, ONE, TWO)
     cluster.votes(TWO, up=True)
     cluster.do(SetOverrides(keys(ONE), "up"))
-    assert ([THREE], "drained") == (cluster.www, cluster.reason(TWO))
+    assert (cluster.www, cluster.reason(TWO)) == ([THREE], "drained")
     cluster.do(ClearOverrides(keys(FRA)))
-    assert ([ONE, THREE], "new") == (cluster.www, cluster.reason(TWO))
+    assert (cluster.www, cluster.reason(TWO)) == ([ONE, THREE], "new")
     cluster.votes(TWO, up=True)
-    assert [ONE, TWO, THREE] == cluster.www
+    assert cluster.www == [ONE, TWO, THREE]
 
 
 def test_the_last_healthy_address_cannot_be_drained():
@@ -454,7 +459,7 @@ def test_an_override_can_be_restored_before_the_name_is_looked_up():
     cluster.do(pool(WWW, LB))
     cluster.do(SetOverrides(keys(ONE), "drain"))
     cluster.agree(WWW, f"{ONE} {TWO}")
-    assert [TWO] == cluster.www
+    assert cluster.www == [TWO]
     assert "has no endpoint" in cluster.refusal(SetOverrides(keys(NYC), "drain"))
 
 
@@ -479,19 +484,19 @@ def test_the_addresses_that_are_up_share_the_weight_of_their_name():
     cluster = site([ONE, TWO], [THREE])
     endpoints = Endpoint(HostName(FRA), weight=3), Endpoint(HostName(NYC))
     cluster.do(with_endpoints(*endpoints, selection="weighted"))
-    assert {f"{FRA}/{ONE}": 0.375, f"{FRA}/{TWO}": 0.375, f"{NYC}/{THREE}": 0.25} == shares(cluster)
+    assert shares(cluster) == {f"{FRA}/{ONE}": 0.375, f"{FRA}/{TWO}": 0.375, f"{NYC}/{THREE}": 0.25}
     cluster.votes(ONE, up=False)
-    assert {f"{FRA}/{TWO}": 0.75, f"{NYC}/{THREE}": 0.25} == shares(cluster)
+    assert shares(cluster) == {f"{FRA}/{TWO}": 0.75, f"{NYC}/{THREE}": 0.25}
 
 
 def test_an_address_of_two_names_has_one_verdict_and_counts_for_both():
     cluster = site([ONE], [ONE, TWO])
     endpoints = Endpoint(HostName(FRA), site="fra"), Endpoint(HostName(NYC), site="nyc")
     cluster.do(with_endpoints(*endpoints, prefer="site"))
-    assert [FRA, ONE, NYC, TWO] == list(dict(cluster.stored.endpoints))
-    assert {f"{NYC}/{ONE}": 0.5, f"{NYC}/{TWO}": 0.5} == shares(cluster, "nyc")
+    assert list(dict(cluster.stored.endpoints)) == [FRA, ONE, NYC, TWO]
+    assert shares(cluster, "nyc") == {f"{NYC}/{ONE}": 0.5, f"{NYC}/{TWO}": 0.5}
     cluster.do(SetOverrides(keys(FRA), "drain"))
-    assert (NYC, ONE, TWO) == cluster.stored.published
+    assert cluster.stored.published == (NYC, ONE, TWO)
 
 
 def slot_shares(cluster: Site) -> Counter[str]:
@@ -521,13 +526,13 @@ def test_names_that_share_a_full_pool_keep_their_shares():
 
 def test_a_large_pool_leaves_room_for_its_standby_and_the_rest_is_a_problem():
     cluster = site(many(300), [THREE], mode="active-standby")
-    assert (ENDPOINTS_MAX - 1, "up") == (len(cluster.www), cluster.verdict(THREE))
-    assert ENDPOINTS_MAX == zone_usage(cluster.state, ORG)["endpoints"]
-    assert [
+    assert (len(cluster.www), cluster.verdict(THREE)) == (ENDPOINTS_MAX - 1, "up")
+    assert zone_usage(cluster.state, ORG)["endpoints"] == ENDPOINTS_MAX
+    assert cluster.problems() == [
         f"{WWW} leaves out 45 addresses of its host names: a service can have at most 256 endpoints"
-    ] == cluster.problems()
+    ]
     cluster.register(FRA, *many(100))
-    assert (100, []) == (len(cluster.www), cluster.problems())
+    assert (len(cluster.www), cluster.problems()) == (100, [])
 
 
 def test_addresses_count_in_the_quota_of_the_zone():
@@ -535,12 +540,12 @@ def test_addresses_count_in_the_quota_of_the_zone():
     cluster.do(pool("shop.example.org", FRA))
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 3),))))
     cluster.register(FRA, ONE, TWO, THREE)
-    assert 3 == zone_usage(cluster.state, ORG)["endpoints"]
-    assert ([THREE], 2) == (cluster.www, sum("quota" in text for text in cluster.problems()))
+    assert zone_usage(cluster.state, ORG)["endpoints"] == 3
+    assert (cluster.www, sum("quota" in text for text in cluster.problems())) == ([THREE], 2)
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 6),))))
-    assert (6, []) == (zone_usage(cluster.state, ORG)["endpoints"], cluster.problems())
+    assert (zone_usage(cluster.state, ORG)["endpoints"], cluster.problems()) == (6, [])
     cluster.do(DeleteService(FQDN))
-    assert 3 == zone_usage(cluster.state, ORG)["endpoints"]
+    assert zone_usage(cluster.state, ORG)["endpoints"] == 3
 
 
 def test_omitted_addresses_get_the_room_that_another_service_frees():
@@ -548,10 +553,10 @@ def test_omitted_addresses_get_the_room_that_another_service_frees():
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 3),))))
     cluster.register(FRA, ONE, TWO, THREE)
     cluster.do(BatchCommand((pool("shop.example.org", ONE, TWO), pool(WWW, FRA))))
-    assert [ONE] == cluster.www
+    assert cluster.www == [ONE]
     cluster.do(DeleteService(from_text("shop.example.org")))
     cluster.wait(1)
-    assert ([ONE, TWO, THREE], []) == (cluster.www, cluster.problems())
+    assert (cluster.www, cluster.problems()) == ([ONE, TWO, THREE], [])
     assert not cluster.state.stale_publishers
 
 
@@ -576,6 +581,6 @@ def test_snapshots_and_backups_have_the_addresses():
     cluster.state = State()
     cluster.do(StartRestore("sum", members, 1, 100))
     cluster.do(RestorePieces("sum", 0, pieces))
-    assert ([ONE, THREE], "drained") == (cluster.www, cluster.reason(TWO))
+    assert (cluster.www, cluster.reason(TWO)) == ([ONE, THREE], "drained")
     cluster.votes(FOUR, up=True)
-    assert [THREE, FOUR] == cluster.www
+    assert cluster.www == [THREE, FOUR]

@@ -100,9 +100,9 @@ def test_family_limits_the_addresses(cluster, target):
     cluster.do(unchecked("pool.example.com", ONE, six))
     for family, expected in (("ipv4", (ONE,)), ("both", (ONE, six)), ("ipv6", (six,))):
         cluster.do(replace(unchecked(WWW, target, family=family), first_addresses=((LB, (ONE, six)),)))
-        assert expected == published_addresses(cluster.state.services[from_text(WWW)])
+        assert published_addresses(cluster.state.services[from_text(WWW)]) == expected
         cluster.agree(WWW, f"{ONE} {six}")
-        assert expected == published_addresses(cluster.state.services[from_text(WWW)])
+        assert published_addresses(cluster.state.services[from_text(WWW)]) == expected
 
 
 def test_first_addresses_stay_until_a_majority_reports(cluster):
@@ -587,7 +587,9 @@ def test_a_tenant_reads_only_its_own_zones_from_the_state(cluster):
     cluster.do(alias(APEX, ORIGIN), tenant=(ORG,))
     cluster.do(alias(WWW, "hop.example.org"), tenant=(ORG,))
     for host in (cluster.host(APEX, ORIGIN), cluster.host(WWW, "hop.example.org")):
-        assert (host.addresses, host.lookup, host.is_limited) == ((), ORIGIN, True)
+        assert host.addresses == ()
+        assert host.lookup == ORIGIN
+        assert host.is_limited is True
     assert not cluster.do(record(ORIGIN, "A", "10.0.0.2"), tenant=(COM,)).changed.publishers
     cluster.do(alias("both.example.org", ORIGIN), tenant=(COM, ORG))
     assert cluster.answer("both.example.org") == "10.0.0.2"
@@ -602,7 +604,8 @@ def test_undo_brings_the_host_name_of_a_tenant_back_limited(cluster):
     ((_, _, limited),) = read_changes(cluster.state.audit.entries[cluster.state.audit.next - 1]).limited
     cluster.do(replace(with_fallback, limited=limited))
     host = cluster.host(WWW, ORIGIN)
-    assert (host.addresses, host.is_limited) == ((), True)
+    assert host.addresses == ()
+    assert host.is_limited is True
 
 
 def test_services_of_others_neither_block_a_tenant_nor_appear_in_its_audit_entry(cluster):

@@ -24,7 +24,7 @@ class Log:
     def __init__(self, *tokens: str) -> None:
         self.state = State(seeded=True, members=(Member(FIRST.name, FIRST.raft),))
         for name in tokens:
-            assert "" == self.create(name)
+            assert self.create(name) == ""
 
     def apply(self, command: Command, at_ms: int = 1) -> str:
         """Return the refusal, or an empty text."""
@@ -49,10 +49,10 @@ class Log:
 
 def test_token_works_for_one_machine_which_can_repeat_its_join() -> None:
     log = Log("a")
-    assert "" == log.use("a", "machine")
+    assert log.use("a", "machine") == ""
     assert "already used by ns2" in log.use("a", "thief")
     log.set_members(FIRST, SECOND)
-    assert "" == log.use("a", "machine", raft="192.0.2.9:7300")
+    assert log.use("a", "machine", raft="192.0.2.9:7300") == ""
     assert "is for the node ns2" in log.use("a", "machine", node="ns3")
 
 
@@ -60,7 +60,7 @@ def test_unknown_expired_and_revoked_tokens() -> None:
     log = Log("a")
     assert "does not know" in log.use("b", "machine")
     assert "expired" in log.use("a", "machine", at_ms=EXPIRES_MS)
-    assert "" == log.apply(JOIN_TOKEN.delete("a"))
+    assert log.apply(JOIN_TOKEN.delete("a")) == ""
     assert "does not know" in log.use("a", "machine")
 
 
@@ -75,16 +75,16 @@ def test_unknown_expired_and_revoked_tokens() -> None:
 )
 def test_taken_name_or_address_leaves_the_token_unused(node: str, raft: str, refusal: str) -> None:
     log = Log("a", "b")
-    assert "" == log.use("a", "second")
+    assert log.use("a", "second") == ""
     assert refusal in log.use("b", "third", node, raft)
-    assert "" == log.use("b", "fourth", "ns4", "192.0.2.4:7300")
+    assert log.use("b", "fourth", "ns4", "192.0.2.4:7300") == ""
 
 
 def test_replacing_token_is_for_its_node_only() -> None:
     log = Log()
     log.create("a", replaces="ns1")
     assert "is for the node ns1" in log.use("a", "machine")
-    assert "" == log.use("a", "machine", "ns1", FIRST.raft)
+    assert log.use("a", "machine", "ns1", FIRST.raft) == ""
 
 
 @pytest.mark.parametrize(("actor", "may_repeat"), [("admin", False), (join_actor("a"), True)])
@@ -99,11 +99,11 @@ def test_removed_node_cannot_repeat_its_join_unless_it_cancelled(actor: str, may
 def test_expired_tokens_are_removed() -> None:
     log = Log(*map(str, range(JOIN_TOKENS_MAX)))
     assert "which is the limit" in log.create("a")
-    assert "" == log.create("a", at_ms=EXPIRES_MS)
-    assert "" == log.create("b", at_ms=2 * EXPIRES_MS)
-    assert {"a", "b"} == set(log.state.join_tokens)
-    assert "" == log.create("c", at_ms=2 * EXPIRES_MS + EXPIRED_KEPT_MS)
-    assert {"b", "c"} == set(log.state.join_tokens)
+    assert log.create("a", at_ms=EXPIRES_MS) == ""
+    assert log.create("b", at_ms=2 * EXPIRES_MS) == ""
+    assert set(log.state.join_tokens) == {"a", "b"}
+    assert log.create("c", at_ms=2 * EXPIRES_MS + EXPIRED_KEPT_MS) == ""
+    assert set(log.state.join_tokens) == {"b", "c"}
 
 
 @pytest.mark.parametrize(
@@ -121,33 +121,33 @@ def test_replica_gets_no_host_of_another_node(node: str, raft: str) -> None:
     log.state = State(seeded=True, members=(Member(FIRST.name, FIRST.raft, "https://api.example.net:7380"),))
     log.create("a", role="replica")
     assert "belongs to the node ns1" in log.use("a", "machine", node, raft)
-    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7300")
+    assert log.use("a", "machine", "edge", "192.0.2.9:7300") == ""
 
 
 @pytest.mark.parametrize("is_member", [False, True])
 def test_voter_gets_no_host_of_a_replica(is_member: bool) -> None:
     log = Log("b")
     log.create("a", role="replica")
-    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7301")
+    assert log.use("a", "machine", "edge", "192.0.2.9:7301") == ""
     if is_member:
         log.set_members(FIRST, ClusterNode("edge", "192.0.2.9:7301", "replica"))
     assert "belongs to the node edge" in log.use("b", "other", "ns2", "192.0.2.9:7300")
-    assert "" == log.use("b", "other", "ns2", "192.0.2.1:7301")  # voters have the same rights
+    assert log.use("b", "other", "ns2", "192.0.2.1:7301") == ""  # voters have the same rights
 
 
 def test_replica_token_yields_certificates_for_one_name_and_host() -> None:
     log = Log()
     log.create("a", role="replica")
-    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7300")
+    assert log.use("a", "machine", "edge", "192.0.2.9:7300") == ""
     assert "already used by edge at 192.0.2.9" in log.use("a", "machine", "edge", "192.0.2.2:7300")
     assert "already used by edge at 192.0.2.9" in log.use("a", "machine", "ns2", "192.0.2.9:7300")
-    assert "" == log.use("a", "machine", "edge", "192.0.2.9:7301")
+    assert log.use("a", "machine", "edge", "192.0.2.9:7301") == ""
 
 
 def test_replica_token_does_not_replace_a_voter_that_got_its_name() -> None:
     log = Log()
     log.create("a", role="replica")
-    assert "" == log.use("a", "machine")
+    assert log.use("a", "machine") == ""
     log.set_members(FIRST, ClusterNode("ns2", "192.0.2.3:7300", "voter"))
     assert "already has a node named ns2" in log.use("a", "machine")
 
@@ -155,11 +155,11 @@ def test_replica_token_does_not_replace_a_voter_that_got_its_name() -> None:
 def test_replaced_machine_cannot_repeat_its_join() -> None:
     log, edge = Log(), ClusterNode("edge", "192.0.2.9:7300", "replica")
     log.create("old", role="replica")
-    assert "" == log.use("old", "machine", edge.name, edge.raft)
+    assert log.use("old", "machine", edge.name, edge.raft) == ""
     log.set_members(FIRST, edge)
     for name in ("new", "spare"):
         log.create(name, replaces="edge", role="replica")
-    assert "" == log.use("new", "other", edge.name, edge.raft)
+    assert log.use("new", "other", edge.name, edge.raft) == ""
     log.set_members(FIRST, edge, actor=join_actor("new"), replaced="edge")
     assert "does not know the join token" in log.use("old", "machine", edge.name, edge.raft)
-    assert {"new", "spare"} == set(log.state.join_tokens)
+    assert set(log.state.join_tokens) == {"new", "spare"}

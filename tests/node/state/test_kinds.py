@@ -92,9 +92,9 @@ def test_create_list_change_delete(kind: Kind[Any]) -> None:
     versions = [(None, example.spec), (example.spec, example.other_spec), (example.other_spec, None)]
     for (before, after), (old, new) in zip(life_of(kind).values(), versions, strict=True):
         assert new == specs(kind, after).get(key)
-        assert [(kind, key, old, new)] == [
+        assert [
             (change.kind, change.key, change.before, change.after) for change in changes(before, after)
-        ]
+        ] == [(kind, key, old, new)]
         if new is not None:
             row = kind.rows(after)[key]
             assert (after.index, 1_000, "alice") == (row.index, row.at_ms, row.actor)
@@ -105,11 +105,11 @@ def test_create_list_change_delete(kind: Kind[Any]) -> None:
 def test_conditions(kind: Kind[Any]) -> None:
     example = EXAMPLES[kind.name]
     key = kind.key(example.spec)
-    assert "not-found" == refusal(EMPTY, kind.delete(key))
-    assert "precondition" == refusal(EMPTY, put(kind, example.spec, 1))
+    assert refusal(EMPTY, kind.delete(key)) == "not-found"
+    assert refusal(EMPTY, put(kind, example.spec, 1)) == "precondition"
     state = run(EMPTY, put(kind, example.spec, 0))
-    assert "precondition" == refusal(state, put(kind, example.other_spec, 0))
-    assert "precondition" == refusal(state, kind.delete(key, 1, force=True))
+    assert refusal(state, put(kind, example.other_spec, 0)) == "precondition"
+    assert refusal(state, kind.delete(key, 1, force=True)) == "precondition"
     run(state, put(kind, example.other_spec, state.index))
 
 
@@ -118,17 +118,17 @@ def test_conditions(kind: Kind[Any]) -> None:
 def test_invalid_bytes_are_refused(kind: Kind[Any], data: bytes) -> None:
     has_only_defaults = not any(field.required for field in msgspec.structs.fields(kind.spec))
     if not (has_only_defaults and data == b"\x80"):  # an empty map
-        assert "invalid" == refusal(EMPTY, Put(kind.name, data))
+        assert refusal(EMPTY, Put(kind.name, data)) == "invalid"
     assert refusal(EMPTY, Delete(kind.name, data)) in ("invalid", "not-found")
 
 
 def test_unknown_kind_is_refused() -> None:
-    assert "invalid" == refusal(EMPTY, Put("unknown", b"\x80"))
+    assert refusal(EMPTY, Put("unknown", b"\x80")) == "invalid"
 
 
 def test_names_in_specs_are_checked() -> None:
     target = Target("knot", "rfc2136", "192.0.2.53:53", zones=(Name(b"\x05ab"),))
-    assert "invalid" == refusal(EMPTY, KINDS["target"].put(target))
+    assert refusal(EMPTY, KINDS["target"].put(target)) == "invalid"
 
 
 @for_all_kinds
@@ -140,7 +140,7 @@ def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
         State(format=FORMAT), StartRestore("sum", MEMBERS, FORMAT, 1_000), RestorePieces("sum", 0, pieces)
     )
     if kind.name == "join-token":  # one that was used after the backup would work again
-        assert (1, 0) == (len(kind.rows(state)), len(kind.rows(restored)))
+        assert (len(kind.rows(state)), len(kind.rows(restored))) == (1, 0)
         return
     assert specs(kind, state) == specs(kind, restored)
     assert {restored.index} == {row.index for row in kind.rows(restored).values()}
@@ -164,12 +164,12 @@ def test_audit_and_undo(kind: Kind[Any], action: str) -> None:
     entry = find_entry(after.audit, after.index)
     if action in EXAMPLES[kind.name].cannot_undo:
         assert entry is not None or kind.name == "push-token"
-        assert entry is None or () == plan_undo(after, entry, lambda: None).steps
+        assert entry is None or plan_undo(after, entry, lambda: None).steps == ()
         return
     assert entry is not None
     [difference] = find_differences(entry, lambda: None)
     assert kind.label == difference.kind
-    assert not kind.has_secret or (None, None) == (difference.before, difference.after)
+    assert not kind.has_secret or (difference.before, difference.after) == (None, None)
     assert specs(kind, before) == specs(kind, carry_out(after, plan_undo(after, entry, lambda: None)))
 
 
@@ -181,9 +181,9 @@ def test_seed_and_plan(name: str) -> None:
     desired = DesiredState((ZONE,), objects=(kind.put(example.other_spec),))
     state = carry_out(state, make_plan(state, desired))
     assert [example.other_spec] == list(specs(kind, state).values())
-    assert () == make_plan(state, desired).differences
-    assert ["left"] == [difference.change for difference in make_plan(state, DesiredState((ZONE,))).differences]
-    assert {} == specs(kind, carry_out(state, make_plan(state, DesiredState((ZONE,)), prune=True)))
+    assert make_plan(state, desired).differences == ()
+    assert [difference.change for difference in make_plan(state, DesiredState((ZONE,))).differences] == ["left"]
+    assert specs(kind, carry_out(state, make_plan(state, DesiredState((ZONE,)), prune=True))) == {}
 
 
 @for_all_kinds
@@ -213,4 +213,4 @@ def test_clients_of_other_zones(kind: Kind[Any]) -> None:
     ("name", "other"), [("receiver", "tsig"), ("tsig", "push-token"), ("push-token", "receiver")]
 )
 def test_sealed_table_of_another_kind(name: str, other: str) -> None:
-    assert "invalid" == refusal(EMPTY, KINDS[name].put(EXAMPLES[other].spec))
+    assert refusal(EMPTY, KINDS[name].put(EXAMPLES[other].spec)) == "invalid"

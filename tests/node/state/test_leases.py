@@ -46,15 +46,15 @@ def test_expiry_deletes_records(cluster: Cluster) -> None:
     serial = cluster.state.zones[ZONE].serial
     applied = cluster.do(expiry_of(cluster, KEY))
     assert Accepted(3, True) == applied.result
-    assert () == cluster.addresses(A, HOST)
+    assert cluster.addresses(A, HOST) == ()
     assert serial + 1 == cluster.state.zones[ZONE].serial
-    assert (KEY,) == cluster.state.zones[ZONE].history[-1].expired
-    assert ["lease.expired", "zone.changed"] == [event.kind for event in applied.changed.events]
-    assert ((KEY,), ((ZONE, HOST), (ZONE, ZONE))) == (
+    assert cluster.state.zones[ZONE].history[-1].expired == (KEY,)
+    assert [event.kind for event in applied.changed.events] == ["lease.expired", "zone.changed"]
+    assert (
         applied.changed.leases,
         tuple(sorted(applied.changed.names)),
-    )
-    assert 0 == len(cluster.state.leases)
+    ) == ((KEY,), ((ZONE, HOST), (ZONE, ZONE)))
+    assert len(cluster.state.leases) == 0
 
 
 def test_renewal_cancels_expiry(cluster: Cluster) -> None:
@@ -67,7 +67,7 @@ def test_renewal_cancels_expiry(cluster: Cluster) -> None:
     assert Lease(30, 3, 2) == cluster.state.leases[KEY]
     assert (zone, events) == (cluster.state.zones[ZONE], cluster.state.events_next)
     assert Accepted(4, False) == cluster.do(late).result
-    assert (b"\xc0\x00\x02\x07",) == cluster.addresses(A, HOST)
+    assert cluster.addresses(A, HOST) == (b"\xc0\x00\x02\x07",)
 
 
 def test_expired_lease_cannot_be_renewed(cluster: Cluster) -> None:
@@ -75,8 +75,9 @@ def test_expired_lease_cannot_be_renewed(cluster: Cluster) -> None:
     cluster.do(expiry_of(cluster, KEY))
     refused = cluster.do(ChangeZone(ZONE, (), leases=(LeaseRequest(KEY, 30),))).result
     assert isinstance(refused, Refused)
-    assert ("not-found", True) == (refused.code, "cannot be leased" in refused.detail)
-    assert 0 == len(cluster.state.leases)
+    assert refused.code == "not-found"
+    assert "cannot be leased" in refused.detail
+    assert len(cluster.state.leases) == 0
 
 
 def test_ttl_is_at_most_half_the_lease(cluster: Cluster) -> None:
@@ -117,7 +118,7 @@ def test_leases_of_single_records(cluster: Cluster) -> None:
     assert (keys[1].rdata,) == cluster.addresses(A, HOST)
     assert [keys[1]] == sorted(cluster.state.leases)
     cluster.do(expiry_of(cluster, keys[1]))
-    assert () == cluster.addresses(A, HOST)
+    assert cluster.addresses(A, HOST) == ()
 
 
 def test_lease_of_record_ignores_case(cluster: Cluster) -> None:
@@ -127,7 +128,7 @@ def test_lease_of_record_ignores_case(cluster: Cluster) -> None:
         assert isinstance(cluster.do(ChangeZone(ZONE, (AddRdatas(added),), leases=(request,))).result, Accepted)
     (key,) = cluster.state.leases
     cluster.do(expiry_of(cluster, key))
-    assert () == cluster.addresses(MX, HOST)
+    assert cluster.addresses(MX, HOST) == ()
 
 
 def test_keep_leases(cluster: Cluster) -> None:
@@ -144,14 +145,14 @@ def test_lease_of_subtree(cluster: Cluster) -> None:
     longer = LeaseKey(ZONE, from_text("a.host.example.org"), A)
     cluster.do(put_with_lease(300, rrset("a.host", "A", "192.0.2.9"), HOST_A, key=longer))
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("ghost", "A", "192.0.2.9")),)))
-    assert {top, longer} == set(cluster.state.leases)
+    assert set(cluster.state.leases) == {top, longer}
     applied = cluster.do(expiry_of(cluster, top))
     zone = cluster.state.zones[ZONE]
-    assert (None, None) == (zone.node(HOST), zone.node(from_text("a.host.example.org")))
+    assert (zone.node(HOST), zone.node(from_text("a.host.example.org"))) == (None, None)
     assert zone.node(from_text("ghost.example.org")) is not None
-    assert {top, longer} == set(applied.changed.leases)
-    assert 0 == len(cluster.state.leases)
-    assert 1 == len([event for event in applied.changed.events if event.kind == "lease.expired"])
+    assert set(applied.changed.leases) == {top, longer}
+    assert len(cluster.state.leases) == 0
+    assert len([event for event in applied.changed.events if event.kind == "lease.expired"]) == 1
 
 
 def test_a_large_directory_expires_in_parts(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,7 +167,7 @@ def test_a_large_directory_expires_in_parts(cluster: Cluster, monkeypatch: pytes
         cluster.do(expiry_of(cluster, top))
         below = [name for name in cluster.state.zones[ZONE].nodes if name.endswith(HOST) and name != HOST]
         assert left == len(cluster.addresses(A, HOST)) + len(below)
-    assert 0 == len(cluster.state.leases)
+    assert len(cluster.state.leases) == 0
 
 
 def test_directory_lists_its_rrsets(cluster: Cluster) -> None:
@@ -187,8 +188,8 @@ def test_directory_lists_its_rrsets(cluster: Cluster) -> None:
         ChangeZone(ZONE, (PutRRset(HOST_A), PutRRset(rrset("a.host", "TXT", "x")), DeleteRRset(inner, A)))
     )
     cluster.do(lease_subtree(60))
-    assert ({(HOST, A), (inner, TXT)}, {(inner, TXT)}) == (listed(), listed(inner))
-    assert 5 == zone_usage(cluster.state, ZONE)["leases"]
+    assert (listed(), listed(inner)) == ({(HOST, A), (inner, TXT)}, {(inner, TXT)})
+    assert zone_usage(cluster.state, ZONE)["leases"] == 5
     cluster.do(lease_subtree(0))
     assert set() == listed()
 
@@ -217,7 +218,7 @@ def test_leases_expire_together(cluster: Cluster) -> None:
     cluster.do(put_with_lease(30, rrset("host", "AAAA", "2001:db8::1"), key=other))
     serial = cluster.state.zones[ZONE].serial
     cluster.do(expiry_of(cluster, KEY, other))
-    assert (serial + 1, None) == (cluster.state.zones[ZONE].serial, cluster.state.zones[ZONE].node(HOST))
+    assert (cluster.state.zones[ZONE].serial, cluster.state.zones[ZONE].node(HOST)) == (serial + 1, None)
 
 
 def test_directory_prerequisites(cluster: Cluster) -> None:
@@ -228,7 +229,7 @@ def test_directory_prerequisites(cluster: Cluster) -> None:
     assert isinstance(cluster.do(lease_subtree(0, HOST, absent)).result, Refused)
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Accepted)
     assert isinstance(cluster.do(lease_subtree(None, HOST)).result, Accepted)
-    assert 0 == len(cluster.state.leases)
+    assert len(cluster.state.leases) == 0
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("below.host", "A", "192.0.2.9")),)))
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Accepted)
 
@@ -260,7 +261,8 @@ def test_invalid_leases(cluster: Cluster, command: ChangeZone, code: str, fragme
     before = cluster.state
     refused = cluster.do(command).result
     assert isinstance(refused, Refused)
-    assert (code, True) == (refused.code, fragment in refused.detail)
+    assert refused.code == code
+    assert fragment in refused.detail
     assert (before.zones, before.leases) == (cluster.state.zones, cluster.state.leases)
 
 
@@ -284,7 +286,7 @@ def test_number_of_leases_is_limited(cluster: Cluster) -> None:
     requests = tuple(LeaseRequest(LeaseKey(ZONE, name), 30) for name in names)
     cluster.do(QUOTA.put(Quota("zone", "*", (("leases", 2 * LEASES_MAX),))))
     cluster.do(ChangeZone(ZONE, (), leases=requests))
-    assert LEASES_MAX == len(cluster.state.leases)
+    assert len(cluster.state.leases) == LEASES_MAX
     refused = cluster.do(put_with_lease(30)).result
     assert isinstance(refused, Refused)
     assert "has reached its limit" in refused.detail
@@ -299,7 +301,7 @@ def test_deleted_zone_ends_leases(cluster: Cluster) -> None:
     cluster.do(ChangeZone(other, (), create=settings, leases=(LeaseRequest(key, 30),)))
     assert key in cluster.state.leases
     assert (key,) == cluster.do(DeleteZone(other)).changed.leases
-    assert 0 == len(cluster.state.leases)
+    assert len(cluster.state.leases) == 0
 
 
 def test_leases_in_snapshot_and_digest(cluster: Cluster) -> None:

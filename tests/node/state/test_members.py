@@ -55,9 +55,9 @@ def verdict(state: State) -> str:
 def test_seed_adds_details_to_members() -> None:
     """It adds no members."""
     state = with_votes()
-    assert ("n1", "n2", "n3", "n4", "n5") == tuple(member.name for member in state.members)
-    assert "http://n1" == state.members[0].api
-    assert "n1:7300" == state.members[0].raft
+    assert tuple(member.name for member in state.members) == ("n1", "n2", "n3", "n4", "n5")
+    assert state.members[0].api == "http://n1"
+    assert state.members[0].raft == "n1:7300"
 
 
 def test_many_services_get_new_verdicts_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -68,32 +68,33 @@ def test_many_services_get_new_verdicts_in_parts(monkeypatch: pytest.MonkeyPatch
     for name in ("n1", "n2"):
         state = do(state, CastVotes(name, (HealthVote(other, ADDRESSES[0], up=False),)))
     state = with_members(state, *membership("n1", "n2", "n3"))
-    assert (WWW, "undecided") == (max(WWW, other), verdict(state))
+    assert (max(WWW, other), verdict(state)) == (WWW, "undecided")
     state = load(list(dump(state)))
-    assert WWW == state.evaluate_from
+    assert state.evaluate_from == WWW
     state = do(state, ApplySchedule(0))
-    assert (None, "down") == (state.evaluate_from, verdict(state))
+    assert (state.evaluate_from, verdict(state)) == (None, "down")
 
 
 def test_verdict_changes_with_smaller_majority() -> None:
     state = with_votes()
-    assert "undecided" == verdict(state)
-    assert "undecided" == verdict(with_members(state, *membership("n1", "n2", "n3", "n4")))
+    assert verdict(state) == "undecided"
+    assert verdict(with_members(state, *membership("n1", "n2", "n3", "n4"))) == "undecided"
     after = with_members(state, *membership("n1", "n2", "n3"))
-    assert "down" == verdict(after)
+    assert verdict(after) == "down"
     assert (ADDRESSES[1],) == after.services[WWW].published
 
 
 def test_removed_member_loses_votes() -> None:
     state = with_members(with_votes(), *membership("n2", "n3", "n4"))
-    assert ["n2"] == [name for name, _ in dict(state.services[WWW].endpoints)[ADDRESSES[0]].votes]
-    assert "undecided" == verdict(with_members(state, *membership("n1", "n2", "n3")))
+    assert [name for name, _ in dict(state.services[WWW].endpoints)[ADDRESSES[0]].votes] == ["n2"]
+    assert verdict(with_members(state, *membership("n1", "n2", "n3"))) == "undecided"
 
 
 def test_learner_cannot_cast_health_votes() -> None:
     state = with_members(with_votes(), *membership("n1", "n2", "n3", n4="learner", n5="replica"))
-    assert (("n4", "learner"), ("n5", "replica")) == tuple(
-        (each.member.name, each.role) for each in state.learners
+    assert tuple((each.member.name, each.role) for each in state.learners) == (
+        ("n4", "learner"),
+        ("n5", "replica"),
     )
     applied = apply_entry(
         state, state.index + 1, Entry(CastVotes("n4", (HealthVote(WWW, ADDRESSES[0], up=True),)), 0)
@@ -110,21 +111,21 @@ def test_membership_change_has_events() -> None:
     assert ("node.added", "n6", "alice", "new machine") in kinds
     assert ("node.removed", "n4", "alice", "new machine") in kinds
     promoted = change_members(applied.state, 100, membership("n1", "n2", "n3", "n6"), b"", 6_000)
-    assert ["node.role_changed"] == [event.kind for event in promoted.changed.events]
-    assert "http://n6" == promoted.state.members[3].api
+    assert [event.kind for event in promoted.changed.events] == ["node.role_changed"]
+    assert promoted.state.members[3].api == "http://n6"
 
 
 def test_invalid_note_is_ignored() -> None:
     """The membership changed already, and the state must follow."""
     assert MemberNote() == decode_note(b"\xc1")
-    assert 3 == len(with_members(with_votes(), *membership("n1", "n2", "n3"), note=b"\xff").members)
+    assert len(with_members(with_votes(), *membership("n1", "n2", "n3"), note=b"\xff").members) == 3
 
 
 def test_same_membership_changes_nothing() -> None:
     state = with_votes()
     applied = change_members(state, state.index + 1, membership("n1", "n2", "n3", "n4", "n5"), b"", 0)
     assert digest(state) == digest(applied.state)
-    assert () == applied.changed.events
+    assert applied.changed.events == ()
 
 
 def test_learners_in_snapshot_and_digest() -> None:

@@ -23,7 +23,7 @@ def test_each_reader_gets_its_older_events_once(cluster: Cluster, monkeypatch: p
         cluster.do(ChangeZone(BUSY, (PutRRset(rrset("a.busy.test.", "TXT", str(number))),)))
         view = update_view(view, cluster.state)
         kept = [event for event in iter_kept_events(view) if event.kind != "zone.changed"]
-        assert expected == [(event.index, event.number) for event in kept]
+        assert [(event.index, event.number) for event in kept] == expected
     assert expected
     assert not view.events
     assert cluster.state == load(dump(cluster.state))

@@ -26,12 +26,12 @@ def test_drain() -> None:
     cluster = ServiceCluster()
     cluster.cast(ONE, True)
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
-    assert (TWO, THREE) == cluster.published
+    assert cluster.published == (TWO, THREE)
     ((_, override),) = cluster.state.services[WWW].overrides
-    assert ("alice", "work", "drain") == (override.author, override.reason, override.kind)
+    assert (override.author, override.reason, override.kind) == ("alice", "work", "drain")
     assert "endpoint.drained" in cluster.kinds
     cluster.do(ClearOverrides(endpoint_keys(ONE)))
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
     assert "endpoint.override_cleared" in cluster.kinds
 
 
@@ -41,22 +41,22 @@ def test_forced_verdict_overrides_votes() -> None:
         cluster.cast(address, address != ONE)
     cluster.do(SetOverrides(endpoint_keys(ONE), "up"))
     cluster.do(SetOverrides(endpoint_keys(TWO), "down"))
-    assert (ONE, THREE) == cluster.published
+    assert cluster.published == (ONE, THREE)
     cluster.cast(ONE, True)
     cluster.do(ClearOverrides(endpoint_keys(ONE, TWO)))
-    assert (ONE, THREE) == cluster.published
+    assert cluster.published == (ONE, THREE)
     cluster.cast(TWO, True)
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
 
 
 def test_drained_endpoints_do_not_count_for_fail_open() -> None:
     cluster = ServiceCluster(fail_open=FailOpen(50))
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
     cluster.cast(TWO, False)
-    assert (THREE,) == cluster.published
+    assert cluster.published == (THREE,)
     assert not cluster.state.services[WWW].fail_open
     cluster.cast(THREE, False)
-    assert (TWO, THREE) == cluster.published
+    assert cluster.published == (TWO, THREE)
     assert cluster.state.services[WWW].fail_open
 
 
@@ -71,35 +71,35 @@ def test_last_endpoint_cannot_be_drained() -> None:
     assert "--allow-empty" in refused.hint
     assert before == cluster.state.services
     cluster.do(SetOverrides(endpoint_keys(THREE), "drain"), allow_empty=True)
-    assert () == cluster.published
+    assert cluster.published == ()
 
 
 def test_override_of_unknown_endpoint_changes_nothing() -> None:
     cluster = ServiceCluster()
-    assert "not-found" == cluster.do_refused(SetOverrides(endpoint_keys(ONE, "192.0.2.9"), "drain")).code
-    assert ADDRESSES == cluster.published
-    assert "not-found" == cluster.do_refused(SetOverrides((EndpointKey(ZONE, ONE),), "drain")).code
-    assert "invalid" == cluster.do_refused(SetOverrides((), "drain")).code
+    assert cluster.do_refused(SetOverrides(endpoint_keys(ONE, "192.0.2.9"), "drain")).code == "not-found"
+    assert cluster.published == ADDRESSES
+    assert cluster.do_refused(SetOverrides((EndpointKey(ZONE, ONE),), "drain")).code == "not-found"
+    assert cluster.do_refused(SetOverrides((), "drain")).code == "invalid"
 
 
 def test_automated_override_does_not_replace_manual_one() -> None:
     cluster = ServiceCluster()
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
     cluster.do(SetOverrides(endpoint_keys(ONE), "up", automated=True))
-    assert "drain" == dict(cluster.state.services[WWW].overrides)[ONE].kind
+    assert dict(cluster.state.services[WWW].overrides)[ONE].kind == "drain"
     cluster.do(SetOverrides(endpoint_keys(TWO), "down", automated=True))
     cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
-    assert "up" == dict(cluster.state.services[WWW].overrides)[TWO].kind
+    assert dict(cluster.state.services[WWW].overrides)[TWO].kind == "up"
 
 
 def test_override_expires() -> None:
     cluster = ServiceCluster()
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain", until_ms=2_000_000))
-    assert 2_000_000 == next_due_ms(cluster.state.services[WWW])
+    assert next_due_ms(cluster.state.services[WWW]) == 2_000_000
     cluster.do(ApplySchedule(1_999_999))
-    assert (TWO, THREE) == cluster.published
+    assert cluster.published == (TWO, THREE)
     cluster.do(ApplySchedule(2_000_000))
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
     assert next_due_ms(cluster.state.services[WWW]) is None
 
 
@@ -122,13 +122,14 @@ def test_maintenance_keeps_published_addresses() -> None:
     cluster.do(SetMaintenance(WWW, on=True))
     for address in ADDRESSES:
         cluster.cast(address, False)
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
     assert "service.down" not in cluster.kinds
     cluster.cast(TWO, True)
     cluster.do(SetMaintenance(WWW, on=False))
-    assert (TWO,) == cluster.published
-    assert ["maintenance.started", "maintenance.ended"] == [
-        kind for kind in cluster.kinds if kind.startswith("maintenance")
+    assert cluster.published == (TWO,)
+    assert [kind for kind in cluster.kinds if kind.startswith("maintenance")] == [
+        "maintenance.started",
+        "maintenance.ended",
     ]
 
 
@@ -138,9 +139,9 @@ def test_drain_during_maintenance_publishes_what_has_recovered() -> None:
         cluster.cast(address, address == ONE)
     cluster.do(SetMaintenance(WWW, on=True))
     cluster.cast(TWO, True)
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_failback_acts_during_maintenance() -> None:
@@ -149,21 +150,21 @@ def test_failback_acts_during_maintenance() -> None:
     cluster.cast(ONE, False)
     cluster.do(SetMaintenance(WWW, on=True))
     cluster.cast(ONE, True)
-    assert (TWO, THREE) == cluster.published
+    assert cluster.published == (TWO, THREE)
     cluster.do(EndHolds(endpoint_keys(ONE)))
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
 
 
 def test_scheduled_maintenance() -> None:
     cluster = ServiceCluster()
     cluster.do(SetMaintenance(WWW, on=True, from_ms=2_000_000, until_ms=3_000_000))
     cluster.cast(ONE, False)
-    assert (TWO, THREE) == cluster.published
+    assert cluster.published == (TWO, THREE)
     cluster.do(ApplySchedule(2_000_000))
     cluster.cast(TWO, False)
-    assert (TWO, THREE) == cluster.published
+    assert cluster.published == (TWO, THREE)
     cluster.do(ApplySchedule(3_000_000))
-    assert (THREE,) == cluster.published
+    assert cluster.published == (THREE,)
     refused = cluster.do_refused(SetMaintenance(WWW, on=True, from_ms=5, until_ms=5))
     assert "end before it begins" in refused.detail
 
@@ -174,8 +175,8 @@ def test_changed_service_keeps_overrides() -> None:
     service = cluster.state.services[WWW].service
 
     cluster.do(PutService(msgspec.structs.replace(service, endpoints=service.endpoints[1:], ttl=9)))
-    assert [TWO] == [address for address, _ in cluster.state.services[WWW].overrides]
-    assert (THREE,) == cluster.published
+    assert [address for address, _ in cluster.state.services[WWW].overrides] == [TWO]
+    assert cluster.published == (THREE,)
 
 
 @pytest.mark.parametrize(
@@ -192,15 +193,15 @@ def test_when_down(fields: dict[str, object], expected: tuple[str, ...]) -> None
     cluster = ServiceCluster(**fields)
     for address in ADDRESSES:
         cluster.cast(address, False)
-    assert expected == cluster.published
+    assert cluster.published == expected
 
 
 def test_max_answers() -> None:
     endpoints = (Endpoint(ONE, priority=2), Endpoint(TWO, weight=5), Endpoint(THREE, weight=9))
     cluster = ServiceCluster(endpoints=endpoints, max_answers=1)
-    assert (THREE,) == cluster.published
+    assert cluster.published == (THREE,)
     cluster.cast(THREE, False)
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_override_changes_published_index() -> None:
@@ -219,7 +220,7 @@ def test_override_and_clear_in_one_command() -> None:
     cluster.cast(TWO, True)
     cluster.do(SetOverrides(endpoint_keys(TWO), "drain"))
     cluster.do(SetOverrides(endpoint_keys(ONE, THREE), "down", cleared=endpoint_keys(TWO)))
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
     refused = cluster.do_refused(SetOverrides(endpoint_keys(TWO), "down", cleared=()))
     assert "without a healthy endpoint" in refused.detail
 
@@ -231,4 +232,4 @@ def test_former_fallback_addresses_are_retired() -> None:
             msgspec.structs.replace(cluster.state.services[WWW].service, when_down="nodata", fallback=())
         )
     )
-    assert ("198.51.100.9",) == cluster.state.services[WWW].retired
+    assert cluster.state.services[WWW].retired == ("198.51.100.9",)

@@ -70,8 +70,8 @@ def file_with(**fields: object) -> DesiredState:
 
 
 def test_no_differences_after_seed() -> None:
-    assert [] == lines(SEEDED, FILE)
-    assert () == make_plan(SEEDED, FILE).steps
+    assert lines(SEEDED, FILE) == []
+    assert make_plan(SEEDED, FILE).steps == ()
 
 
 def test_no_differences_with_complete_file(tmp_path: Path) -> None:
@@ -83,7 +83,7 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
     config = loads((folder / "complete.toml").read_text(), environ, base=tmp_path)
     desired = DesiredState(config.zones, config.services, config.objects, config.service_defaults)
     state = apply_all(State(), config.seed())
-    assert [] == lines(state, decode(encode(desired)).desired)
+    assert lines(state, decode(encode(desired)).desired) == []
 
 
 @pytest.mark.parametrize(
@@ -136,10 +136,10 @@ def test_no_differences_with_complete_file(tmp_path: Path) -> None:
     ],
 )
 def test_differences(desired: DesiredState, expected: list[str]) -> None:
-    assert expected == lines(SEEDED, desired)
+    assert lines(SEEDED, desired) == expected
     plan = make_plan(SEEDED, desired)
     if plan.steps:
-        assert [] == lines(apply_all(SEEDED, BatchCommand(plan.steps)), desired)
+        assert lines(apply_all(SEEDED, BatchCommand(plan.steps)), desired) == []
 
 
 @pytest.mark.parametrize(
@@ -161,9 +161,9 @@ def test_differences(desired: DesiredState, expected: list[str]) -> None:
 )
 def test_settings_are_the_records_at_the_top_of_the_zone(change: RRset, expected: str) -> None:
     changed = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(change),)))
-    assert [expected] == lines(changed, FILE)
+    assert lines(changed, FILE) == [expected]
     restored = apply_all(changed, BatchCommand(make_plan(changed, FILE).steps))
-    assert [] == lines(restored, FILE)
+    assert lines(restored, FILE) == []
     assert SEEDED.zones[ZONE].get(ZONE, NS) == restored.zones[ZONE].get(ZONE, NS)
 
 
@@ -180,11 +180,11 @@ def test_prune() -> None:
         "! zone other.test created by ci",
         "! target pdns created by ci",
     ]
-    assert expected == lines(state, FILE)
-    assert () == make_plan(state, FILE).steps
+    assert lines(state, FILE) == expected
+    assert make_plan(state, FILE).steps == ()
     plan = make_plan(state, FILE, prune=True)
     pruned = apply_all(state, BatchCommand(plan.steps))
-    assert [] == lines(pruned, FILE)
+    assert lines(pruned, FILE) == []
     assert set(SEEDED.zones) == set(pruned.zones)
 
 
@@ -192,7 +192,7 @@ def test_records_replace_a_service() -> None:
     state = apply_all(SEEDED, PutService(service("shop"), 0))
     file = file_with(zones=(PutZone(ZONE, SETTINGS, (*FILE.zones[0].rrsets, record("shop"))),))
     applied = apply_all(state, BatchCommand(make_plan(state, file, prune=True).steps))
-    assert [] == lines(applied, file, prune=True)
+    assert lines(applied, file, prune=True) == []
 
 
 def test_leased_and_acme_records_are_ignored() -> None:
@@ -202,7 +202,7 @@ def test_leased_and_acme_records_are_ignored() -> None:
         LeaseRequest(LeaseKey(ZONE, from_text("dir", ZONE)), 90),
     )
     changes = (PutRRset(leased), PutRRset(below), PutRRset(challenge))
-    assert [] == lines(apply_all(SEEDED, ChangeZone(ZONE, changes, leases=leases)), FILE)
+    assert lines(apply_all(SEEDED, ChangeZone(ZONE, changes, leases=leases)), FILE) == []
     assert SEEDED.zones[ZONE].get(WWW, A) is not None
 
 
@@ -217,7 +217,7 @@ def test_plan_fails_after_concurrent_change() -> None:
     ):
         state = apply_all(SEEDED, change)
         applied = apply_entry(state, state.index + 1, Entry(plan, 0))
-        assert "precondition" == getattr(applied.result, "code", None)
+        assert getattr(applied.result, "code", None) == "precondition"
         assert state.zones == applied.state.zones
 
 
@@ -252,7 +252,7 @@ def test_no_differences_after_applying_plan(seed: int) -> None:
     if plan.steps:
         state = apply_all(state, BatchCommand(plan.steps))
     remaining = make_plan(state, desired, prune=True)
-    assert () == remaining.differences if desired.zones[0].rrsets else True
+    assert remaining.differences == () if desired.zones[0].rrsets else True
     assert bool(plan.steps) == bool(plan.differences)
 
 
@@ -277,7 +277,8 @@ def test_invalid_requests_are_rejected(data: bytes) -> None:
 def test_request_of_version_1_0_is_read() -> None:
     """Neither a patch release, nor the versions of Python and msgspec on the client may matter."""
     request = decode(b'{"format":1,"parts":1,"prune":true}\n{"service_defaults":{}}')
-    assert (True, ServiceDefaults()) == (request.prune, request.desired.service_defaults)
+    assert request.prune is True
+    assert request.desired.service_defaults == ServiceDefaults()
 
 
 def test_request_of_a_newer_format_is_explained() -> None:
@@ -297,7 +298,8 @@ def test_large_request_has_many_lines() -> None:
     )
     body = encode(many, prune=True)
     parts = body.splitlines()
-    assert (many, True) == (decode(body).desired, decode(body).prune)
+    assert decode(body).desired == many
+    assert decode(body).prune is True
     assert len(parts) > 5
     assert max(map(len, parts)) < len(body) / 4
     with pytest.raises(BadPlanRequest, match="parts of"):

@@ -61,7 +61,7 @@ def refuse(cluster: Cluster, command: Command) -> Refused:
     before = snapshot.digest(cluster.state)
     result = cluster.do(command).result
     assert isinstance(result, Refused)
-    assert ("forbidden", before) == (result.code, snapshot.digest(cluster.state))
+    assert (result.code, snapshot.digest(cluster.state)) == ("forbidden", before)
     return result
 
 
@@ -102,7 +102,7 @@ def test_full_zone_shrinks_and_fails_over(cluster: Cluster) -> None:
     vote(up=False)
     accept(cluster, quota(records=0, bytes=0, services=0, endpoints=0))
     vote(up=True)
-    assert 3 == len(cluster.addresses())
+    assert len(cluster.addresses()) == 3
     accept(
         cluster, ChangeZone(ZONE, (DeleteRRset(from_text("a0", ZONE), TXT),)), DeleteEndpoint(WWW, "192.0.2.3")
     )
@@ -114,7 +114,7 @@ def test_default_and_quota_outlive_the_zone(cluster: Cluster) -> None:
     one, two = (rrset(f"{name}.shop.example.", "TXT", "a") for name in "ab")
     accept(cluster, PutZone(SHOP, SETTINGS, (one,)), DeleteZone(SHOP))
     refuse(cluster, PutZone(SHOP, SETTINGS, (one, two)))
-    assert (3, 7) == (zone_limits(cluster.state, SHOP)["records"], zone_limits(cluster.state, SHOP)["leases"])
+    assert (zone_limits(cluster.state, SHOP)["records"], zone_limits(cluster.state, SHOP)["leases"]) == (3, 7)
     accept(cluster, quota(plain(SHOP)))
     refuse(cluster, PutZone(SHOP, SETTINGS, (one,)))
 
@@ -133,7 +133,7 @@ def test_usage_and_quotas_survive_snapshots_and_backups(cluster: Cluster) -> Non
     accept(cluster, ChangeZone(ZONE, puts("a", 5)), quota(records=50))
     copy = restored(cluster.state)
     assert zone_usage(cluster.state, ZONE) == zone_usage(copy, ZONE)
-    assert [] == list(QUOTA.changes(cluster.state, copy))
+    assert list(QUOTA.changes(cluster.state, copy)) == []
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), ChangeZone(ZONE, puts("b", 5)))
     for is_sorted in (True, False):
         state = snapshot.load(snapshot.dump(cluster.state, is_sorted=is_sorted))
@@ -147,7 +147,7 @@ def test_imports_cannot_pile_up(cluster: Cluster) -> None:
     accept(cluster, quota(records=20), StageImport("id", ZONE, 0, puts("a", 15)))
     refuse(cluster, StageImport("id", ZONE, 1, puts("b", 15)))
     accept(cluster, *(StageImport(f"id{number}", ZONE, 0, puts("a", 15)) for number in range(10)))
-    assert ZONE_IMPORTS_MAX == len(cluster.state.imports)
+    assert len(cluster.state.imports) == ZONE_IMPORTS_MAX
     accept(cluster, CommitImport(ZONE, "id9", 1))
 
 
@@ -166,12 +166,12 @@ def test_invalid_quotas(cluster: Cluster, limits: dict[str, int]) -> None:
 def test_rate_has_a_burst_and_a_debt() -> None:
     rates, state = WriteRates(), State()
     rates.count(state, "ci", 1_999, 0.0)
-    assert 0 == rates.wait_s(state, "ci", 0.0)
+    assert rates.wait_s(state, "ci", 0.0) == 0
     rates.count(state, "ci", 1_000, 0.0)
-    assert [5, 1, 0] == [rates.wait_s(state, "ci", now_s) for now_s in (0.0, 4.0, 5.0)]
-    assert 0 == rates.wait_s(state, "other", 0.0)
+    assert [rates.wait_s(state, "ci", now_s) for now_s in (0.0, 4.0, 5.0)] == [5, 1, 0]
+    assert rates.wait_s(state, "other", 0.0) == 0
     rates.count(state, "ci", 2_199, 1_000.0)  # a long pause saves up no more than the burst
-    assert 1 == rates.wait_s(state, "ci", 1_000.0)
+    assert rates.wait_s(state, "ci", 1_000.0) == 1
 
 
 def test_raised_rate_ends_the_wait(cluster: Cluster) -> None:
@@ -179,7 +179,7 @@ def test_raised_rate_ends_the_wait(cluster: Cluster) -> None:
     rates.count(cluster.state, "ci", 3_000, 0.0)
     assert rates.wait_s(cluster.state, "ci", 0.0) > 0
     accept(cluster, QUOTA.put(Quota("client", "ci", (("writes_per_s", 1_000),))))
-    assert 0 == rates.wait_s(cluster.state, "ci", 0.0)
+    assert rates.wait_s(cluster.state, "ci", 0.0) == 0
 
 
 def test_history_of_long_records_is_short(cluster: Cluster) -> None:
@@ -192,13 +192,13 @@ def test_a_token_does_not_use_up_the_rate_of_its_user() -> None:
     rates, state = WriteRates(), State()
     rates.count(state, "alice/stolen", 10_000, 0)
     assert rates.wait_s(state, "alice/new", 0) > 0
-    assert 0 == rates.wait_s(state, "alice", 0)
+    assert rates.wait_s(state, "alice", 0) == 0
 
 
 def test_keys_with_a_slash_are_clients_of_their_own() -> None:
     rates, state = WriteRates(), State()
     rates.count(state, "tsig:0/26.2.0.192.in-addr.arpa", 10_000, 0)
-    assert 0 == rates.wait_s(state, "tsig:0/26.100.51.198.in-addr.arpa", 0)
+    assert rates.wait_s(state, "tsig:0/26.100.51.198.in-addr.arpa", 0) == 0
     assert owner_of("tsig:0/26.2.0.192.in-addr.arpa") != owner_of("tsig:0/26.100.51.198.in-addr.arpa")
 
 

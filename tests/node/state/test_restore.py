@@ -62,7 +62,7 @@ def test_restored_state(history: list[Command], size: int) -> None:
         assert contents(zone) == contents(after.zones[name])
         assert (zone.serial + STEP) == after.zones[name].serial
         assert zone.rrset_count == after.zones[name].rrset_count
-    assert [] == list(TARGET.changes(before.state, after))
+    assert list(TARGET.changes(before.state, after)) == []
     for fqdn, service_ in before.state.services.items():
         restored = after.services[fqdn]
         assert (service_.service, service_.published, service_.fail_open, service_.retired) == (
@@ -75,7 +75,10 @@ def test_restored_state(history: list[Command], size: int) -> None:
             each.verdict for _, each in restored.endpoints
         ]
         assert all(not each.votes for _, each in restored.endpoints)
-    assert (True, MEMBERS, None, "f11e") == (after.seeded, after.members, after.restoring, after.restored)
+    assert after.seeded is True
+    assert after.members == MEMBERS
+    assert after.restoring is None
+    assert after.restored == "f11e"
 
 
 @given(st.integers(0, 12))
@@ -105,16 +108,19 @@ def test_state_is_empty_until_last_piece() -> None:
     cluster.do(START)
     for part in parts(pieces(before.state)):
         state = cluster.state
-        assert (False, 0, 0, 0) == (state.seeded, len(state.zones), len(state.services), len(state.targets))
+        assert state.seeded is False
+        assert len(state.zones) == 0
+        assert len(state.services) == 0
+        assert len(state.targets) == 0
         for command in (PutZone(ZONE, SETTINGS), Seed(MEMBERS), CastVotes("a", ())):
             refused = cluster.do(command).result
             assert isinstance(refused, Refused)
             assert "a backup is being restored" in refused.detail
         applied = cluster.do(part)
     assert cluster.state.seeded
-    assert (ZONE,) == applied.changed.zones
-    assert (WWW,) == applied.changed.services
-    assert ["cluster.seeded", "restore.completed"] == [each.kind for each in applied.changed.events]
+    assert applied.changed.zones == (ZONE,)
+    assert applied.changed.services == (WWW,)
+    assert [each.kind for each in applied.changed.events] == ["cluster.seeded", "restore.completed"]
 
 
 def test_repeated_pieces_are_accepted() -> None:
@@ -233,10 +239,10 @@ def test_serial_wraps() -> None:
     soa = rrset("@", "SOA", "ns1 host 4294967295 1 2 3 4")
     before.do(Seed(MEMBERS, (PutZone(ZONE, SETTINGS, (soa,)),)))
     after = restore(before.state).state.zones[ZONE]
-    assert STEP - 1 == after.serial
+    assert after.serial == STEP - 1
     found = after.get(ZONE, SOA)
     assert found is not None
-    assert STEP - 1 == int.from_bytes(found.rdatas[0][-20:-16], "big")
+    assert int.from_bytes(found.rdatas[0][-20:-16], "big") == STEP - 1
 
 
 def test_removed_records_of_targets_are_restored() -> None:
@@ -247,7 +253,7 @@ def test_removed_records_of_targets_are_restored() -> None:
     removed = after.deliveries["t1"].removed_records
     assert [bytes((192, 0, 2, number)) for number in (1, 2, 3)] == [each.rdata for each in removed]
     assert all(0 < each.index <= after.index for each in removed)
-    assert 0 == after.deliveries["t1"].applied_index
+    assert after.deliveries["t1"].applied_index == 0
 
 
 def test_pieces_fit_into_log_entries() -> None:
@@ -286,7 +292,7 @@ def test_restored_leases_start_again() -> None:
     change = PutRRset(rrset("acme", "TXT", "x"))
     before.do(ChangeZone(ZONE, (change,), leases=(LeaseRequest(key, 300),)))
     after = restore(before.state).state
-    assert {key: 300} == {each: lease.ttl_s for each, lease in after.leases.items()}
+    assert {each: lease.ttl_s for each, lease in after.leases.items()} == {key: 300}
     assert all(0 < lease.index <= after.index for lease in after.leases.values())
     assert ((key.name, change.rrset.type),) == after.leases[key].rrsets
 
@@ -308,10 +314,10 @@ def test_verdicts_are_restored() -> None:
     for node in ("ns1", "ns2"):
         before.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", False),)))
     cluster = restore(before.state)
-    assert 2 == len(cluster.addresses())
+    assert len(cluster.addresses()) == 2
     for node in ("a", "b"):
         cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", True),)))
-    assert 3 == len(cluster.addresses())
+    assert len(cluster.addresses()) == 3
 
 
 def test_size_of_pieces_is_limited() -> None:
@@ -387,4 +393,4 @@ def test_defaults_of_services_are_restored() -> None:
 def test_serial_policies_are_restored() -> None:
     before = seeded()
     before.do(PutZone(ZONE, SETTINGS, serial_policy="date"))
-    assert {ZONE: "date"} == dict(restore(before.state).state.serial_policies)
+    assert dict(restore(before.state).state.serial_policies) == {ZONE: "date"}

@@ -107,7 +107,7 @@ def test_printable_characters_are_those_of_python_or_new() -> None:
     old_characters = (
         chr(code) for code in range(sys.maxunicode) if unicodedata.ucd_3_2_0.category(chr(code)) != "Cn"
     )
-    assert [] == [char for char in old_characters if char.isprintable() != is_printable(char)]
+    assert [char for char in old_characters if char.isprintable() != is_printable(char)] == []
 
 
 def test_mnemonics_agree_with_dnspython() -> None:

@@ -21,31 +21,31 @@ def test_event_has_reason_for_withdrawal() -> None:
     cluster.cast(ONE, True)
     cluster.do(CastVotes("n1", (HealthVote(WWW, ONE, False, 7, "HTTP 503"),)))
     cast = newest(cluster, "vote.cast").data
-    assert ("up", "HTTP 503", "7") == tuple(cast[key] for key in ("before", "evidence", "latency_ms"))
+    assert tuple(cast[key] for key in ("before", "evidence", "latency_ms")) == ("up", "HTTP 503", "7")
     cluster.do(CastVotes("n2", (HealthVote(WWW, ONE, False),)))
-    assert "majority" == newest(cluster, "verdict.changed").data["rule"]
+    assert newest(cluster, "verdict.changed").data["rule"] == "majority"
     event = newest(cluster, "service.records_changed")
-    assert f"{ONE} out (down); 2 addresses are in DNS" == event_text(event)
-    assert {
+    assert event_text(event) == f"{ONE} out (down); 2 addresses are in DNS"
+    assert event.data == {
         "service": "www.example.org.",
         "withdrawn": ONE,
         "withdrawn_reasons": "down",
         "records_count": "2",
-    } == event.data
+    }
     cluster.do(SetOverrides(endpoint_keys(TWO), "drain", until_ms=9_000_000))
-    assert f"{TWO} out (drained); 1 address is in DNS" == event_text(newest(cluster, "service.records_changed"))
-    assert "9000000" == newest(cluster, "endpoint.drained").data["until_ms"]
+    assert event_text(newest(cluster, "service.records_changed")) == f"{TWO} out (drained); 1 address is in DNS"
+    assert newest(cluster, "endpoint.drained").data["until_ms"] == "9000000"
     cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
-    assert "drain" == newest(cluster, "endpoint.forced_up").data["before"]
+    assert newest(cluster, "endpoint.forced_up").data["before"] == "drain"
     cluster.do(SetMaintenance(WWW, True, 0, 5_000_000))
     cluster.do(ApplySchedule(6_000_000))
     ended = newest(cluster, "maintenance.ended").data
-    assert ("started", "alice", "work") == tuple(ended[key] for key in ("before", "author", "why"))
+    assert tuple(ended[key] for key in ("before", "author", "why")) == ("started", "alice", "work")
     cluster.do(DeleteService(WWW))
     event = newest(cluster, "service.records_changed")
     assert (
-        f"{TWO} out (no longer an endpoint), {THREE} out (no longer an endpoint); no addresses are in DNS"
-        == event_text(event)
+        event_text(event)
+        == f"{TWO} out (no longer an endpoint), {THREE} out (no longer an endpoint); no addresses are in DNS"
     )
 
 
@@ -57,11 +57,11 @@ def test_event_has_changes_of_definition() -> None:
     cluster.do(PutService(other))
     event = newest(cluster, "service.changed")
     assert (
-        f"rule majority -> any, ttl 5 -> 7; 192.0.2.9 added; {THREE} removed; {ONE}: weight 1 -> 3"
-        == event_text(event)
+        event_text(event)
+        == f"rule majority -> any, ttl 5 -> 7; 192.0.2.9 added; {THREE} removed; {ONE}: weight 1 -> 3"
     )
     cluster.do(PutService(msgspec.structs.replace(other, endpoints=endpoints[::-1])))
-    assert "order of endpoints" == event_text(newest(cluster, "service.changed"))
+    assert event_text(newest(cluster, "service.changed")) == "order of endpoints"
     many = tuple(Endpoint(f"192.0.2.{number}") for number in range(10, 20))
     cluster.do(PutService(msgspec.structs.replace(other, endpoints=many)))
     assert "and 6 more added" in event_text(newest(cluster, "service.changed"))

@@ -36,18 +36,18 @@ def cast(node: str, address: str, up: bool, epoch: int = 0) -> CastVotes:
 
 
 def test_unknown_endpoints_are_published(cluster: Cluster) -> None:
-    assert (IP1, IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2, IP3)
 
 
 def test_majority_withdraws_and_publishes(cluster: Cluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
-    assert (IP1, IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2, IP3)
     cluster.do(cast("ns2", "192.0.2.1", up=False))
-    assert (IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP2, IP3)
     cluster.do(cast("ns1", "192.0.2.1", up=True))
-    assert (IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP2, IP3)
     applied = cluster.do(cast("ns3", "192.0.2.1", up=True))
-    assert (IP1, IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2, IP3)
     kinds = ["vote.cast", "verdict.changed", "service.records_changed", "zone.changed"]
     assert kinds == [event.kind for event in applied.changed.events]
 
@@ -63,7 +63,7 @@ def test_cleared_votes_do_not_count(cluster: Cluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     cluster.do(ClearVotes("ns1"))
     cluster.do(cast("ns2", "192.0.2.1", up=False))
-    assert (IP1, IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2, IP3)
 
 
 def test_vote_of_old_epoch_is_refused(cluster: Cluster) -> None:
@@ -71,7 +71,7 @@ def test_vote_of_old_epoch_is_refused(cluster: Cluster) -> None:
     cluster.do(ClearVotes("ns1"))
     late = cluster.do(cast("ns1", "192.0.2.1", up=False)).result
     assert isinstance(late, Refused)
-    assert "precondition" == late.code
+    assert late.code == "precondition"
     assert isinstance(cluster.do(cast("ns1", "192.0.2.1", up=False, epoch=1)).result, Accepted)
 
 
@@ -83,21 +83,21 @@ def test_fail_open_begins_when_no_endpoint_is_up(cluster: Cluster) -> None:
     for address in ("192.0.2.1", "192.0.2.2"):
         cluster.do(cast("ns1", address, up=False))
         cluster.do(cast("ns2", address, up=False))
-    assert (IP3,) == cluster.addresses()
+    assert cluster.addresses() == (IP3,)
     for node in ("ns1", "ns2"):
         cluster.do(cast(node, "192.0.2.3", up=False))
-    assert (IP1, IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2, IP3)
     assert cluster.state.services[WWW].fail_open
     for node in ("ns1", "ns2"):
         cluster.do(cast(node, "192.0.2.2", up=True))
-    assert (IP2,) == cluster.addresses()
+    assert cluster.addresses() == (IP2,)
 
 
 def test_no_fail_open_with_half_down(cluster: Cluster) -> None:
     cluster.do(PutService(service("192.0.2.1", "192.0.2.2")))
     for node in ("ns1", "ns3"):
         cluster.do(cast(node, "192.0.2.1", up=False))
-    assert (IP2,) == cluster.addresses()
+    assert cluster.addresses() == (IP2,)
 
 
 def test_non_member_cannot_vote(cluster: Cluster) -> None:
@@ -112,26 +112,26 @@ def test_only_probe_from_nodes_vote(cluster: Cluster) -> None:
     )
     cluster.do(PutService(local))
     cluster.do(cast("ns1", "192.0.2.1", up=False))
-    assert (IP1, IP2) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2)
     cluster.do(cast("ns2", "192.0.2.1", up=False))
-    assert (IP2,) == cluster.addresses()
+    assert cluster.addresses() == (IP2,)
 
 
 def test_active_standby(cluster: Cluster) -> None:
     endpoints = (Endpoint("192.0.2.1"), Endpoint("192.0.2.2", priority=2))
     cluster.do(PutService(msgspec.structs.replace(service(), endpoints=endpoints, mode="active-standby")))
-    assert (IP1,) == cluster.addresses()
+    assert cluster.addresses() == (IP1,)
     for node in ("ns1", "ns2"):
         cluster.do(cast(node, "192.0.2.1", up=False))
-    assert (IP2,) == cluster.addresses()
+    assert cluster.addresses() == (IP2,)
 
 
 def test_ipv6_endpoints_have_aaaa_records(cluster: Cluster) -> None:
     cluster.do(PutService(service("192.0.2.1", "2001:db8::1")))
     assert (bytes.fromhex("20010db8000000000000000000000001"),) == cluster.addresses(AAAA)
     cluster.do(DeleteEndpoint(WWW, "2001:db8::1"))
-    assert () == cluster.addresses(AAAA)
-    assert (IP1,) == cluster.addresses(A)
+    assert cluster.addresses(AAAA) == ()
+    assert cluster.addresses(A) == (IP1,)
 
 
 def test_new_endpoint_keeps_votes_of_others(cluster: Cluster) -> None:
@@ -150,9 +150,9 @@ def test_service_without_zone(new_cluster: type[Cluster]) -> None:
     """Its records appear when the zone is created."""
     cluster = new_cluster()
     cluster.do(Seed((Member("ns1"),), (), (service("192.0.2.1"),)))
-    assert ("192.0.2.1",) == cluster.state.services[WWW].published
+    assert cluster.state.services[WWW].published == ("192.0.2.1",)
     cluster.do(PutZone(ZONE, SETTINGS))
-    assert (IP1,) == cluster.addresses()
+    assert cluster.addresses() == (IP1,)
 
 
 def test_seed_is_atomic(new_cluster: type[Cluster]) -> None:
@@ -173,7 +173,7 @@ def test_node_removed_from_probe_from_loses_votes(cluster: Cluster) -> None:
     cluster.do(PutService(msgspec.structs.replace(one, endpoints=narrow)))
     cluster.do(PutService(one))
     cluster.do(cast("ns2", "192.0.2.1", up=False))
-    assert (IP1, IP2, IP3) == cluster.addresses()
+    assert cluster.addresses() == (IP1, IP2, IP3)
 
 
 def test_unknown_node_in_probe_from_is_refused(cluster: Cluster) -> None:
@@ -235,5 +235,5 @@ def test_invalid_names_are_refused(cluster: Cluster, bad: bytes) -> None:
         before = cluster.state
         result = cluster.do(command).result
         assert isinstance(result, Refused)
-        assert "invalid" == result.code
+        assert result.code == "invalid"
         assert msgspec.structs.replace(before, index=before.index + 1) == cluster.state

@@ -94,13 +94,13 @@ def test_a_whole_version_replaces_a_signed_zone(signed: Cluster, is_large: bool)
     assert soa is not None
     assert (90, 90, version(90)[1]) == (zone.serial, serial_of(soa), zone.get(ZONE, RRSIG))
     assert zone.get(HOST, A) is None
-    assert 90 == restore(signed.state).state.zones[ZONE].serial
+    assert restore(signed.state).state.zones[ZONE].serial == 90
 
 
 def test_settings_of_a_signed_zone_are_no_difference(signed: Cluster) -> None:
     """The signer decides the SOA; a plan that wants another one could never be applied."""
     wanted = PutZone(ZONE, msgspec.structs.replace(SETTINGS, refresh_s=9), (*version(70), HOST_A, MAIL))
-    assert () == make_plan(signed.state, DesiredState((wanted,), (), ())).differences
+    assert make_plan(signed.state, DesiredState((wanted,), (), ())).differences == ()
 
 
 @pytest.mark.parametrize("is_large", [False, True])
@@ -120,4 +120,4 @@ def test_leases_end_when_a_signed_version_comes(is_large: bool) -> None:
     cluster.do(ChangeZone(ZONE, (PutRRset(MAIL),), leases=(LeaseRequest(LeaseKey(ZONE, ZONE, MX), 30),)))
     changes = tuple(PutRRset(each) for each in version(90))
     bring(cluster, changes, 90, is_large=is_large)
-    assert (90, 0) == (cluster.state.zones[ZONE].serial, len(cluster.state.leases))
+    assert (cluster.state.zones[ZONE].serial, len(cluster.state.leases)) == (90, 0)

@@ -166,7 +166,8 @@ def test_a_delegation_may_go_while_the_signatures_are_removed() -> None:
     delete = ChangeZone(ZONE, (DeleteRRset(child, NS),))
     assert isinstance(cluster.do(delete).result, Refused)
     cluster.do(UnsignZone(ZONE, TIME_S, force=True))
-    assert ("unsign", True) == (cluster.step, isinstance(cluster.do(delete).result, Accepted))
+    assert cluster.step == "unsign"
+    assert isinstance(cluster.do(delete).result, Accepted)
 
 
 def test_an_expired_directory_leaves_the_delegation_of_an_own_zone() -> None:
@@ -176,7 +177,8 @@ def test_an_expired_directory_leaves_the_delegation_of_an_own_zone() -> None:
     cluster.do(PutZone(child, SETTINGS))
     cluster.do(ChangeZone(ZONE, (put,), leases=(LeaseRequest(key, 60),)))
     cluster.do(ExpireLeases((LeasePeriod(key, cluster.state.index),)))
-    assert (None, True) == (cluster.zone.get(key.name, put.rrset.type), cluster.zone.get(child, NS) is not None)
+    assert cluster.zone.get(key.name, put.rrset.type) is None
+    assert cluster.zone.get(child, NS) is not None
     assert findings(cluster.zone) == []
 
 

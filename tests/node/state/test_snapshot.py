@@ -57,7 +57,7 @@ def test_state_differences(first_commands: list[Command], second_commands: list[
         for key in before | after
         if key not in after or key not in before or before[key] != after[key]
     )
-    assert expected == sorted((each.kind, each.change) for each in compare(first.state, second.state))
+    assert sorted((each.kind, each.change) for each in compare(first.state, second.state)) == expected
 
 
 @given(st.lists(COMMANDS, max_size=15))
@@ -65,21 +65,21 @@ def test_no_differences_after_restore(history: list[Command]) -> None:
     before = seeded()
     for command in history:
         before.do(command)
-    assert [] == compare(before.state, restore(before.state).state)
+    assert compare(before.state, restore(before.state).state) == []
 
 
 def test_records_in_place_of_a_service_are_a_difference() -> None:
     first, second = seeded(), seeded()
     second.do(DeleteService(WWW, keep_records=True))
     differences = {(difference.kind, difference.change) for difference in compare(first.state, second.state)}
-    assert {("service", "removed"), ("rrset", "added")} == differences
+    assert differences == {("service", "removed"), ("rrset", "added")}
 
 
 def test_votes_are_not_compared() -> None:
     first, second = seeded(), seeded()
     for node in ("ns1", "ns2"):
         second.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", False),)))
-    assert [] == compare(first.state, second.state)
+    assert compare(first.state, second.state) == []
 
 
 def test_texts_of_differences() -> None:

@@ -123,7 +123,7 @@ def test_only_events_about_zones_and_services_belong_to_a_zone(steps: list[Step]
     """A value named ``zone`` shows an event to the clients of that zone."""
     kinds = {event.kind for _, applied in steps for event in applied.changed.events if event.zone}
     nouns = {"zone", "import", "lease", "dnssec", "service", "endpoint", "maintenance", "verdict", "vote"}
-    assert {"class.records_changed"} == {kind for kind in kinds if kind.partition(".")[0] not in nouns}
+    assert {kind for kind in kinds if kind.partition(".")[0] not in nouns} == {"class.records_changed"}
 
 
 def test_the_state_has_only_words_that_came_with_a_command(steps: list[Step]) -> None:
@@ -157,7 +157,7 @@ def test_unknown_kinds_and_values_are_shown(kind: str, steps: list[Step]) -> Non
         assert describe_event(event) == describe_request(entry) != ""
         assert event_text(event) == Notification("prod", event).body()["text"]
         assert Notification("prod", event).title
-    assert "colour red" == event_text(Event(1, 0, 0, "label.polished", "shop", {"colour": "red"}))
+    assert event_text(Event(1, 0, 0, "label.polished", "shop", {"colour": "red"})) == "colour red"
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,7 @@ def test_number_of_tokens_is_limited() -> None:
             state, TOKEN.put(ApiToken(f"t{number}", number.to_bytes(32), ("read",)), force=True)
         )
     state, result = apply_command(state, TOKEN.put(ApiToken("more", b"\xff" * 32, ("read",)), force=True))
-    assert (TOKENS_MAX, "conflict") == (len(state.tokens), getattr(result, "code", None))
+    assert (len(state.tokens), getattr(result, "code", None)) == (TOKENS_MAX, "conflict")
     state, result = apply_command(state, TOKEN.put(ApiToken("t1", (1).to_bytes(32), ("write",)), force=True))
     assert isinstance(result, Accepted)
     state, result = apply_command(state, TOKEN.delete("t1"))
@@ -153,16 +153,16 @@ def test_concurrent_revocations_leave_one_admin() -> None:
     state, first = apply_command(state_with(a=ADMIN, b=ADMIN, c=READER), revoke("a"))
     state, second = apply_command(state, revoke("b"))
     assert (Accepted, Refused) == (type(first), type(second))
-    assert ["b", "c"] == sorted(state.tokens)
+    assert sorted(state.tokens) == ["b", "c"]
 
 
 def test_concurrent_revocation_and_creation() -> None:
     state, _ = apply_command(state_with(a=ADMIN), demote("b"))
     state, result = apply_command(state, revoke("a"))
-    assert (Refused, 2) == (type(result), len(state.tokens))
+    assert (type(result), len(state.tokens)) == (Refused, 2)
     state, _ = apply_command(state_with(a=ADMIN), revoke("a"))
     state, result = apply_command(state, demote("b"))
-    assert (Refused, 0) == (type(result), len(state.tokens))
+    assert (type(result), len(state.tokens)) == (Refused, 0)
 
 
 def test_day_of_last_use() -> None:
@@ -174,8 +174,9 @@ def test_day_of_last_use() -> None:
     assert msgspec.structs.replace(before, used_day=20_000) == state.tokens["ci"]
     for day in (19_999, 20_000):
         later, result = apply_command(state, RecordTokenUses(day, ("ci",)))
-        assert (False, state.tokens) == (isinstance(result, Accepted) and result.changed, later.tokens)
-    assert ["ci"] == list(state.tokens)
+        assert (isinstance(result, Accepted) and result.changed) is False
+        assert later.tokens == state.tokens
+    assert list(state.tokens) == ["ci"]
 
 
 def test_future_day_of_last_use_is_corrected() -> None:
@@ -188,16 +189,16 @@ def test_future_day_of_last_use_is_corrected() -> None:
         (20_001, True, 20_001),
     ):
         state, _ = apply_command(state, RecordTokenUses(day, ("ci",), corrects))
-        assert expected == state.tokens["ci"].used_day
+        assert state.tokens["ci"].used_day == expected
 
 
 def test_new_secret_resets_last_use() -> None:
     state, _ = apply_command(State(), TOKEN.put(ApiToken("ci", b"\x01" * 32, ("admin",))))
     state, _ = apply_command(state, RecordTokenUses(20_000, ("ci",)))
     state, _ = apply_command(state, TOKEN.put(ApiToken("ci", b"\x01" * 32, ("read",)), force=True))
-    assert 20_000 == state.tokens["ci"].used_day
+    assert state.tokens["ci"].used_day == 20_000
     state, _ = apply_command(state, TOKEN.put(ApiToken("ci", b"\x02" * 32, ("read",)), force=True))
-    assert 0 == state.tokens["ci"].used_day
+    assert state.tokens["ci"].used_day == 0
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.lists(st.text(max_size=5), max_size=5))
@@ -222,4 +223,5 @@ def test_sessions_of_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
     assert isinstance(apply_command(state, AddTokenSession(b"more", b"other", 8))[1], Refused)
     assert state.token_sessions == load(dump(state)).token_sessions
     ended, _ = apply_command(state, EndTokenSession(b"kept"))
-    assert (False, True) == (b"kept" in ended.token_sessions, digest(ended) != digest(state))
+    assert b"kept" not in ended.token_sessions
+    assert digest(ended) != digest(state)

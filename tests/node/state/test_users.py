@@ -45,8 +45,10 @@ def _state() -> State:
 
 def test_password_hash() -> None:
     hashed = hash_password("correct horse")
-    assert (True, False, False) == tuple(
-        is_password(*each) for each in (("correct horse", hashed), ("wrong", hashed), ("", ""))
+    assert tuple(is_password(*each) for each in (("correct horse", hashed), ("wrong", hashed), ("", ""))) == (
+        True,
+        False,
+        False,
     )
     run(State(), PutUser("alice", ("read",), hashed))
 
@@ -63,7 +65,7 @@ def test_password_hash() -> None:
     ],
 )
 def test_invalid_users(user: PutUser) -> None:
-    assert "invalid" == refusal(State(), user)
+    assert refusal(State(), user) == "invalid"
 
 
 def test_session_has_present_rights(state: State) -> None:
@@ -73,7 +75,7 @@ def test_session_has_present_rights(state: State) -> None:
     )
     state = run(state, PutUser("alice", ("read",)))
     user = state.users["alice"]
-    assert [("read",), ("read",)] == [token_rights(user, each.spec) for each in user.tokens]
+    assert [token_rights(user, each.spec) for each in user.tokens] == [("read",), ("read",)]
     assert (state.users, digest(state)) == ((loaded := load(dump(state))).users, digest(loaded))
 
 
@@ -81,7 +83,7 @@ def test_session_has_present_rights(state: State) -> None:
     "scope", ["admin", "write", "records:write", "records:write zone=example.net", "acme zone=example.net"]
 )
 def test_token_never_has_more_rights_than_user(state: State, scope: str) -> None:
-    assert "forbidden" == refusal(state, AddUserToken("alice", token("ci", scope)))
+    assert refusal(state, AddUserToken("alice", token("ci", scope))) == "forbidden"
     for allowed in ("acme zone=example.org", "records:write zone=example.org type=A", "read", "heartbeat"):
         run(state, AddUserToken("alice", token("ci", allowed)))
 
@@ -96,23 +98,23 @@ def test_number_of_sessions_and_tokens(state: State) -> None:
     assert ["ci", *(f"s{number}" for number in range(1, SESSIONS_MAX + 1))] == names(state)
     for number in range(1, USER_TOKENS_MAX):
         state = run(state, AddUserToken("alice", token(f"t{number}", "read")))
-    assert "conflict" == refusal(state, AddUserToken("alice", token("more", "read")))
+    assert refusal(state, AddUserToken("alice", token("more", "read"))) == "conflict"
 
 
 def test_logging_out(state: State) -> None:
     state = run(state, *(AddUserToken("alice", token(each)) for each in ("1", "2", "3")))
     state = run(state, AddUserToken("alice", token("ci", "read")), RevokeUserTokens("alice", ("2",)))
-    assert ["1", "3", "ci"] == names(state)
-    assert ["ci"] == names(run(state, RevokeUserTokens("alice")))
-    assert ["ci"] == names(run(state, PutUser("alice", password=HASH.replace("b", "c"))))
-    assert ["1", "3", "ci"] == names(run(state, PutUser("alice", password=HASH)))
+    assert names(state) == ["1", "3", "ci"]
+    assert names(run(state, RevokeUserTokens("alice"))) == ["ci"]
+    assert names(run(state, PutUser("alice", password=HASH.replace("b", "c")))) == ["ci"]
+    assert names(run(state, PutUser("alice", password=HASH))) == ["1", "3", "ci"]
 
 
 def test_log_in_depends_on_version_of_user(state: State) -> None:
     """A node that has not applied a new password yet cannot log in with the old one."""
     index = state.users["alice"].index
     changed = run(state, PutUser("alice", password=""))
-    assert "precondition" == refusal(changed, AddUserToken("alice", token("1"), index))
+    assert refusal(changed, AddUserToken("alice", token("1"), index)) == "precondition"
 
 
 ADMIN = TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",)))
@@ -132,14 +134,14 @@ ADMIN = TOKEN.put(ApiToken("admin", b"\x01" * 32, ("admin",)))
 def test_last_administrator_stays(before: list[Command], command: Any) -> None:
     state = run(State(), *before)
     guarded = replace(command, keeps_administrator=True) if isinstance(command, PutUser) else command
-    assert "conflict" == refusal(state, guarded)
+    assert refusal(state, guarded) == "conflict"
     run(run(state, ADMIN, TOKEN.put(ApiToken("second", b"\x02" * 32, ("admin",)))), guarded)
 
 
 def test_names_are_unique(state: State) -> None:
     """Events name users and tokens, so one name means one of them."""
-    assert "conflict" == refusal(state, TOKEN.put(ApiToken("alice", b"\x01" * 32, ("read",)), force=True))
-    assert "conflict" == refusal(run(state, ADMIN), PutUser("admin", ("read",)))
+    assert refusal(state, TOKEN.put(ApiToken("alice", b"\x01" * 32, ("read",)), force=True)) == "conflict"
+    assert refusal(run(state, ADMIN), PutUser("admin", ("read",))) == "conflict"
 
 
 def test_wrong_codes_lock_the_second_factor(state: State) -> None:

@@ -75,11 +75,11 @@ def drain(*addresses: str) -> SetOverrides:
 def test_last_healthy_endpoint_stays(command: Command) -> None:
     cluster = make_cluster((ONE,), (TWO,))
     refused = cluster.do_refused(command)
-    assert f"this would leave www.example.org without a healthy endpoint: {TWO} is down" == refused.detail
-    assert "repair it first, or add --allow-empty" == refused.hint
-    assert (ONE,) == cluster.published
+    assert refused.detail == f"this would leave www.example.org without a healthy endpoint: {TWO} is down"
+    assert refused.hint == "repair it first, or add --allow-empty"
+    assert cluster.published == (ONE,)
     cluster.do(command, allow_empty=True)
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_write_does_not_start_fail_open() -> None:
@@ -96,24 +96,24 @@ def test_undrained_endpoint_is_new(is_timer: bool, was_up: bool) -> None:
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain", cluster.now_ms + 1_000))
     cluster.cast(ONE, was_up)
     cluster.do(ApplySchedule(cluster.now_ms + 1_000) if is_timer else ClearOverrides(endpoint_keys(ONE)))
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
     cluster.do_refused(drain(TWO))
     cluster.cast(ONE, True)
-    assert (ONE, TWO) == cluster.published
+    assert cluster.published == (ONE, TWO)
 
 
 def test_failover_to_a_drained_endpoint_goes_by_its_verdict() -> None:
     cluster = make_cluster((ONE, TWO))
     cluster.do(drain(ONE))
     cluster.do(SetOverrides(endpoint_keys(TWO), "down", cleared=endpoint_keys(ONE)))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
 
 
 def test_batch_counts_as_a_whole() -> None:
     cluster = make_cluster((ONE, TWO))
     cluster.do(SetOverrides(endpoint_keys(TWO), "down"))
     cluster.do(BatchCommand((drain(ONE), SetOverrides(endpoint_keys(TWO), "up"))))
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_undecided_endpoint_is_healthy_only_if_it_was_published() -> None:
@@ -126,7 +126,7 @@ def test_undecided_endpoint_is_healthy_only_if_it_was_published() -> None:
 def test_fallback_is_healthy() -> None:
     cluster = make_cluster((ONE,), (TWO,), fallback=(IpAddress(FIVE),), when_down="fallback")
     cluster.do(drain(ONE))
-    assert (FIVE,) == cluster.published
+    assert cluster.published == (FIVE,)
     cluster.do(drain(TWO))
     cluster.do_refused(redefined(cluster, fallback=(), when_down="auto"))
 
@@ -134,7 +134,7 @@ def test_fallback_is_healthy() -> None:
 def test_each_separate_family_keeps_a_healthy_endpoint() -> None:
     make_cluster((ONE, SIX)).do(drain(SIX))
     refused = make_cluster((ONE, SIX), separate_families=True).do_refused(drain(SIX))
-    assert "this would leave www.example.org without a healthy IPv6 endpoint" == refused.detail
+    assert refused.detail == "this would leave www.example.org without a healthy IPv6 endpoint"
 
 
 def test_service_that_is_down_can_be_changed() -> None:
@@ -142,7 +142,7 @@ def test_service_that_is_down_can_be_changed() -> None:
     cluster.do(drain(ONE))
     cluster.do(ClearOverrides(endpoint_keys(ONE)))
     cluster.do(drain(ONE, TWO))
-    assert () == cluster.published
+    assert cluster.published == ()
 
 
 def test_timers_and_deletion_are_never_refused() -> None:
@@ -150,7 +150,7 @@ def test_timers_and_deletion_are_never_refused() -> None:
     cluster.do(SetOverrides(endpoint_keys(TWO, THREE), "down", cluster.now_ms + 1_000))
     cluster.do(redefined(cluster, fail_open=FailOpen(50)))
     cluster.do(ApplySchedule(cluster.now_ms + 1_000))
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
     cluster.do(DeleteService(WWW))
 
 
@@ -161,7 +161,7 @@ def test_maintenance_hides_no_loss() -> None:
     cluster.do_refused(drain(ONE))
     cluster.cast(TWO, True)
     cluster.cast(ONE, False)
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.do_refused(drain(TWO))
 
 
@@ -181,13 +181,13 @@ def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -
 def test_new_endpoints_wait_for_their_first_up() -> None:
     cluster = make_cluster((ONE,), failback=Failback("manual"))
     cluster.do(redefined(cluster, endpoints=endpoints(*ADDRESSES)))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.cast(TWO, False)
     cluster.cast(THREE, False)
-    assert (ONE,) == cluster.published
-    assert "new" == dict(current_selection(cluster.state.services[WWW]).reasons)[TWO]
+    assert cluster.published == (ONE,)
+    assert dict(current_selection(cluster.state.services[WWW]).reasons)[TWO] == "new"
     cluster.cast(TWO, True)
-    assert (ONE, TWO) == cluster.published
+    assert cluster.published == (ONE, TWO)
 
 
 def test_new_endpoint_is_published_if_no_other_is_up() -> None:
@@ -195,13 +195,13 @@ def test_new_endpoint_is_published_if_no_other_is_up() -> None:
     cluster.do(PutEndpoint(WWW, *endpoints(TWO)))
     assert "is undecided" in cluster.do_refused(drain(ONE)).detail
     cluster.cast(ONE, False)
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_new_endpoint_does_not_replace_the_fallback() -> None:
     cluster = make_cluster((), (ONE, TWO), fallback=(IpAddress(FIVE),), when_down="fallback")
     cluster.do(PutEndpoint(WWW, *endpoints(THREE)))
-    assert (FIVE,) == cluster.published
+    assert cluster.published == (FIVE,)
     cluster.cast(THREE, True)
     assert THREE in cluster.published
 
@@ -217,40 +217,40 @@ def test_deleted_endpoint_keeps_its_verdict_as_the_address_of_a_host_name() -> N
     cluster.do(PutZone(ZONE, SETTINGS, (make_rrset(pool, A, 5, [pack_address(ONE)]),)))
     cluster.do(PutEndpoint(WWW, Endpoint(HostName("pool.example.org"))))
     cluster.do(DeleteEndpoint(WWW, ONE))
-    assert "up" == dict(cluster.state.services[WWW].endpoints)[ONE].verdict
+    assert dict(cluster.state.services[WWW].endpoints)[ONE].verdict == "up"
 
 
 def test_forced_and_unchecked_endpoints_are_not_new() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(redefined(cluster, endpoints=endpoints(*ADDRESSES)))
     cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
-    assert (ONE, TWO) == cluster.published
+    assert cluster.published == (ONE, TWO)
     cluster.do(redefined(cluster, check=Check("none", 0)))
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
 
 
 def test_replaced_endpoints_stay_until_a_new_one_is_up() -> None:
     cluster = make_cluster((ONE,), (FOUR,))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO, THREE)))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.cast(TWO, False)
     cluster.cast(THREE, False)
     cluster.do(redefined(cluster, ttl=77))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.cast(THREE, True)
     stored = cluster.state.services[WWW]
-    assert ((THREE,), [TWO, THREE], ()) == (stored.published, list(dict(stored.endpoints)), stored.replaced)
+    assert (stored.published, list(dict(stored.endpoints)), stored.replaced) == ((THREE,), [TWO, THREE], ())
     assert ONE in stored.retired
 
 
 def test_replaced_endpoint_leaves_when_it_fails() -> None:
     cluster = make_cluster((ONE,), fallback=(IpAddress(FIVE),), when_down="fallback")
     cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.cast(ONE, False)
-    assert (FIVE,) == cluster.published
+    assert cluster.published == (FIVE,)
     cluster.cast(ONE, True)
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
 
 
 @pytest.mark.parametrize("change", ["check", "cname", "inner service"])
@@ -275,16 +275,16 @@ def test_ipv6_address_can_be_replaced_if_no_node_can_check_it() -> None:
     cluster = make_cluster((ONE,), endpoints=endpoints(ONE, SIX))
     cluster.do(WithdrawVotes(cluster.state.members[0].name, (WithdrawnVote(WWW, SIX, "no route"),)))
     cluster.do(redefined(cluster, endpoints=endpoints(ONE, "2001:db8::7")))
-    assert (ONE, "2001:db8::7") == cluster.published
+    assert cluster.published == (ONE, "2001:db8::7")
 
 
 def test_replacement_can_be_taken_back_or_corrected() -> None:
     cluster = make_cluster((ONE,))
     for address in (TWO, THREE, ONE):
         cluster.do(redefined(cluster, endpoints=endpoints(address)))
-        assert (ONE,) == cluster.published
+        assert cluster.published == (ONE,)
     ((_, row),) = cluster.state.services[WWW].endpoints
-    assert ("up", "current") == (row.verdict, row.presence)
+    assert (row.verdict, row.presence) == ("up", "current")
 
 
 def test_replaced_endpoint_is_protected_like_others() -> None:
@@ -293,7 +293,7 @@ def test_replaced_endpoint_is_protected_like_others() -> None:
     cluster.do_refused(drain(ONE))
     cluster.do_refused(DeleteEndpoint(WWW, TWO))
     cluster.do(SetOverrides(endpoint_keys(TWO), "up"))
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_replaced_endpoint_stays_limited() -> None:
@@ -302,17 +302,17 @@ def test_replaced_endpoint_stays_limited() -> None:
     for address in (TWO, THREE):
         cluster.do(replace(redefined(cluster, endpoints=endpoints(address)), is_limited=address == TWO))
         cluster.cast(TWO, True)
-    assert (TWO,) == cluster.state.services[WWW].limited
+    assert cluster.state.services[WWW].limited == (TWO,)
 
 
 def test_addresses_of_a_replaced_host_name_stay() -> None:
     cluster, pool = make_cluster((ONE,)), from_text("pool.example.org")
     cluster.do(PutZone(ZONE, SETTINGS, (make_rrset(pool, A, 5, [pack_address(FOUR)]),)))
     cluster.do(redefined(cluster, endpoints=(Endpoint(HostName("pool.example.org")),)))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.cast(FOUR, True)
     cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
-    assert (FOUR,) == cluster.published
+    assert cluster.published == (FOUR,)
 
 
 def test_backup_has_replaced_endpoints() -> None:
@@ -324,9 +324,9 @@ def test_backup_has_replaced_endpoints() -> None:
 def test_replaced_family_keeps_records() -> None:
     cluster = make_cluster((ONE, SIX))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO, SIX)))
-    assert {ONE, SIX} == set(cluster.published)
+    assert set(cluster.published) == {ONE, SIX}
     cluster.cast(TWO, True)
-    assert (TWO, SIX) == cluster.published
+    assert cluster.published == (TWO, SIX)
 
 
 def test_addresses_of_a_host_name_count_singly() -> None:
@@ -361,23 +361,23 @@ def test_endpoint_that_joins_a_drained_site_is_drained(sites: tuple[str, ...]) -
     cluster.do(ApplySchedule(cluster.now_ms + 1_000))
     cluster.cast(ONE, True)
     cluster.cast(THREE, True)
-    assert (*ADDRESSES, FOUR) == cluster.published
+    assert cluster.published == (*ADDRESSES, FOUR)
 
 
 def test_all_endpoints_can_be_replaced_during_maintenance() -> None:
     cluster = make_cluster((ONE,))
     cluster.do(SetMaintenance(WWW, True))
     cluster.do(redefined(cluster, endpoints=endpoints(TWO)))
-    assert (ONE,) == cluster.published
+    assert cluster.published == (ONE,)
     cluster.cast(TWO, True)
-    assert (TWO,) == cluster.published
+    assert cluster.published == (TWO,)
 
 
 def test_service_that_recovers_during_maintenance_is_protected() -> None:
     cluster = make_cluster((), (ONE, TWO))
     cluster.do(SetMaintenance(WWW, True))
     cluster.cast(ONE, True)
-    assert "worse-answer" == cluster.do_refused(drain(ONE)).code
+    assert cluster.do_refused(drain(ONE)).code == "worse-answer"
 
 
 def test_many_aliases_do_not_hide_an_outer_service(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -53,7 +53,7 @@ def test_signatures_from_the_future_are_replaced(nsec3: bool, name_count: int, a
     cluster.keep(TIME_S + ahead_s)
     assert findings(cluster.zone)
     set_back(cluster, TIME_S)
-    assert [] == findings(cluster.zone)
+    assert findings(cluster.zone) == []
     assert cluster.state.signing[ZONE].next_s <= TIME_S + DAY_S, "the DS does not wait for the wrong time"
 
 
@@ -104,9 +104,9 @@ def test_a_roll_over_waits_as_long_as_it_should(error_s: int) -> None:
     wait_s = cluster.state.signing[ZONE].next_s - (now_s + error_s)
     set_back(cluster, now_s)
     cluster.keep(now_s + wait_s - 1)
-    assert "publish" == cluster.step
+    assert cluster.step == "publish"
     cluster.keep(now_s + wait_s)
-    assert "replace-ds" == cluster.step
+    assert cluster.step == "replace-ds"
 
 
 def test_the_wait_for_the_old_ds_begins_again() -> None:
@@ -118,13 +118,13 @@ def test_the_wait_for_the_old_ds_begins_again() -> None:
     cluster.keep(now_s + YEAR_S)
     set_back(cluster, now_s)
     cluster.do(NoteDs(ZONE, now_s, (NEW_KEY.tag,), HOUR_S))
-    assert ("replace-ds", now_s + HOUR_S) == (cluster.step, cluster.state.signing[ZONE].next_s)
+    assert (cluster.step, cluster.state.signing[ZONE].next_s) == ("replace-ds", now_s + HOUR_S)
 
 
 def run_schedule(cluster: ServiceCluster, now_ms: int) -> None:
     cluster.now_ms = now_ms
     cluster.do(ApplySchedule(now_ms))
-    assert [] == due_publishers(cluster.state, now_ms), "the leader would propose it without end"
+    assert due_publishers(cluster.state, now_ms) == [], "the leader would propose it without end"
 
 
 def test_a_drain_lasts_as_long_as_was_asked_for() -> None:
@@ -135,7 +135,7 @@ def test_a_drain_lasts_as_long_as_was_asked_for() -> None:
     run_schedule(cluster, NOW_MS + 10 * MINUTE_MS - 1)
     assert ONE not in cluster.published
     run_schedule(cluster, NOW_MS + 10 * MINUTE_MS)
-    assert ADDRESSES == cluster.published
+    assert cluster.published == ADDRESSES
 
 
 def test_maintenance_lasts_as_long_as_was_asked_for() -> None:
@@ -157,7 +157,7 @@ def test_maintenance_that_started_early_no_longer_freezes_the_service() -> None:
     run_schedule(cluster, NOW_MS)
     assert ONE not in cluster.published
     run_schedule(cluster, NOW_MS + 60 * MINUTE_MS)
-    assert "maintenance.started" == cluster.kinds[-1]
+    assert cluster.kinds[-1] == "maintenance.started"
 
 
 def test_a_hold_lasts_as_long_as_configured() -> None:
@@ -172,7 +172,7 @@ def test_a_hold_lasts_as_long_as_configured() -> None:
 
 
 def test_changes_in_the_future_are_not_flapping() -> None:
-    assert (NOW_MS,) == changes_within(FlapLimit(), (AHEAD_MS, AHEAD_MS + 1), NOW_MS)
+    assert changes_within(FlapLimit(), (AHEAD_MS, AHEAD_MS + 1), NOW_MS) == (NOW_MS,)
 
 
 def test_tokens_and_sessions_last_as_long_as_was_asked_for() -> None:
@@ -186,7 +186,7 @@ def test_tokens_and_sessions_last_as_long_as_was_asked_for() -> None:
     assert has_future_tokens(state, NOW_MS)
     state = run(state, ApplySchedule(NOW_MS))
     tokens = (state.tokens["ci"], *state.users["alice"].tokens)
-    assert [NOW_MS + MINUTE_MS] * 2 == [known.spec.expires_ms for known in tokens]
+    assert [known.spec.expires_ms for known in tokens] == [NOW_MS + MINUTE_MS] * 2
     assert not has_future_tokens(state, NOW_MS)
 
 
@@ -194,7 +194,7 @@ def test_a_login_in_the_future_deletes_no_token() -> None:
     lasting = token("ci", "read", expires_ms=NOW_MS + MINUTE_MS)
     state = run(State(), PutUser("alice", ("read",), HASH), AddUserToken("alice", lasting), at_ms=NOW_MS)
     state = run(state, AddUserToken("alice", token("session", expires_ms=AHEAD_MS + 1)), at_ms=AHEAD_MS)
-    assert ["ci", "session"] == names(state)
+    assert names(state) == ["ci", "session"]
 
 
 def test_a_push_in_the_future_does_not_hide_a_failure() -> None:
@@ -203,4 +203,4 @@ def test_a_push_in_the_future_does_not_hide_a_failure() -> None:
     index = cluster.state.index
     cluster.do(ReportPush("bind", "ns1", index - 1, True), AHEAD_MS)
     cluster.do(ReportPush("bind", "ns2", index, False, "refused"), NOW_MS)
-    assert ("failing", "refused") == describe_delivery(cluster.state.deliveries["bind"], index)
+    assert describe_delivery(cluster.state.deliveries["bind"], index) == ("failing", "refused")

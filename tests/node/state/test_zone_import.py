@@ -60,8 +60,8 @@ def test_import_is_visible_after_commit(cluster: Cluster) -> None:
     assert Accepted(cluster.state.index, True, zone.serial + 1) == applied.result
     assert (zone.serial + 1, before.rrset_count + 15) == (after.serial, after.rrset_count)
     assert (after.serial, after.serial) == (after.history[0].serial_from, after.history[0].serial_to)
-    assert (ZONE,) == applied.changed.zones
-    assert 0 == len(cluster.state.imports)
+    assert applied.changed.zones == (ZONE,)
+    assert len(cluster.state.imports) == 0
     soa = after.get(ZONE, SOA)
     assert soa is not None
     assert after.serial.to_bytes(4, "big") == soa.rdatas[0][-20:-16]
@@ -96,7 +96,7 @@ def test_order_of_parts(cluster: Cluster) -> None:
     )
     assert "1 of 2 parts" in refusal(cluster.do(CommitImport(ZONE, "i", 2)).result)[1]
     assert "import j is not in progress" in refusal(cluster.do(CommitImport(ZONE, "j", 1)).result)[1]
-    assert "precondition" == refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[0]
+    assert refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[0] == "precondition"
 
 
 def test_verdict_during_import_is_kept(cluster: Cluster) -> None:
@@ -106,7 +106,7 @@ def test_verdict_during_import_is_kept(cluster: Cluster) -> None:
     for node in ("ns1", "ns2"):
         cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", False),)))
     published = cluster.addresses()
-    assert 2 == len(published)
+    assert len(published) == 2
     assert isinstance(cluster.do(CommitImport(ZONE, "i", 1)).result, Accepted)
     assert published == cluster.addresses()
     assert cluster.addresses(A, from_text("a.example.org"))
@@ -142,7 +142,7 @@ def test_parts_are_validated(cluster: Cluster) -> None:
         (DeleteRRset(ZONE, NS), "must keep its"),
     ):
         assert fragment in refusal(cluster.do(stage(0, change)).result)[1]
-        assert 0 == len(cluster.state.imports)
+        assert len(cluster.state.imports) == 0
 
 
 def test_import_creates_zone(cluster: Cluster) -> None:
@@ -150,16 +150,16 @@ def test_import_creates_zone(cluster: Cluster) -> None:
     cluster.do(first)
     assert OTHER not in cluster.state.zones
     assert Accepted(3, True, 2026) == cluster.do(CommitImport(OTHER, "i", 1, serial=2026)).result
-    assert (2026, 3) == (cluster.state.zones[OTHER].serial, cluster.state.zones[OTHER].rrset_count)
-    assert SETTINGS == zone_settings(cluster.state.zones[OTHER])
+    assert (cluster.state.zones[OTHER].serial, cluster.state.zones[OTHER].rrset_count) == (2026, 3)
+    assert zone_settings(cluster.state.zones[OTHER]) == SETTINGS
 
 
 def test_commit_fails_after_zone_was_created(cluster: Cluster) -> None:
     cluster.do(stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS))
     cluster.do(PutZone(OTHER, SETTINGS))
     assert "was created or deleted" in refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[1]
-    assert "not-found" == refusal(cluster.do(stage(0, id_="k", zone=from_text("example.com"))).result)[0]
-    assert "precondition" == refusal(cluster.do(stage(0, id_="k", zone=OTHER, if_serial=77)).result)[0]
+    assert refusal(cluster.do(stage(0, id_="k", zone=from_text("example.com"))).result)[0] == "not-found"
+    assert refusal(cluster.do(stage(0, id_="k", zone=OTHER, if_serial=77)).result)[0] == "precondition"
 
 
 def test_import_without_changes(cluster: Cluster) -> None:
@@ -176,7 +176,7 @@ def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
     cluster.do(ChangeZone(ZONE, (PutRRset(host),), leases=(LeaseRequest(key, 30),)))
     cluster.do(stage(0, DeleteRRset(host.name, A)))
     assert (key,) == cluster.do(CommitImport(ZONE, "i", 1)).changed.leases
-    assert 0 == len(cluster.state.leases)
+    assert len(cluster.state.leases) == 0
 
 
 def test_import_changes_the_list_of_a_leased_directory(cluster: Cluster) -> None:
@@ -195,7 +195,7 @@ def test_number_of_imports_is_limited(cluster: Cluster, monkeypatch: pytest.Monk
         cluster.do(stage(0, id_=str(number)))
     assert "which is the limit" in refusal(cluster.do(stage(0, id_="more")).result)[1]
     cluster.do(ExpireImports((("0", cluster.state.imports["0"].index), ("1", 99))))
-    assert ["1", "2", "3"] == sorted(cluster.state.imports)
+    assert sorted(cluster.state.imports) == ["1", "2", "3"]
     assert "1 to 64 characters" in refusal(cluster.do(stage(0, id_="x" * 65)).result)[1]
 
 
@@ -232,7 +232,7 @@ def test_serial_policies(policy: str, serial: int | None, expected: int) -> None
     change = ChangeZone(ZONE, (PutRRset(rrset("b", "A", "192.0.2.1")),), serial=serial)
     before = cluster.state.zones[ZONE].serial
     cluster.do(change, at_ms=1_700_000_000_000)
-    assert (1, expected) == (before, cluster.state.zones[ZONE].serial)
+    assert (before, cluster.state.zones[ZONE].serial) == (1, expected)
     again = cluster.do(ChangeZone(ZONE, (PutRRset(rrset("c", "A", "192.0.2.1")),)), at_ms=1_700_000_000_000)
     assert Accepted(3, True, expected + 1) == again.result
 
@@ -241,7 +241,7 @@ def test_serial_policy_is_kept() -> None:
     cluster = Cluster()
     cluster.do(PutZone(ZONE, SETTINGS, serial_policy="date"))
     cluster.do(PutZone(ZONE, msgspec.structs.replace(SETTINGS, default_ttl=9)))
-    assert "date" == cluster.state.serial_policies[ZONE]
+    assert cluster.state.serial_policies[ZONE] == "date"
     cluster.do(PutZone(ZONE, SETTINGS, serial_policy="increment"))
     assert State().serial_policies == cluster.state.serial_policies
 
@@ -251,10 +251,8 @@ def test_if_serial(cluster: Cluster) -> None:
     change = ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.1")),), if_serial=serial)
     assert isinstance(cluster.do(change).result, Accepted)
     change = ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.2")),), if_serial=serial)
-    assert ("precondition", True) == (
-        refusal(cluster.do(change).result)[0],
-        "it changed in the meantime" in refusal(cluster.do(change).result)[1],
-    )
+    assert refusal(cluster.do(change).result)[0] == "precondition"
+    assert "it changed in the meantime" in refusal(cluster.do(change).result)[1]
 
 
 def test_imports_have_shares_and_a_reserve(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

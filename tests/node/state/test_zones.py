@@ -118,7 +118,7 @@ def test_add_and_remove_rdatas(cluster: Cluster) -> None:
     cluster.do(ChangeZone(ZONE, (AddRdatas(rrset("m", "A", "192.0.2.2", ttl=77)),)))
     rrset_ = cluster.state.zones[ZONE].get(name, A)
     assert rrset_ is not None
-    assert (77, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02")) == (rrset_.ttl, rrset_.rdatas)
+    assert (rrset_.ttl, rrset_.rdatas) == (77, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"))
     cluster.do(ChangeZone(ZONE, (RemoveRdatas(rrset("m", "A", "192.0.2.1", "192.0.2.2")),)))
     assert cluster.state.zones[ZONE].node(name) is None
 
@@ -144,7 +144,7 @@ def test_delete_at_apex_keeps_soa_and_ns(cluster: Cluster) -> None:
     cluster.do(ChangeZone(ZONE, (DeleteRRset(ZONE, ANY),)))
     node = cluster.state.zones[ZONE].node(ZONE)
     assert node is not None
-    assert [NS, SOA] == [each.type for each in node.rrsets]
+    assert [each.type for each in node.rrsets] == [NS, SOA]
 
 
 def test_delete_at_service_is_refused(cluster: Cluster) -> None:
@@ -177,7 +177,7 @@ def test_prerequisites(cluster: Cluster, prerequisite: Prerequisite, met: bool) 
     result = cluster.do(ChangeZone(ZONE, (change,), (prerequisite,))).result
     assert met == isinstance(result, Accepted)
     if isinstance(result, Refused):
-        assert "precondition" == result.code
+        assert result.code == "precondition"
 
 
 def test_if_index(cluster: Cluster) -> None:
@@ -206,7 +206,7 @@ def test_changed_settings_change_soa_and_ns(cluster: Cluster) -> None:
     ns = cluster.state.zones[ZONE].get(ZONE, NS)
     assert ns is not None
     assert (bytes(other),) == ns.rdatas
-    assert 3 == len(cluster.addresses())
+    assert len(cluster.addresses()) == 3
 
 
 def test_new_zone_keeps_serial_of_soa(cluster: Cluster) -> None:
@@ -215,7 +215,7 @@ def test_new_zone_keeps_serial_of_soa(cluster: Cluster) -> None:
         zone, SOA, 300, [b"\x02ns\x00" + b"\x04host\x00" + (2026112501).to_bytes(4, "big") + bytes(16)]
     )
     cluster.do(PutZone(zone, SETTINGS, (soa,)))
-    assert 2026112501 == cluster.state.zones[zone].serial
+    assert cluster.state.zones[zone].serial == 2026112501
 
 
 def test_new_serial_does_not_change_index_of_apex(cluster: Cluster) -> None:
@@ -232,7 +232,7 @@ def test_soa_and_apex_ns_cannot_be_disabled(cluster: Cluster) -> None:
         assert present is not None
         result = cluster.do(put(msgspec.structs.replace(present, disabled=True))).result
         assert isinstance(result, Refused)
-        assert "conflict" == result.code
+        assert result.code == "conflict"
 
 
 def test_added_records_are_validated_with_existing_ones(cluster: Cluster) -> None:
@@ -256,9 +256,9 @@ def test_older_serial_in_soa_is_ignored(cluster: Cluster) -> None:
 
 def test_newer_serial_in_soa_is_used(cluster: Cluster) -> None:
     cluster.do(put(rrset("@", "SOA", "ns1 host 2026122201 3600 600 604800 60"), rrset("a", "A", "192.0.2.1")))
-    assert 2026122201 == cluster.state.zones[ZONE].serial
+    assert cluster.state.zones[ZONE].serial == 2026122201
     cluster.do(put(rrset("b", "A", "192.0.2.1")))
-    assert 2026122202 == cluster.state.zones[ZONE].serial
+    assert cluster.state.zones[ZONE].serial == 2026122202
 
 
 def test_new_zone_has_records_of_services(new_cluster: type[Cluster]) -> None:
@@ -266,7 +266,7 @@ def test_new_zone_has_records_of_services(new_cluster: type[Cluster]) -> None:
     cluster.do(Seed((Member("ns1"),), (), (service("192.0.2.1"),)))
     put_x = PutRRset(rrset("x", "A", "192.0.2.9"))
     result = cluster.do(ChangeZone(ZONE, (put_x,), create=SETTINGS)).result
-    assert (b"\xc0\x00\x02\x01",) == cluster.addresses()
+    assert cluster.addresses() == (b"\xc0\x00\x02\x01",)
     assert isinstance(result, Accepted)
     assert cluster.state.zones[ZONE].serial == result.serial
 
@@ -329,4 +329,4 @@ def test_largest_change_is_accepted(cluster: Cluster) -> None:
     applied = cluster.do(put(*(make_rrset(name, A, 60, [b"\xc0\x00\x02\x01"]) for name in names)))
     assert isinstance(applied.result, Accepted)
     assert set(names) == {name for _, name in applied.changed.names} - {ZONE}
-    assert () == cluster.state.zones[ZONE].history
+    assert cluster.state.zones[ZONE].history == ()

@@ -105,8 +105,8 @@ def test_query_is_recorded(answerer: Answerer, name: str, type_: int, zone: str,
     (sample,) = answerer.samples()
     assert Sample(sample.time_s, name, type_, rcode, zone, "", "192.0.2.0/24", "udp", 1) == sample
     assert before_s - 0.001 <= sample.time_s <= time.time()
-    assert {(zone, rcode): 1} == take_counts(answerer.memory)
-    assert ([], {}) == (answerer.samples(), take_counts(answerer.memory))
+    assert take_counts(answerer.memory) == {(zone, rcode): 1}
+    assert (answerer.samples(), take_counts(answerer.memory)) == ([], {})
 
 
 @pytest.mark.parametrize(
@@ -115,13 +115,13 @@ def test_query_is_recorded(answerer: Answerer, name: str, type_: int, zone: str,
 )
 def test_samples_have_networks_only(answerer: Answerer, address: str, network: str) -> None:
     answerer.ask(WWW, ipaddress.ip_address(address).packed)
-    assert [network] == [sample.network for sample in answerer.samples()]
+    assert [sample.network for sample in answerer.samples()] == [network]
 
 
 def test_transfer_is_counted() -> None:
     answerer = Answerer(is_compiled=False)
     answerer.server._answer(packet(from_text("example."), 252), "127.0.0.1", "tcp")
-    assert {("example", "NOERROR"): 1} == take_counts(answerer.memory)
+    assert take_counts(answerer.memory) == {("example", "NOERROR"): 1}
 
 
 def test_counts_are_exact_and_few_samples_estimate_them() -> None:
@@ -134,7 +134,7 @@ def test_counts_are_exact_and_few_samples_estimate_them() -> None:
         for sample in answerer.samples():
             estimates[sample.name] += sample.weight
             sample_count += 1
-    assert {("example", "NOERROR"): 30_000, ("ab", "NXDOMAIN"): 10_000} == take_counts(answerer.memory)
+    assert take_counts(answerer.memory) == {("example", "NOERROR"): 30_000, ("ab", "NXDOMAIN"): 10_000}
     assert estimates == pytest.approx({"www.example": 30_000, "no.ab": 10_000}, rel=0.5)
     assert sample_count < 20_000
 
@@ -149,13 +149,13 @@ def test_sampling_follows_the_load() -> None:
     assert len(steady) == pytest.approx(SAMPLES_PER_S, rel=0.2)
     assert sum(steady) == pytest.approx(50_000, rel=0.2)
     assert len(calming) < 10
-    assert [1] * 50 == calm
+    assert calm == [1] * 50
 
 
 def test_dnstap_gets_every_nth_query_with_its_response(answerer: Answerer) -> None:
     ring = answerer.memory.lines[0].dnstap
     answerer.ask(WWW)
-    assert [] == ring.peek(10**6)[0]
+    assert ring.peek(10**6)[0] == []
     answerer.memory.words[WORD_DNSTAP_INTERVAL] = 3
     ring.words[0] = ring.words[1] = 2**64 - 60  # both the ring and its positions wrap around
     responses = [answerer.ask(WWW) for _ in range(7)]
@@ -167,10 +167,10 @@ def test_full_ring_drops_and_counts(answerer: Answerer) -> None:
     answerer.memory.words[WORD_DNSTAP_INTERVAL] = 1
     ring.words[0] = 2**25 - 50
     assert answerer.ask(WWW)
-    assert 1 == answerer.memory.dnstap_dropped()
+    assert answerer.memory.dnstap_dropped() == 1
     ring.clear()
     answerer.ask(WWW)
-    assert (1, 1) == (answerer.memory.dnstap_dropped(), len(ring.peek(10**6)[0]))
+    assert (answerer.memory.dnstap_dropped(), len(ring.peek(10**6)[0])) == (1, 1)
 
 
 def record_at(recorder: Recorder, name: Name, time_s: int) -> None:
@@ -182,10 +182,10 @@ def test_next_main_process_continues_the_counts() -> None:
     mapped = new_memory()
     for _ in range(2):
         record_at(Recorder(mapped, 0), from_text("a."), 1)
-        assert {("a", "NOERROR"): 1} == take_counts(mapped)
-    assert 2 == len(mapped.lines[0].rows())
-    assert {("eu", "tls")} == {
-        (sample.client_class, sample.protocol) for sample in take_samples(mapped, {2: "eu"}, 1)
+        assert take_counts(mapped) == {("a", "NOERROR"): 1}
+    assert len(mapped.lines[0].rows()) == 2
+    assert {(sample.client_class, sample.protocol) for sample in take_samples(mapped, {2: "eu"}, 1)} == {
+        ("eu", "tls")
     }
 
 
@@ -216,4 +216,4 @@ def test_corrupt_counts_are_harmless() -> None:
     line = mapped.lines[0]
     line.count(line.add_zone(b"\x1b[2J"), 0)
     line.words[memory.LINE_ZONES] = 2**64 - 1
-    assert {(NO_ZONE, "NOERROR"): 1} == take_counts(mapped)
+    assert take_counts(mapped) == {(NO_ZONE, "NOERROR"): 1}

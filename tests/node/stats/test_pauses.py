@@ -36,14 +36,14 @@ def test_pause_leaves_no_gap_and_no_peak(tmp_path: Path) -> None:
     question = TrafficQuestion(MINUTES_S.stop, 3_600)
     with contextlib.closing(Store(tmp_path)) as store:
         store.flush(START_S - 1)
-        assert "its statistics ended 4 minutes ago" == read_report(tmp_path, "ns1", question).error
+        assert read_report(tmp_path, "ns1", question).error == "its statistics ended 4 minutes ago"
         during = read_report(tmp_path, "ns1", question, is_paused=True)
         samples = [Sample(start_s + 5, "a", 6, "NOERROR", "a", "", "", "udp", 1) for start_s in MINUTES_S]
         save_pause(store, samples, {("a", "NOERROR"): 4, ("", "FORMERR"): 1}, START_S - 1, question.now_s)
         store.flush(question.now_s)
         after = read_report(tmp_path, "ns1", question)
     for report in (during, after):
-        assert ("", [60] * 4) == (report.error, [report.seconds[start_s] for start_s in MINUTES_S])
+        assert (report.error, [report.seconds[start_s] for start_s in MINUTES_S]) == ("", [60] * 4)
     assert {"NOERROR": dict.fromkeys(MINUTES_S, 1), "FORMERR": {question.now_s: 1}} == after.counts
 
 
@@ -83,7 +83,7 @@ def test_query_ends_the_pause_and_a_stop_saves(tmp_path: Path, monkeypatch: pyte
             await until(lambda: count_saved(tmp_path) == 1)
             await until(lambda: capture.is_paused and capture.process and capture.process.returncode == 0)
             capture.memory.lines[0].count(0, 0)
-        assert 2 == count_saved(tmp_path)
+        assert count_saved(tmp_path) == 2
 
     asyncio.run(scenario())
 
@@ -141,7 +141,7 @@ def test_slow_disk_after_a_pause_is_no_hang(tmp_path: Path, monkeypatch: pytest.
         finally:
             is_disk_ready.set()
             link.send(STOP)
-    assert 1 == count_saved(tmp_path)
+    assert count_saved(tmp_path) == 1
 
 
 STALLED_COLLECTOR = """

@@ -32,11 +32,11 @@ def test_history_survives_restarts_and_expires(tmp_path: Path, span_s: int) -> N
         store.close()
     for zones in (None, ("big.example",)):
         report = read(tmp_path, NOW_S + 600, span_s, zones=zones)
-        assert ([{"www": 15}], 15) == (report.tops, sum(report.counts["NOERROR"].values()))
+        assert (report.tops, sum(report.counts["NOERROR"].values())) == ([{"www": 15}], 15)
     for now_s in (NOW_S + 700, NOW_S + 2 * span_s):
         store.flush(now_s)
     store.close()
-    assert [{}] == read(tmp_path, NOW_S + 600, span_s).tops
+    assert read(tmp_path, NOW_S + 600, span_s).tops == [{}]
 
 
 def test_flood_fills_no_disk_and_hides_no_small_zone(tmp_path: Path) -> None:
@@ -48,8 +48,8 @@ def test_flood_fills_no_disk_and_hides_no_small_zone(tmp_path: Path) -> None:
     store.close()
     assert (tmp_path / FILE_NAME).stat().st_size <= 3 * 2**20
     now_s = NOW_S + 300 * 15
-    assert "www" == next(iter(read(tmp_path, now_s).tops[0]))
-    assert ["rare"] == list(read(tmp_path, now_s, zones=("small.example",)).tops[0])
+    assert next(iter(read(tmp_path, now_s).tops[0])) == "www"
+    assert list(read(tmp_path, now_s, zones=("small.example",)).tops[0]) == ["rare"]
 
 
 def test_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
@@ -61,7 +61,7 @@ def test_damaged_file_is_reported_and_replaced(tmp_path: Path) -> None:
     store.flush(NOW_S + 1)
     report = read(tmp_path, NOW_S + 1)
     store.close()
-    assert "" == report.error
+    assert report.error == ""
 
 
 def test_key_that_gets_popular_late_enters_a_full_table() -> None:
@@ -69,8 +69,8 @@ def test_key_that_gets_popular_late_enters_a_full_table() -> None:
     for _ in range(100):
         table.add("late", 1)
         table.trim(10)
-    assert (10, 80) == (len(table.counts), table.counts["late"])
+    assert (len(table.counts), table.counts["late"]) == (10, 80)
 
 
 def test_small_tables_leave_their_share_to_large_ones() -> None:
-    assert 300 == fair_share([900, 20, 500], 620)
+    assert fair_share([900, 20, 500], 620) == 300

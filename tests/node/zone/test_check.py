@@ -16,8 +16,8 @@ def check(text: str) -> list[str]:
 
 
 def test_valid_zone_has_no_problems() -> None:
-    assert [] == check(GOOD)
-    assert [] == check(f"{GOOD}\nshop ALIAS lb.example.net.\nshop HTTPS 1 . ipv4hint=auto\n")
+    assert check(GOOD) == []
+    assert check(f"{GOOD}\nshop ALIAS lb.example.net.\nshop HTTPS 1 . ipv4hint=auto\n") == []
 
 
 @pytest.mark.parametrize(
@@ -89,19 +89,19 @@ def test_problems(extra_line: str, expected: str | None) -> None:
 )
 def test_soa_timers(soa: str, fragment: str) -> None:
     rest = GOOD.split("\n", 1)[1]
-    assert [True] == [fragment in each for each in check(f"{soa}\n{rest}")]
+    assert [fragment in each for each in check(f"{soa}\n{rest}")] == [True]
 
 
 def test_missing_soa_and_ns() -> None:
-    assert [
+    assert check("a A 192.0.2.1\n") == [
         "error: example.com. SOA: there is none",
         "error: example.com. NS: there is none, so resolvers cannot find this zone",
-    ] == check("a A 192.0.2.1\n")
+    ]
     assert "only one name server" in check("@ SOA ns1 h 1 3600 600 604800 60\n@ NS ns1\nns1 A 192.0.2.1\n")[0]
 
 
 def test_number_of_problems_is_limited() -> None:
-    assert FINDINGS_MAX == len(check("".join(f"x{n} CNAME gone{n}\n" for n in range(FINDINGS_MAX * 2))))
+    assert len(check("".join(f"x{n} CNAME gone{n}\n" for n in range(FINDINGS_MAX * 2)))) == FINDINGS_MAX
 
 
 @pytest.mark.skipif(shutil.which("named-checkzone") is None, reason="named-checkzone is not installed")

@@ -35,7 +35,7 @@ def test_longest_prefix_of_the_first_layer_wins_in_the_whole_scope(
     classes = {f"{each:05b}": expected(f"{each:05b}") for each in range(32)}
     for bits in classes:
         number, scope = find_class(make_stack(made), packed(bits))
-        assert {number} == {classes[each] for each in classes if each.startswith(bits[:scope])}
+        assert {classes[each] for each in classes if each.startswith(bits[:scope])} == {number}
         if len(layers) == 1 and scope:  # no shorter scope is true
             assert {number} != {classes[each] for each in classes if each.startswith(bits[: scope - 1])}
 

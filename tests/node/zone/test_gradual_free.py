@@ -8,4 +8,4 @@ def test_free_gradually() -> None:
     for container in (list(range(2 * STEP + 1)), dict.fromkeys(range(2 * STEP + 1)), [], {}):
         expected, pauses = -(-len(container) // STEP), []
         free_gradually(container, lambda found=pauses: found.append(1))  # type: ignore[misc]
-        assert (0, expected) == (len(container), len(pauses))
+        assert (len(container), len(pauses)) == (0, expected)

@@ -82,7 +82,7 @@ def test_invalid_wire_format_is_rejected(wire: bytes) -> None:
 def test_length_limits() -> None:
     """RFC 1035 section 2.3.4."""
     longest = from_labels([b"a" * 63, b"b" * 63, b"c" * 63, b"d" * 61])
-    assert 255 == len(longest)
+    assert len(longest) == 255
     with pytest.raises(BadName):
         from_labels([b"a" * 63, b"b" * 63, b"c" * 63, b"d" * 62])
     with pytest.raises(BadName):
@@ -119,5 +119,5 @@ def test_is_within_compares_whole_labels() -> None:
 
 
 def test_ancestors() -> None:
-    assert ["a.b.", "b.", "."] == [to_text(name) for name in iter_ancestors(from_text("a.b"))]
-    assert ROOT == parent(ROOT)
+    assert [to_text(name) for name in iter_ancestors(from_text("a.b"))] == ["a.b.", "b.", "."]
+    assert parent(ROOT) == ROOT

@@ -69,7 +69,7 @@ def test_results_do_not_depend_on_the_cache(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_an_imported_owner_keeps_its_log_index() -> None:
     name = from_text("a", APEX)
-    assert 7 == with_new_rrsets(empty(), [RRset(name, NSEC3, 5, (b"x",))], 7).nodes[name].index
+    assert with_new_rrsets(empty(), [RRset(name, NSEC3, 5, (b"x",))], 7).nodes[name].index == 7
 
 
 def zone_bytes(*, is_signed: bool, is_hashed: bool) -> int:

@@ -127,7 +127,7 @@ def test_types_without_names_are_case_sensitive(type_: str) -> None:
     rdata = rdata_from_text(number, TEXTS[type_], ORIGIN)
     assert rdata == lowercase_names(number, rdata)
     parsed = dns.rdata.from_wire(1, number, rdata, 0, len(rdata))
-    assert [] == [slot for slot in parsed.__slots__ if isinstance(getattr(parsed, slot), dns.name.Name)]
+    assert [slot for slot in parsed.__slots__ if isinstance(getattr(parsed, slot), dns.name.Name)] == []
 
 
 @given(st.integers(1, 300), st.binary(max_size=40))
@@ -148,7 +148,7 @@ def test_names_in_api_input_need_no_final_dot(type_: str) -> None:
 
 def test_name_without_dot_is_relative_to_zone() -> None:
     for text, name in (("mail", "mail.example.org."), ("@", "example.org."), ("a\\.b", "a\\.b.example.org.")):
-        assert f"1 {name}" == rdata_to_text(MX, rdata_from_input(MX, f"1 {text}", ORIGIN))
+        assert rdata_to_text(MX, rdata_from_input(MX, f"1 {text}", ORIGIN)) == f"1 {name}"
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_name_without_dot_is_relative_to_zone() -> None:
 def test_txt_input(text: str, strings: list[str]) -> None:
     """Readers join the strings of a long text again."""
     expected = b"".join(bytes((len(each),)) + each.encode() for each in strings)
-    assert expected == rdata_from_input(TXT, text, ORIGIN)
+    assert rdata_from_input(TXT, text, ORIGIN) == expected
 
 
 @pytest.mark.parametrize("text", ['"a" b', '"a', '"a"\n"b"'])
@@ -177,8 +177,8 @@ def test_ambiguous_txt_input_is_rejected(text: str) -> None:
 
 def test_relative_names() -> None:
     """RFC 1035 section 5.1."""
-    assert "10 mail.example.org." == rdata_to_text(MX, rdata_from_text(MX, "10 mail", ORIGIN))
-    assert "10 mail" == rdata_to_text(MX, rdata_from_text(MX, "10 mail", ORIGIN), ORIGIN)
+    assert rdata_to_text(MX, rdata_from_text(MX, "10 mail", ORIGIN)) == "10 mail.example.org."
+    assert rdata_to_text(MX, rdata_from_text(MX, "10 mail", ORIGIN), ORIGIN) == "10 mail"
 
 
 @pytest.mark.parametrize(

@@ -88,19 +88,19 @@ def test_history_is_limited() -> None:
     for number in range(zones.HISTORY_DELTAS_MAX + 10):
         rrset = make_rrset(NAMES[1], A, 5, [number.to_bytes(4, "big")])
         zone = with_changes(zone, [Replacement(NAMES[1], A, rrset)], number)
-    assert zones.HISTORY_DELTAS_MAX == len(zone.history)
+    assert len(zone.history) == zones.HISTORY_DELTAS_MAX
     assert zone.serial == zone.history[-1].serial_to
     many = [from_text(f"n{number}.z") for number in range(zones.HISTORY_RRSETS_MAX)]
     zone = with_changes(
         zone, [Replacement(name, A, make_rrset(name, A, 5, [bytes(4)])) for name in many[:-4]], 9
     )
     assert sum(len(delta.removed) + len(delta.added) for delta in zone.history) == zone.history_rrsets
-    assert zones.HISTORY_RRSETS_MAX >= zone.history_rrsets
+    assert zone.history_rrsets <= zones.HISTORY_RRSETS_MAX
     assert isinstance(zone.history[-1], Delta)
     zone = with_changes(
         zone, [Replacement(name, TXT, make_rrset(name, TXT, 5, [b"\x00"])) for name in many], 10
     )
-    assert ((), 0) == (zone.history, zone.history_rrsets)
+    assert (zone.history, zone.history_rrsets) == ((), 0)
 
 
 def test_records_are_in_canonical_order() -> None:

@@ -21,9 +21,9 @@ def test_pysyncobj_membership_entry_is_refused(clock: Clock) -> None:
     harness = CoreHarness(clock)
     entry = (b"\x02" + pickle.dumps(["rem", "n3", Node("n3")]), 2, 1)
     message = {"type": "append_entries", "term": 1, "round": 1, "commit_index": 2, "entries": [entry]}
-    assert [] == harness.receive("n2", prevLogIdx=1, prevLogTerm=0, **message)
-    assert {"n2", "n3"} == {str(node.id) for node in harness.core.members.voters}
-    assert 1 == harness.core.engine.last_index
+    assert harness.receive("n2", prevLogIdx=1, prevLogTerm=0, **message) == []
+    assert {str(node.id) for node in harness.core.members.voters} == {"n2", "n3"}
+    assert harness.core.engine.last_index == 1
 
 
 def test_entry_is_applied_once_if_apply_raises(clock: Clock) -> None:
@@ -42,13 +42,13 @@ def test_entry_is_applied_once_if_apply_raises(clock: Clock) -> None:
     with pytest.raises(RuntimeError):
         harness.acknowledge("n2", 3)
     harness.tick()
-    assert [2, 3] == applied
+    assert applied == [2, 3]
 
 
 def test_empty_command_is_applied_without_effect(clock: Clock) -> None:
     harness = CoreHarness(clock)
     harness.append("n2", 1, (1, 0), (b"", 2, 1), (b"\0x", 3, 1), commit=3)
-    assert [(2, None), (3, b"x")] == harness.host.applied
+    assert harness.host.applied == [(2, None), (3, b"x")]
 
 
 unpickled: list[int] = []
@@ -73,10 +73,10 @@ def test_messages_are_never_unpickled(clock: Clock) -> None:
     harness = CoreHarness(clock)
     for part, data in (("start", b""), ("finish", payload)):
         harness.receive("n2", **message, entries=[], transmission=part, data=data, round=1)
-    assert [] == unpickled
+    assert unpickled == []
     harness.append("n2", 1, (1, 0), (REGULAR + payload, 2, 1), commit=2)
-    assert [] == unpickled
-    assert [(2, payload)] == harness.host.applied
+    assert unpickled == []
+    assert harness.host.applied == [(2, payload)]
 
 
 def test_entries_of_a_nonvoter_are_refused(clock: Clock) -> None:
@@ -84,7 +84,7 @@ def test_entries_of_a_nonvoter_are_refused(clock: Clock) -> None:
     message = {"type": "append_entries", "term": 9, "commit_index": 1, "prevLogIdx": 1, "prevLogTerm": 0}
     harness.transport._onMessageReceived(Node("guest"), message | {"entries": [(b"\0x", 2, 9)], "round": 1})
     harness.tick()
-    assert (1, 0) == (harness.core.engine.last_index, harness.core.engine.term)
+    assert (harness.core.engine.last_index, harness.core.engine.term) == (1, 0)
 
 
 def test_vote_is_refused_to_a_nonvoter_and_while_a_leader_is_heard(clock: Clock) -> None:
@@ -92,9 +92,9 @@ def test_vote_is_refused_to_a_nonvoter_and_while_a_leader_is_heard(clock: Clock)
     request = {"type": "request_vote", "term": 9, "last_log_index": 9, "last_log_term": 8}
     harness.transport._onMessageReceived(Node("guest"), request)
     harness.append("n2", 1, (1, 0))
-    assert [] == harness.receive("n3", **request)
-    assert 1 == harness.core.engine.term
-    assert [("n3", {"type": "response_vote", "term": 9})] == harness.receive("n3", **request, transfer=True)
+    assert harness.receive("n3", **request) == []
+    assert harness.core.engine.term == 1
+    assert harness.receive("n3", **request, transfer=True) == [("n3", {"type": "response_vote", "term": 9})]
 
 
 def test_committed_entry_is_never_replaced(clock: Clock) -> None:
@@ -102,7 +102,7 @@ def test_committed_entry_is_never_replaced(clock: Clock) -> None:
     harness.append("n2", 1, (1, 0), (b"\0x", 2, 1), commit=2)
     with pytest.raises(RaftError, match="contradicts entry 2"):
         harness.append("n3", 2, (1, 0), (b"\0y", 2, 2))
-    assert b"\0x" == harness.core.engine.log[-1][0]
+    assert harness.core.engine.log[-1][0] == b"\0x"
 
 
 def test_restart_between_snapshot_and_journal_compaction_loses_nothing(tmp_path: Path) -> None:
@@ -136,18 +136,18 @@ def test_emptied_node_votes_only_for_a_candidate_that_knows_its_data_directory(c
     harness = CoreHarness(clock)
     harness.core.members.data_dir_id = "new"
     request = {"type": "request_vote", "term": 9, "last_log_index": 9, "last_log_term": 8}
-    assert [] == harness.receive("n2", **request, data_dir_id="old")
-    assert [("n2", {"type": "response_vote", "term": 9})] == harness.receive("n2", **request, data_dir_id="new")
+    assert harness.receive("n2", **request, data_dir_id="old") == []
+    assert harness.receive("n2", **request, data_dir_id="new") == [("n2", {"type": "response_vote", "term": 9})]
 
 
 def test_every_change_of_leader_is_reported(clock: Clock) -> None:
     """PySyncObj itself says nothing if a leader steps down for want of a majority."""
     harness = CoreHarness(clock)
     harness.win_election()
-    assert 1 == harness.host.changes
+    assert harness.host.changes == 1
     while harness.core.engine.leader is not None:
         harness.tick(0.1)
-    assert 2 == harness.host.changes
+    assert harness.host.changes == 2
     assert harness.core.engine.election_deadline_s >= clock.now_s + ELECTION_TIMEOUT_S
 
 
@@ -155,8 +155,8 @@ def test_every_change_of_leader_is_reported(clock: Clock) -> None:
 def test_malformed_entry_changes_nothing(clock: Clock, entry: Any) -> None:
     harness = CoreHarness(clock, [(b"x", 1)])
     message = {"type": "append_entries", "term": 2, "round": 1, "commit_index": 1, "entries": [entry]}
-    assert [] == harness.receive("n2", prevLogIdx=1, prevLogTerm=0, **message)
-    assert (b"\0x", 2, 1) == harness.core.engine.log[-1]
+    assert harness.receive("n2", prevLogIdx=1, prevLogTerm=0, **message) == []
+    assert harness.core.engine.log[-1] == (b"\0x", 2, 1)
 
 
 @pytest.mark.parametrize("kind", ["request_vote", "pre_vote_reply", "append_entries", "next_node_idx"])
@@ -164,7 +164,7 @@ def test_term_that_is_no_integer_is_not_adopted(clock: Clock, kind: str) -> None
     harness = CoreHarness(clock)
     fields = {"last_log_index": 9, "last_log_term": 8, "asked": 1, "granted": True, "commit_index": 1}
     harness.receive("n2", **acknowledgement(0, 0, 1) | fields | {"type": kind, "term": 9.5})
-    assert 0 == harness.core.engine.term
+    assert harness.core.engine.term == 0
 
 
 def test_late_message_keeps_newer_entries(clock: Clock) -> None:
@@ -176,13 +176,13 @@ def test_late_message_keeps_newer_entries(clock: Clock) -> None:
         reply = harness.append("n2", 1, (1, 0), *late, commit=4)
         assert entries == harness.core.engine.log[1:]
         assert 2 + len(late) == reply["next_node_idx"]
-        assert 2 == harness.core.engine.commit_index
+        assert harness.core.engine.commit_index == 2
 
 
 def test_pre_vote_is_refused_while_a_leader_is_heard(clock: Clock) -> None:
     harness = CoreHarness(clock)
     request = {"type": "pre_vote", "term": 9, "last_log_index": 9, "last_log_term": 8}
     harness.append("n2", 1, (1, 0))
-    assert [False] == [reply["granted"] for _, reply in harness.receive("n3", **request)]
+    assert [reply["granted"] for _, reply in harness.receive("n3", **request)] == [False]
     clock.now_s += ELECTION_TIMEOUT_S
-    assert [True] == [reply["granted"] for _, reply in harness.receive("n3", **request)]
+    assert [reply["granted"] for _, reply in harness.receive("n3", **request)] == [True]

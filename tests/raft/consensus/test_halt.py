@@ -62,11 +62,11 @@ def test_replica_halts_and_gets_no_more_entries(cluster: ThreeNodes, monkeypatch
     assert recipients
     assert "ns3" not in recipients
     assert (halt, halt.applied_index) == (replica.status().halt, replica.status().applied_index)
-    assert ([b"first"], []) == (cluster.state_machines["ns3"].commands, exit_codes)
+    assert (cluster.state_machines["ns3"].commands, exit_codes) == ([b"first"], [])
 
     cluster.stop("ns3")
     cluster.start("ns3")
-    wait_until(lambda: 4 == len(cluster.state_machines["ns3"].commands), "the upgraded replica catches up")
+    wait_until(lambda: len(cluster.state_machines["ns3"].commands) == 4, "the upgraded replica catches up")
     wait_until(lambda: all(voter.status().learners[0].halt is None for voter in voters), "the voters know")
 
 
@@ -74,4 +74,4 @@ def test_voter_ends(cluster: ThreeNodes) -> None:
     exit_codes: list[int] = []
     start_with_old_node(cluster, exit_codes, frozenset())
     wait_until(lambda: exit_codes, "the end of the voter")
-    assert [EXIT_WRONG_SETUP] == exit_codes
+    assert exit_codes == [EXIT_WRONG_SETUP]

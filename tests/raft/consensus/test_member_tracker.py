@@ -129,7 +129,7 @@ def test_empty_nodes_do_not_bootstrap_beside_an_existing_cluster(cluster: RaftCl
     for name in ("n2", "n3"):
         assert isinstance(cluster.change("n1", cluster.add(name)), Committed)
     wait_for_voters(cluster, "n1", "n2", "n3")
-    wait_until(lambda: [b"past"] == cluster.state_machines["n3"].commands, "the same past")
+    wait_until(lambda: cluster.state_machines["n3"].commands == [b"past"], "the same past")
 
 
 def test_different_initial_members_prevent_bootstrap(cluster: RaftCluster) -> None:
@@ -211,7 +211,7 @@ def test_initial_members_of_a_replica_do_not_prevent_bootstrap(cluster: RaftClus
     cluster.start("n1", "n1", "n4", replica="n4")
     wait_until(lambda: cluster.leader() == "n1", "a leader")
     assert isinstance(cluster.propose("n1", "x"), Committed)
-    wait_until(lambda: [b"x"] == cluster.state_machines["n4"].commands, "the replica's copy")
+    wait_until(lambda: cluster.state_machines["n4"].commands == [b"x"], "the replica's copy")
 
 
 def test_replica_applies_entries_but_does_not_count_for_the_quorum(cluster: RaftCluster) -> None:
@@ -221,9 +221,9 @@ def test_replica_applies_entries_but_does_not_count_for_the_quorum(cluster: Raft
     )
     cluster.start("n4", "n1", replica="n4")
     assert isinstance(cluster.propose("n1", "x"), Committed)
-    wait_until(lambda: [b"x"] == cluster.state_machines["n4"].commands, "the entry on the replica")
+    wait_until(lambda: cluster.state_machines["n4"].commands == [b"x"], "the entry on the replica")
     status = cluster.nodes["n4"].status()
-    assert ("learner", ("n1",)) == (status.role, status.voters)
+    assert (status.role, status.voters) == ("learner", ("n1",))
     assert status.stale_s is not None
     assert isinstance(cluster.nodes["n4"].read_index().result(60), Committed)
     assert isinstance(cluster.nodes["n4"].propose(b"y", 1.0).result(60), NotCommitted)
@@ -277,6 +277,6 @@ def test_node_without_data_directory_refuses_new_members(tmp_path: Path, address
     refused = node.change_members(MembershipChange("add", "n2", address)).result(12)
     assert isinstance(refused, NotCommitted)
     assert "cannot join" in refused.detail
-    assert ("n1",) == tuple(member.name for member in node.status().members)
+    assert tuple(member.name for member in node.status().members) == ("n1",)
     assert isinstance(node.propose(b"x").result(60), Committed)
     node.stop()

@@ -26,12 +26,12 @@ TRIO = Membership("h", (A, B, C))
 
 
 def test_added_node_is_a_learner() -> None:
-    assert (A, B, C) == apply_change(BOTH, MembershipChange("add", "c", "127.0.0.1:3")).members
+    assert apply_change(BOTH, MembershipChange("add", "c", "127.0.0.1:3")).members == (A, B, C)
 
 
 def test_added_replica_is_no_learner() -> None:
     members = apply_change(BOTH, MembershipChange("add", "c", "127.0.0.1:3", "replica")).members
-    assert "replica" == members[2].role
+    assert members[2].role == "replica"
 
 
 def test_adding_a_member_again_changes_nothing() -> None:
@@ -97,8 +97,8 @@ def test_newest_membership_of_the_log_is_in_force() -> None:
     assert membership_log.is_bootstrapping
     membership_log.append(2, BOTH)
     membership_log.append(7, TRIO)
-    assert (TRIO, 7) == (membership_log.current, membership_log.index)
-    assert (BOTH, 2) == (membership_log.at(6), membership_log.index_at(6))
+    assert (membership_log.current, membership_log.index) == (TRIO, 7)
+    assert (membership_log.at(6), membership_log.index_at(6)) == (BOTH, 2)
     assert not membership_log.truncate(8)
     assert membership_log.truncate(7)
     assert BOTH is membership_log.current
@@ -112,8 +112,8 @@ def test_compaction_keeps_one_older_membership() -> None:
         membership_log.append(index, BOTH)
     membership_log.append(9, TRIO)
     membership_log.compact(7)
-    assert (6, None, BOTH) == (membership_log.index_at(8), membership_log.at(5), membership_log.at(7))
-    assert (TRIO, 9) == (membership_log.current, membership_log.index)
+    assert (membership_log.index_at(8), membership_log.at(5), membership_log.at(7)) == (6, None, BOTH)
+    assert (membership_log.current, membership_log.index) == (TRIO, 9)
 
 
 def test_snapshot_replaces_the_membership() -> None:
@@ -121,6 +121,6 @@ def test_snapshot_replaces_the_membership() -> None:
     membership_log.append(2, BOTH)
     membership_log.append(9, TRIO)
     membership_log.reset(5, BOTH, keep_later=True)
-    assert (TRIO, BOTH) == (membership_log.current, membership_log.at(5))
+    assert (membership_log.current, membership_log.at(5)) == (TRIO, BOTH)
     membership_log.reset(7, BOTH, keep_later=False)
-    assert (BOTH, 7) == (membership_log.current, membership_log.index)
+    assert (membership_log.current, membership_log.index) == (BOTH, 7)

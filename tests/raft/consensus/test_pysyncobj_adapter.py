@@ -33,7 +33,7 @@ def test_other_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.metadata, "version", lambda _name: "0.3.18")
     with pytest.raises(RaftError, match=r"0\.3\.18 is installed") as refusal:
         pysyncobj_adapter.check_version()
-    assert EXIT_WRONG_SETUP == refusal.value.exit_code
+    assert refusal.value.exit_code == EXIT_WRONG_SETUP
 
 
 def test_changed_source_file_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -91,7 +91,7 @@ def test_unused_pysyncobj_code_is_not_called_in_a_real_cluster(tmp_path: Path) -
             for number, name in enumerate([cluster.leader(), *cluster.followers()]):
                 assert isinstance(cluster.propose(name, str(number)), Committed)
             wait_until(
-                lambda: all(3 == len(each.commands) for each in cluster.state_machines.values()), "all three"
+                lambda: all(len(each.commands) == 3 for each in cluster.state_machines.values()), "all three"
             )
         finally:
             cluster.stop()
@@ -119,10 +119,13 @@ def test_pysyncobj_elects_replicates_and_commits_in_a_real_cluster(tmp_path: Pat
         stack.callback(cluster.stop)
         cluster.start()
         assert isinstance(cluster.propose(cluster.leader(), "by the library"), Committed)
-    assert [] == [name for name in USED if not calls[name].called]
+    assert [name for name in USED if not calls[name].called] == []
     received = [call.args[2] for call in calls["_SyncObj__onMessageReceived"].call_args_list]
-    assert {"request_vote", "response_vote", "append_entries", "next_node_idx"} == {
-        message["type"] for message in received
+    assert {message["type"] for message in received} == {
+        "request_vote",
+        "response_vote",
+        "append_entries",
+        "next_node_idx",
     }
     commands = [entry[0] for message in received for entry in message.get("entries", ())]
     assert b"\0by the library" in commands
@@ -132,4 +135,4 @@ def test_only_the_adapter_uses_private_names_of_pysyncobj() -> None:
     private = {name for name in vars(SyncObj) if re.match(r"_[a-z]", name)}
     pattern = re.compile("|".join(["_SyncObj__", r"\._library\b", *(rf"\.{name}\(" for name in private)]))
     sources = Path(pysyncobj_adapter.__file__).parents[1].rglob("*.py")
-    assert ["pysyncobj_adapter.py"] == [path.name for path in sources if pattern.search(path.read_text())]
+    assert [path.name for path in sources if pattern.search(path.read_text())] == ["pysyncobj_adapter.py"]

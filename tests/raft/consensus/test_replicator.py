@@ -61,7 +61,7 @@ def test_entries_of_one_turn_are_synced_once(clock: Clock) -> None:
         append = {"term": 1, "round": index, "commit_index": 1, "prevLogIdx": index - 1}
         append |= {"prevLogTerm": 1 if index > 2 else 0, "entries": [(b"\0x", index, 1)]}
         harness.transport._onMessageReceived(harness.peers["n2"], {"type": "append_entries", **append})
-        assert [] == harness.transport.sent  # nothing is acknowledged before it is durable
+        assert harness.transport.sent == []  # nothing is acknowledged before it is durable
     sent = harness.tick()
     assert list(range(2, 52)) == [each["next_node_idx"] - 1 for _, each in sent if each["success"]]
     assert syncs + 2 == harness.journal.syncs  # the new term, and the fifty entries
@@ -73,9 +73,9 @@ def test_leader_sends_entries_before_it_syncs_them(clock: Clock) -> None:
     harness.core.leadership.append(b"x")
     at_sync = recorded_before_sync(harness, lambda: len(harness.transport.sent))
     sent = harness.tick()
-    assert [2] == at_sync
+    assert at_sync == [2]
     assert not harness.journal.needs_sync
-    assert [[(b"\0x", 3, 1)]] * 2 == entries_of(sent, "n2") + entries_of(sent, "n3")
+    assert entries_of(sent, "n2") + entries_of(sent, "n3") == [[(b"\0x", 3, 1)]] * 2
 
 
 def test_leader_counts_itself_only_for_synced_entries(clock: Clock) -> None:
@@ -86,7 +86,7 @@ def test_leader_counts_itself_only_for_synced_entries(clock: Clock) -> None:
     harness.core.leadership.append(b"x")
     at_sync = recorded_before_sync(harness, lambda: announced_commit_index(harness))
     harness.acknowledge("n2", 3)
-    assert [2] == at_sync
+    assert at_sync == [2]
     assert harness.core.engine.commit_index == 3
 
 
@@ -110,7 +110,7 @@ def test_single_voter_commits_only_synced_entries(clock: Clock) -> None:
     harness.core.leadership.append(b"x")
     at_sync = recorded_before_sync(harness, lambda: announced_commit_index(harness))
     harness.tick()
-    assert [committed] == at_sync
+    assert at_sync == [committed]
     assert harness.core.engine.commit_index == committed + 1
 
 
@@ -119,9 +119,9 @@ def test_entries_are_sent_once_unless_the_follower_asks(clock: Clock) -> None:
     harness.win_election()
     harness.core.leadership.append(b"x")
     harness.tick()
-    assert [[]] == entries_of(harness.tick(0.11), "n2")
+    assert entries_of(harness.tick(0.11), "n2") == [[]]
     again = harness.receive("n2", **rejection(1, 1, 3))
-    assert [[(b"\0x", 3, 1)]] == entries_of(again, "n2")
+    assert entries_of(again, "n2") == [[(b"\0x", 3, 1)]]
 
 
 def test_bytes_in_flight_to_a_follower_are_limited(clock: Clock) -> None:
@@ -132,7 +132,7 @@ def test_bytes_in_flight_to_a_follower_are_limited(clock: Clock) -> None:
     sent = entries_of(harness.tick(), "n2")
     size = sum(len(command) for batch in sent for command, _, _ in batch)
     assert INFLIGHT_BYTES_MAX <= size <= INFLIGHT_BYTES_MAX + APPEND_BYTES_MAX
-    assert [[]] == entries_of(harness.tick(0.11), "n2")
+    assert entries_of(harness.tick(0.11), "n2") == [[]]
     more = entries_of(harness.acknowledge("n2", sent[-1][-1][1]), "n2")
     assert sent[-1][-1][1] + 1 == more[0][0][1]
 
@@ -144,7 +144,7 @@ def test_large_entry_is_sent_in_one_message(clock: Clock) -> None:
     sent = harness.tick()
     assert not any("transmission" in message for _, message in sent)
     (batch,) = entries_of(sent, "n2")
-    assert [4 * APPEND_BYTES_MAX + 1] == [len(command) for command, _, _ in batch]
+    assert [len(command) for command, _, _ in batch] == [4 * APPEND_BYTES_MAX + 1]
 
 
 def test_uncommitted_bytes_are_limited(clock: Clock) -> None:
@@ -156,7 +156,7 @@ def test_uncommitted_bytes_are_limited(clock: Clock) -> None:
     while harness.core.leadership.accepts_commands:
         harness.core.leadership.append(bytes(size))
         count += 1
-    assert UNCOMMITTED_BYTES_MAX == count * size
+    assert count * size == UNCOMMITTED_BYTES_MAX
     harness.tick()
     harness.acknowledge("n2", harness.core.engine.last_index)
     assert harness.core.leadership.accepts_commands
@@ -187,10 +187,10 @@ def test_follower_waiting_for_a_snapshot_gets_one_message_per_heartbeat(clock: C
     harness.core.sender.snapshot_sender = StubSnapshotSender()
     harness.core.engine.next_index[harness.peers["n2"]] = 1
     to_n2 = [each for to, each in harness.tick(0.11) if to == "n2"]
-    assert [None] == [each["serialized"] for each in to_n2]
+    assert [each["serialized"] for each in to_n2] == [None]
     harness.core.sender.snapshot_sender = StubSnapshotSender(b"a", b"b")
     to_n2 = [each["serialized"] for to, each in harness.tick() if to == "n2"]
-    assert [b"a", b"b"] == [piece[0][3] for piece in to_n2]
+    assert [piece[0][3] for piece in to_n2] == [b"a", b"b"]
 
 
 def test_reconnect_resets_bytes_in_flight_and_restarts_the_snapshot_transfer(clock: Clock) -> None:
@@ -205,7 +205,7 @@ def test_reconnect_resets_bytes_in_flight_and_restarts_the_snapshot_transfer(clo
     harness.transport._onNodeDisconnected(node)
     harness.transport._onNodeConnected(node)
     assert harness.core.sender.can_send_to(node)
-    assert ["n2"] == snapshot_sender.stopped
+    assert snapshot_sender.stopped == ["n2"]
 
 
 def test_leadership_transfer_ends_after_an_election_timeout(clock: Clock) -> None:
@@ -214,7 +214,7 @@ def test_leadership_transfer_ends_after_an_election_timeout(clock: Clock) -> Non
     harness.acknowledge("n2", harness.core.engine.last_index)
     assert not harness.core.leadership.is_transferring
     assert harness.core.leadership.transfer("n2")
-    assert [("n2", "timeout_now")] == [(to, each["type"]) for to, each in harness.transport.take()]
+    assert [(to, each["type"]) for to, each in harness.transport.take()] == [("n2", "timeout_now")]
     assert harness.core.leadership.is_transferring
     clock.now_s += ELECTION_TIMEOUT_S
     assert not harness.core.leadership.is_transferring
@@ -230,10 +230,10 @@ def test_messages_are_limited_in_size_and_number_of_entries(clock: Clock) -> Non
     harness.win_election()
     for _ in range(APPEND_ENTRIES_MAX + 1):
         harness.core.leadership.append(b"x")
-    assert [APPEND_ENTRIES_MAX, 1] == [len(batch) for batch in entries_of(harness.tick(), "n2")]
+    assert [len(batch) for batch in entries_of(harness.tick(), "n2")] == [APPEND_ENTRIES_MAX, 1]
     for _ in range(3):
         harness.core.leadership.append(bytes(APPEND_BYTES_MAX // 2))
-    assert [2, 1] == [len(batch) for batch in entries_of(harness.tick(), "n2")]
+    assert [len(batch) for batch in entries_of(harness.tick(), "n2")] == [2, 1]
 
 
 def test_followers_learn_of_commits_in_runs_unless_one_waits(clock: Clock) -> None:
@@ -263,7 +263,7 @@ def test_new_leader_does_not_visit_the_entries_of_earlier_terms(clock: Clock) ->
     engine = harness.core.engine
     harness.journal.reads = 0
     harness.acknowledge("n2", engine.last_index - 1)
-    assert (1, 1) == (engine.commit_index, engine.applied_index)
+    assert (engine.commit_index, engine.applied_index) == (1, 1)
     harness.acknowledge("n2", engine.last_index)
     assert engine.last_index == engine.commit_index
     assert harness.journal.reads < 500
@@ -274,7 +274,7 @@ def test_leader_that_steps_down_has_not_committed_earlier_terms(clock: Clock) ->
     harness.win_election()
     for _ in range(10):
         harness.tick(0.1)
-    assert (None, 1) == (harness.core.engine.leader, harness.core.engine.commit_index)
+    assert (harness.core.engine.leader, harness.core.engine.commit_index) == (None, 1)
 
 
 def commit_one(harness: CoreHarness) -> list[tuple[str, dict[str, Any]]]:
@@ -300,7 +300,7 @@ def test_new_commit_index_does_not_postpone_the_heartbeat(clock: Clock) -> None:
     for _ in range(2):
         commit_one(harness)
     due_s = harness.core.engine.heartbeat_due_s
-    assert [True, True] == [message["no_reply"] for _, message in harness.tick(ANNOUNCE_S)]
+    assert [message["no_reply"] for _, message in harness.tick(ANNOUNCE_S)] == [True, True]
     assert due_s == harness.core.engine.heartbeat_due_s
 
 
@@ -324,7 +324,8 @@ def test_message_that_starts_before_the_log_is_accepted(clock: Clock) -> None:
     harness.append("n2", 1, (1, 0), *entries[:4], commit=5)
     harness.journal.deleteEntriesTo(3)
     reply = harness.append("n2", 1, (1, 0), *entries)
-    assert (True, 8) == (reply["success"], reply["next_node_idx"])
+    assert reply["success"] is True
+    assert reply["next_node_idx"] == 8
 
 
 def test_round_without_a_blocked_follower_does_not_postpone_its_heartbeat(clock: Clock) -> None:
@@ -335,7 +336,7 @@ def test_round_without_a_blocked_follower_does_not_postpone_its_heartbeat(clock:
     harness.tick()
     for _ in range(2):
         harness.acknowledge("n2", harness.core.engine.last_index)
-    assert [[]] == entries_of(harness.tick(1.01 * HEARTBEAT_S), "n3")
+    assert entries_of(harness.tick(1.01 * HEARTBEAT_S), "n3") == [[]]
     clock.now_s += 0.9 * HEARTBEAT_S
-    assert [] == entries_of(commit_one(harness), "n3")
-    assert [[]] == entries_of(harness.tick(0.11 * HEARTBEAT_S), "n3")
+    assert entries_of(commit_one(harness), "n3") == []
+    assert entries_of(harness.tick(0.11 * HEARTBEAT_S), "n3") == [[]]

@@ -38,13 +38,13 @@ def test_forwarded_reads_are_limited(harness: CoreHarness, dispatcher: RequestDi
     for number in range(READS_MAX + 1):
         dispatcher.on_request(harness.peers["n2"], {"type": "read_index", "number": number})
     dispatcher.run()
-    assert [(READS_MAX, None)] == [(reply["number"], reply["index"]) for _, reply in harness.transport.take()]
+    assert [(reply["number"], reply["index"]) for _, reply in harness.transport.take()] == [(READS_MAX, None)]
     harness.tick()
     harness.acknowledge("n2", 2)
     dispatcher.run()
-    assert [2] * READS_MAX == [reply["index"] for _, reply in harness.transport.take()]
+    assert [reply["index"] for _, reply in harness.transport.take()] == [2] * READS_MAX
     dispatcher.on_request(harness.peers["n2"], {"type": "read_index", "number": READS_MAX + 1})
-    assert [] == harness.transport.take()
+    assert harness.transport.take() == []
 
 
 def test_connection_lost_while_forwarding(harness: CoreHarness, dispatcher: RequestDispatcher) -> None:
@@ -76,12 +76,12 @@ def test_proposals_wait_during_a_leadership_transfer(
     dispatcher.propose(b"ours", RaftFuture(), 5.0)
     dispatcher.on_request(harness.peers["n2"], request)
     dispatcher.run()
-    assert [] == log[2:]
-    assert [None] == [reply["index"] for _, reply in harness.transport.take()]
+    assert log[2:] == []
+    assert [reply["index"] for _, reply in harness.transport.take()] == [None]
     harness.clock.now_s += ELECTION_TIMEOUT_S
     dispatcher.run()
     dispatcher.on_request(harness.peers["n2"], request)
-    assert [b"\0ours", b"\0theirs"] == [command for command, _, _ in log[2:]]
+    assert [command for command, _, _ in log[2:]] == [b"\0ours", b"\0theirs"]
 
 
 def test_leader_says_that_it_is_busy(
@@ -92,7 +92,7 @@ def test_leader_says_that_it_is_busy(
     monkeypatch.setattr("raft.consensus.request_dispatcher.READS_MAX", 0)
     dispatcher.on_request(harness.peers["n2"], {"type": "propose", "command": b"x", "number": 1})
     dispatcher.on_request(harness.peers["n2"], {"type": "read_index", "number": 2})
-    assert [(None, True)] * 2 == [(reply["index"], reply.get("busy")) for _, reply in harness.transport.take()]
+    assert [(reply["index"], reply.get("busy")) for _, reply in harness.transport.take()] == [(None, True)] * 2
 
 
 @pytest.mark.parametrize("reply_type", ["proposed", "read_index_reply"])

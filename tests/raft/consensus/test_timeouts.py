@@ -14,10 +14,10 @@ def _follow(harness: CoreHarness) -> None:
 def test_timeouts_of_a_new_node_are_the_shortest(clock: Clock) -> None:
     harness = CoreHarness(clock)
     _follow(harness)
-    assert (ELECTION_TIMEOUT_S, HEARTBEAT_S) == (
+    assert (
         harness.core.election.timeout_s(harness.core.engine.leader),
         harness.core.timeouts.heartbeat_s,
-    )
+    ) == (ELECTION_TIMEOUT_S, HEARTBEAT_S)
 
 
 def test_a_few_late_replies_change_nothing(clock: Clock) -> None:
@@ -42,7 +42,7 @@ def test_pong_without_a_number_is_ignored(clock: Clock, sent_us: object) -> None
     """With NaN as its timeout, a node would never start an election."""
     harness = CoreHarness(clock)
     harness.receive("n2", type="pong", clock_ms=0, sent_us=sent_us)
-    assert {} == harness.core.timeouts.round_trips_s
+    assert harness.core.timeouts.round_trips_s == {}
 
 
 def test_measurements_end_with_the_connection(clock: Clock) -> None:
@@ -51,7 +51,7 @@ def test_measurements_end_with_the_connection(clock: Clock) -> None:
     node = harness.peers["n2"]
     harness.receive("n2", type="pong", clock_ms=0, sent_us=round((clock.now_s - 0.1) * 1e6))
     harness.transport._onNodeDisconnected(node)
-    assert {} == harness.core.timeouts.round_trips_s
+    assert harness.core.timeouts.round_trips_s == {}
 
 
 def test_measurements_of_a_moved_node_are_forgotten(clock: Clock) -> None:
@@ -61,4 +61,4 @@ def test_measurements_of_a_moved_node_are_forgotten(clock: Clock) -> None:
     harness.receive("n2", type="pong", clock_ms=0, sent_us=round((clock.now_s - 0.1) * 1e6))
     members = (RaftMember(name, "192.0.2.1:7300", "voter") for name in ("n1", "n2", "n3"))
     core.members.learn_members(core.engine.last_index + 1, Membership("x", tuple(members)))
-    assert {} == core.timeouts.round_trips_s
+    assert core.timeouts.round_trips_s == {}

@@ -69,7 +69,7 @@ def test_nodes_with_certificates_exchange_messages(tmp_path: Path) -> None:
         async with closing(a, b):
             to_b, to_a = a.add_peer(b), b.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b) and b.transport.is_connected(to_a))
-            assert [("replica", "b")] == a.events
+            assert a.events == [("replica", "b")]
             connection = None
             while connection is None or connection is not a.transport._peers["b"].current:  # when both dial
                 await until(lambda: a.transport.is_connected(to_b) and b.transport.is_connected(to_a))
@@ -85,7 +85,7 @@ def test_nodes_with_certificates_exchange_messages(tmp_path: Path) -> None:
                     )
                 )
             assert list(range(200)) == b.texts()
-            assert "TLSv1.3" == connection.tls._tls.version()
+            assert connection.tls._tls.version() == "TLSv1.3"
             assert [] == a.refusals == b.refusals
 
     asyncio.run(run())
@@ -184,7 +184,7 @@ def test_node_does_not_start_with_a_wrong_certificate(
 
     with pytest.raises(RaftError, match=words) as caught:
         asyncio.run(run())
-    assert 3 == caught.value.exit_code
+    assert caught.value.exit_code == 3
 
 
 @pytest.mark.parametrize("broken", ["authority", "certificate", "key"])
@@ -203,7 +203,7 @@ def test_error_names_the_unusable_file(tmp_path: Path, broken: str, contents: by
 
     with pytest.raises(RaftError, match=str(path)) as caught:
         asyncio.run(run())
-    assert 3 == caught.value.exit_code
+    assert caught.value.exit_code == 3
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,7 @@ def test_failed_dial_leaves_nothing_behind() -> None:
         async with closing(a):
             with pytest.raises(ConnectionRefusedError):
                 await a.transport._connections.dial("b", "127.0.0.1", 1)
-            assert ({}, []) == (a.transport._connections.pending, a.refusals)
+            assert (a.transport._connections.pending, a.refusals) == ({}, [])
 
     asyncio.run(run())
 
@@ -75,7 +75,7 @@ def test_address_with_most_connections_loses_one_first() -> None:
             ]
             await until(lambda: any("too many" in reason for _, reason in b.refusals))
             hosts = [each.address.rpartition(":")[0] for each in b.transport._connections.pending]
-            assert 1 == hosts.count("127.0.0.3")
+            assert hosts.count("127.0.0.3") == 1
             assert not reader.at_eof()
             for _, writer in crowd:
                 writer.close()

@@ -33,7 +33,7 @@ def meet(dialler: Handshake, acceptor: Handshake) -> tuple[Hello, Hello]:
 
 
 def test_each_side_gets_the_other_hello() -> None:
-    assert ["b", "a"] == [hello.node for hello in meet(side("a", "b"), side("b", None))]
+    assert [hello.node for hello in meet(side("a", "b"), side("b", None))] == ["b", "a"]
 
 
 @given(st.sampled_from([b"", b"\1", b"\1raftlog\1\1", b"\2", b"\3"]), st.binary(max_size=200))
@@ -86,7 +86,7 @@ def test_later_versions_have_room_for_more_tags() -> None:
 
 def test_tags_are_received_within_limits() -> None:
     _, hello = meet(side("a", "b", tags={"format": "3"}), side("b", None))
-    assert {"format": "3"} == hello.tags
+    assert hello.tags == {"format": "3"}
     for tags in ({str(number): "" for number in range(65)}, {"format": "3" * 256}):
         with pytest.raises(Refusal):
             meet(side("a", "b", tags=tags), side("b", None))

@@ -116,7 +116,7 @@ def test_all_addresses_are_tried(names: Names) -> None:
         async with closing(a, b, other):
             a.transport.addNode(peer_node("b", f"b.test:{b.port}"))
             await until(lambda: a.events)
-            assert [("connected", "b")] == a.events
+            assert a.events == [("connected", "b")]
             assert any("is not the node that" in reason for _, reason in a.refusals)
 
     asyncio.run(run())
@@ -141,7 +141,8 @@ def test_last_address_is_used_while_the_resolver_fails(
             b.transport.addNode(peer_node("a", NOWHERE))  # closes the connection
             await until(lambda: a.events.count(("connected", "b")) == 2)
             address, reason = a.refusals[-1]
-            assert (to_b.address, True) == (address, "cannot be resolved" in reason)
+            assert address == to_b.address
+            assert "cannot be resolved" in reason
 
     asyncio.run(run())
 
@@ -153,7 +154,7 @@ def test_localhost_needs_neither_resolver_nor_secret(names: Names) -> None:
         async with closing(a, b):
             a.transport.addNode(peer_node("b", f"localhost:{b.port}"))
             await until(lambda: a.events)
-            assert [] == names.asked
+            assert names.asked == []
             with pytest.raises(RaftError, match="neither a shared secret nor a certificate"):
                 a.transport.addNode(peer_node("c", "c.test:7300"))
 
@@ -175,8 +176,8 @@ def test_hanging_lookups_are_limited_and_a_late_answer_counts(
         assert "2 other lookups" in (await resolver.resolve("c.test")).error
         names.answers.set()
         await until(lambda: not resolver._running)
-        assert ["a.test", "b.test"] == sorted(names.asked)
-        assert ("192.0.2.1",) == resolver.known_addresses("a.test")
+        assert sorted(names.asked) == ["a.test", "b.test"]
+        assert resolver.known_addresses("a.test") == ("192.0.2.1",)
 
     asyncio.run(run())
 
@@ -189,9 +190,9 @@ def test_lookup_is_repeated_after_its_thread_has_died(monkeypatch: pytest.Monkey
         with monkeypatch.context() as patch:
             patch.setattr(resolver, "_thread", SimpleNamespace(start_new_thread=lambda *_: 0))
             patch.setattr(resolver, "LOOKUP_WAIT_S", 0.001)
-            assert () == (await peers.resolve("ns2.test")).addresses
+            assert (await peers.resolve("ns2.test")).addresses == ()
         monkeypatch.setattr(resolver, "LOOKUP_WAIT_S", 30)
-        assert ("192.0.2.1",) == (await peers.resolve("ns2.test")).addresses
+        assert (await peers.resolve("ns2.test")).addresses == ("192.0.2.1",)
 
     asyncio.run(run())
 
@@ -218,7 +219,7 @@ def test_hanging_resolver_blocks_neither_the_executor_nor_the_exit() -> None:
     result = subprocess.run(
         command, capture_output=True, text=True, timeout=60, check=True, cwd=Path(__file__).parents[3]
     )
-    assert ("the executor is free\n", "") == (result.stdout, result.stderr)
+    assert (result.stdout, result.stderr) == ("the executor is free\n", "")
 
 
 @pytest.mark.parametrize("content", [b"", b"[1]", b'{"a.test": ["\xff"]}'])
@@ -230,11 +231,11 @@ def test_damaged_file_of_addresses_is_logged_and_replaced(names: Names, tmp_path
         loop = asyncio.get_running_loop()
         with capture_logs() as logs:
             resolver = PeerResolver(loop, names, {}, tmp_path)
-        assert ["peer_addresses.unreadable"] == [line["event"] for line in logs]
+        assert [line["event"] for line in logs] == ["peer_addresses.unreadable"]
         while (await resolver.resolve("a.test")).error:
             pass
         await resolver.close()
-        assert ("192.0.2.1",) == PeerResolver(loop, names, {}, tmp_path).known_addresses("a.test")
+        assert PeerResolver(loop, names, {}, tmp_path).known_addresses("a.test") == ("192.0.2.1",)
 
     asyncio.run(run())
 
@@ -294,7 +295,7 @@ def test_wrong_answer_does_not_hide_the_addresses_in_the_zones(names: Names) -> 
         async with closing(a, b):
             a.transport.addNode(peer_node("b", f"b.test:{b.port}"))
             await until(lambda: a.events)
-            assert [("connected", "b")] == a.events
+            assert a.events == [("connected", "b")]
 
     asyncio.run(run())
 
@@ -315,7 +316,7 @@ def test_addresses_are_saved_once_the_disk_works_again(names: Names, tmp_path: P
 
     with capture_logs() as logs:
         asyncio.run(run())
-    assert ["peer_addresses.not_saved"] == [line["event"] for line in logs]
+    assert [line["event"] for line in logs] == ["peer_addresses.not_saved"]
     assert "192.0.2.2" in (data_dir / ADDRESSES_FILE).read_text()
 
 
@@ -328,6 +329,6 @@ def test_damaged_address_in_the_file_does_not_end_dialling(names: Names, tmp_pat
         async with closing(a, b):
             a.transport.addNode(peer_node("b", f"b.test:{b.port}"))
             await until(lambda: a.events)
-            assert [("connected", "b")] == a.events
+            assert a.events == [("connected", "b")]
 
     asyncio.run(run())

@@ -75,7 +75,7 @@ def test_close_notify_ends_the_connection(monkeypatch: pytest.MonkeyPatch) -> No
                 connection.tls._tls.unwrap()
             connection.transport.write(connection.tls.take_output() + bytes(1000))
             await until(lambda: ("disconnected", "a") in b.events)
-            assert ["last"] == b.texts()
+            assert b.texts() == ["last"]
 
     asyncio.run(run())
 

@@ -66,4 +66,4 @@ def test_dial_without_answer_is_retried(monkeypatch: pytest.MonkeyPatch) -> None
         peer.stop()
         return dials
 
-    assert 3 == asyncio.run(run())
+    assert asyncio.run(run()) == 3

@@ -59,13 +59,13 @@ def test_weak_secret_is_recognized(secret: bytes, weakness: str) -> None:
 
 
 def test_keys_differ_by_secret_and_purpose() -> None:
-    assert 4 == len({derive_key(secret, purpose) for secret in (SECRET, SECRET[::-1]) for purpose in "ab"})
+    assert len({derive_key(secret, purpose) for secret in (SECRET, SECRET[::-1]) for purpose in "ab"}) == 4
 
 
 def test_derived_certificate_is_valid_with_any_clock() -> None:
     certificate = x509.load_pem_x509_certificate(derive_certificate(SECRET).certificate)
     assert certificate.not_valid_before_utc < dt.datetime.fromtimestamp(0, dt.UTC)
-    assert 9999 == certificate.not_valid_after_utc.year
+    assert certificate.not_valid_after_utc.year == 9999
 
 
 def visit(port: int, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> tuple[bytes, bytes]:
@@ -98,7 +98,7 @@ def test_stranger_learns_no_names(secret: bytes | None) -> None:
             )
             with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
                 await asyncio.to_thread(visit, node.port, ssl.TLSVersion.TLSv1_2)
-            assert ["does not speak TLS 1.3 with a certificate"] == [reason[:41] for _, reason in node.refusals]
+            assert [reason[:41] for _, reason in node.refusals] == ["does not speak TLS 1.3 with a certificate"]
 
     asyncio.run(run())
 
@@ -156,6 +156,6 @@ def test_wrong_secret_is_logged_once_on_each_side(monkeypatch: pytest.MonkeyPatc
             for node in (a, b):
                 ((_, reason),) = node.refusals
                 assert reason.startswith("has a different shared secret")
-                assert [] == node.events
+                assert node.events == []
 
     asyncio.run(run())

@@ -126,7 +126,7 @@ def test_connections_are_made_while_a_file_hangs(tmp_path: Path, monkeypatch: py
             to_b = a.add_peer(b)
             b.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b))
-            assert 1 == len(readings)
+            assert len(readings) == 1
             release.set()
             await until(lambda: len(readings) == 2)
 
@@ -173,12 +173,12 @@ def test_invalid_file_keeps_the_old_certificate_in_use(tmp_path: Path, damaged: 
     path.write_bytes(b"no such thing")
     with capture_logs() as logs:
         assert not trust.reload()
-    assert ["certificate.not_reloaded"] == [each["event"] for each in logs]
+    assert [each["event"] for each in logs] == ["certificate.not_reloaded"]
     assert trust.credentials is before
     assert str(path) in trust.status.problem
     path.write_bytes(good)
     assert trust.reload()
-    assert "" == trust.status.problem
+    assert trust.status.problem == ""
 
 
 def test_certificate_is_loaded_only_with_its_key(tmp_path: Path) -> None:
@@ -212,13 +212,13 @@ def test_expiry_is_logged_twice_a_day(tmp_path: Path) -> None:
             trust.warn_of_expiry()
         return [each["event"] for each in logs]
 
-    assert [] == events_after(29)
-    assert ["certificate.ends_soon"] == events_after(31)
-    assert [] == events_after(31.4)
-    assert ["certificate.ends_soon"] == events_after(59.9)
-    assert ["certificate.expired"] == events_after(60.1)
-    assert [] == events_after(60.2)
-    assert ["certificate.expired"] == events_after(61)
+    assert events_after(29) == []
+    assert events_after(31) == ["certificate.ends_soon"]
+    assert events_after(31.4) == []
+    assert events_after(59.9) == ["certificate.ends_soon"]
+    assert events_after(60.1) == ["certificate.expired"]
+    assert events_after(60.2) == []
+    assert events_after(61) == ["certificate.expired"]
 
 
 def test_expired_certificate_keeps_existing_connections(

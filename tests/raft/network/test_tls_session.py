@@ -49,7 +49,7 @@ except Exception as error:
 def test_refused_allocation_raises_memory_error(method: str) -> None:
     words = [sys.executable, "-c", PROGRAM, method]
     done = subprocess.run(words, check=False, capture_output=True, text=True, cwd=ROOT, timeout=60)
-    assert "MemoryError from SSLError\n" == done.stdout, done.stderr
+    assert done.stdout == "MemoryError from SSLError\n", done.stderr
 
 
 def test_invalid_bytes_are_no_lack_of_memory() -> None:

@@ -28,9 +28,9 @@ def test_messages_arrive_in_order(security: bytes | None) -> None:
                 assert a.transport.send(to_b, {"text": number})
             assert b.transport.send(to_a, {"text": "back"})
             await until(lambda: len(b.messages) == 1001 and a.messages)
-            assert ("a", {**values, "entries": [[b"\0c", 1, 2**60]]}) == b.messages.pop(0)
+            assert b.messages.pop(0) == ("a", {**values, "entries": [[b"\0c", 1, 2**60]]})
             assert list(range(1000)) == b.texts()
-            assert [("b", {"text": "back"})] == a.messages
+            assert a.messages == [("b", {"text": "back"})]
 
     asyncio.run(run())
 
@@ -45,7 +45,7 @@ def test_message_size_is_limited_to_16_mib(security: bytes | None) -> None:
             await until(lambda: a.transport.is_connected(to_b))
             assert a.transport.send(to_b, {"text": b"x" * (15 << 20)})
             await until(lambda: b.messages)
-            assert 15 << 20 == len(b.messages[0][1]["text"])
+            assert len(b.messages[0][1]["text"]) == 15 << 20
             with pytest.raises(ValueError, match="above the limit"):
                 a.transport.send(to_b, {"text": b"x" * (17 << 20)})
 
@@ -92,9 +92,9 @@ def test_restarted_peer_is_connected_again() -> None:
             async with closing(again):
                 again.add_peer(a)
                 await until(lambda: a.transport.is_connected(to_b))
-                assert [("connected", "b"), ("disconnected", "b")] == a.events[:2]
-                assert ("connected", "b") == a.events[-1]
-            assert [] == a.refusals
+                assert a.events[:2] == [("connected", "b"), ("disconnected", "b")]
+                assert a.events[-1] == ("connected", "b")
+            assert a.refusals == []
 
     asyncio.run(run())
 
@@ -135,7 +135,7 @@ def test_without_authentication_only_loopback_addresses_are_allowed() -> None:
     async def run() -> None:
         with pytest.raises(RaftError, match="can be reached from other machines") as caught:
             TransportNode("a", security=None, bind="0.0.0.0:0")
-        assert 3 == caught.value.exit_code
+        assert caught.value.exit_code == 3
         a = TransportNode("a", security=None)
         async with closing(a):
             with pytest.raises(RaftError, match="can be reached"):
@@ -160,7 +160,7 @@ def test_address_in_use_is_an_error() -> None:
                 RaftError, match=f"cannot listen at {a.address}: Address already in use"
             ) as caught:
                 TransportNode("b", bind=a.address)
-            assert 75 == caught.value.exit_code
+            assert caught.value.exit_code == 75
 
     asyncio.run(run())
 
@@ -206,7 +206,7 @@ def test_replica_connects_as_readonly_node() -> None:
             a.add_peer(r)
             r.add_peer(a)
             await until(lambda: a.events and r.events)
-            assert ([("replica", "r")], [("connected", "a")]) == (a.events, r.events)
+            assert (a.events, r.events) == ([("replica", "r")], [("connected", "a")])
 
     asyncio.run(run())
 

@@ -170,7 +170,7 @@ def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
             first = a.transport.last_contact(to_b)
             assert first is not None
             await until(lambda: (a.transport.last_contact(to_b) or 0) > first + 2.5)
-            assert [("connected", "b")] == a.events, "pings keep an idle connection"
+            assert a.events == [("connected", "b")], "pings keep an idle connection"
             proxy.passes.clear()
             await until(lambda: ("disconnected", "b") in a.events and ("disconnected", "a") in b.events)
             heard = a.transport.last_contact(to_b)
@@ -197,8 +197,8 @@ def test_peer_that_does_not_read_is_disconnected(monkeypatch: pytest.MonkeyPatch
                 sent += 1
                 assert sent < 200
                 await asyncio.sleep(0)
-            assert 15 <= sent
-            assert 0 == a.transport.backlog_bytes(to_b)
+            assert sent >= 15
+            assert a.transport.backlog_bytes(to_b) == 0
             assert any("is not reading" in reason for _, reason in a.refusals)
 
     asyncio.run(run())
@@ -249,7 +249,7 @@ def test_messages_arrive_during_a_flood_of_connections(
                     await wait_for_message(b, number)
                 assert len(b.transport._connections.pending) <= PENDING_CONNECTIONS_MAX
             assert list(range(0, 100, 5)) == b.texts()
-            assert ("connected", "b") == a.events[-1]
+            assert a.events[-1] == ("connected", "b")
             for connection in connections:
                 connection.close()
             await until(lambda: not b.transport._connections.pending)
@@ -290,7 +290,7 @@ def test_hello_is_limited_to_64_kib() -> None:
                 "127.0.0.1", b.port, ssl=SecretCredentials(SECRET).dialling
             )
             writer.write(struct.pack(">I", 64 * 1024 + 1))
-            assert b"\3bad-frame" == (await asyncio.wait_for(reader.read(), 20))[4:]
+            assert (await asyncio.wait_for(reader.read(), 20))[4:] == b"\3bad-frame"
             writer.close()
             assert any("65537 bytes where at most 65536" in reason for _, reason in b.refusals)
 

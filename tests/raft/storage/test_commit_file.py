@@ -28,7 +28,7 @@ def test_only_an_intact_file_of_this_data_directory_counts(tmp_path: Path) -> No
     path = tmp_path / "commit"
     assert CommitFile(path, "ours").read() is None
     write(path, "ours", 7, 2)
-    assert ((7, 2), None) == (CommitFile(path, "ours").read(), CommitFile(path, "other").read())
+    assert (CommitFile(path, "ours").read(), CommitFile(path, "other").read()) == ((7, 2), None)
     whole = path.read_bytes()
     for damaged in (b"", whole[:-1], b"\xff" + whole[1:]):
         path.write_bytes(damaged)
@@ -41,7 +41,7 @@ def test_full_disk_is_logged_once() -> None:
         file.write(7, 2)
         file.write(8, 2)
         file.close()
-    assert ["commit_file.failed"] == [line["event"] for line in lines]
+    assert [line["event"] for line in lines] == ["commit_file.failed"]
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_file_is_synced_after_a_thread_has_failed_to_start(
     with monkeypatch.context() as patch:
         patch.setattr(commit_file, "_thread", Mock(start_new_thread=start))
         file.write(7, 2)
-    assert (1, (7, 2)) == (start.call_count, file.read())
+    assert (start.call_count, file.read()) == (1, (7, 2))
     assert not file.repair()
     wait_until(lambda: synced.called, "the file is synced")
     file.close()

@@ -27,13 +27,13 @@ def test_forced_node_keeps_all_entries_and_accepts_new_members(tmp_path: Path) -
     for name in names:
         cluster.stop(name)
     settings = cluster.settings("n1", names)
-    assert ("n2", "n3") == inspect(settings).lost
+    assert inspect(settings).lost == ("n2", "n3")
     result = force_new_cluster(settings)
     assert result.last_index >= result.commit_index >= 20
     try:
         cluster.start("n1", *names)
         wait_for_voters(cluster, "n1")
-        wait_until(lambda: 20 == len(cluster.state_machines["n1"].commands), "what it held")
+        wait_until(lambda: len(cluster.state_machines["n1"].commands) == 20, "what it held")
         assert isinstance(cluster.propose("n1", "single member"), Committed)
         assert isinstance(cluster.change("n1", cluster.add("n4")), Committed)
         cluster.start("n4", "n1")
@@ -81,7 +81,7 @@ def test_forced_nodes_get_different_cluster_ids(tmp_path: Path) -> None:
         journal = WalJournal(cluster.folder / name / "journal", *identity)
         cluster_ids.add(decode_membership(journal[-1][0]).cluster_id)
         journal.close()
-    assert 2 == len(cluster_ids)
+    assert len(cluster_ids) == 2
 
 
 def test_journal_entries_that_contradict_the_snapshot_are_dropped(tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ def test_journal_entries_that_contradict_the_snapshot_are_dropped(tmp_path: Path
     journal.close()
     meta = SnapshotMeta(20, 2, 19, 2, ("n1", "n2"), encode_membership(membership))
     SnapshotStore(tmp_path / "n1" / "snapshot", "test").write(meta, iter([b"x"]))
-    assert 20 == force_new_cluster(settings).last_index
+    assert force_new_cluster(settings).last_index == 20
     cluster.start("n1", "n1")
     try:
         wait_for_voters(cluster, "n1")
@@ -116,7 +116,7 @@ def test_replicas_are_named_and_cannot_be_forced(tmp_path: Path) -> None:
         journal.add(encode_membership(Membership("h", members)), 2, 1)
         journal.sync()
         journal.close()
-    assert ("n2",) == inspect(cluster.settings("n1", ("n1",))).replicas
+    assert inspect(cluster.settings("n1", ("n1",))).replicas == ("n2",)
     with pytest.raises(RaftError, match=r"n2 is a replica.*qdns backup create FILE --data"):
         force_new_cluster(cluster.settings("n2", ("n2",)))
     journal = WalJournal(tmp_path / "n2" / "journal", "test", "n2")

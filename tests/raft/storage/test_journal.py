@@ -73,8 +73,8 @@ def test_synced_entries_survive_a_restart(tmp_path: Path) -> None:
     journal.close()
     (tmp_path / "copy").replace(tmp_path / "journal")
     again = open_journal(tmp_path)
-    assert ([(b"", 1, 0), (b"\0one", 2, 7)], 7, "ns3") == contents(again)
-    assert 2 == again.getRaftCommitIndex()
+    assert contents(again) == ([(b"", 1, 0), (b"\0one", 2, 7)], 7, "ns3")
+    assert again.getRaftCommitIndex() == 2
     again.close()
 
 
@@ -86,7 +86,7 @@ def test_term_and_vote_are_synced_when_the_call_returns(tmp_path: Path) -> None:
         journal.setCurrentTerm(term, vote)
         (tmp_path / "seen").mkdir(exist_ok=True)
         shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
-        assert ([], term, vote) == read_journal(tmp_path / "seen")
+        assert read_journal(tmp_path / "seen") == ([], term, vote)
     disk.fails = "fdatasync"
     with pytest.raises(RaftError, match="could not be written"):
         journal.setCurrentTerm(4, "ns1")
@@ -99,7 +99,7 @@ def test_commit_index_is_limited_to_the_last_entry(tmp_path: Path) -> None:
     journal.setRaftCommitIndex(9)
     journal.close()
     again = open_journal(tmp_path)
-    assert 1 == again.getRaftCommitIndex()
+    assert again.getRaftCommitIndex() == 1
     again.close()
 
 
@@ -117,7 +117,7 @@ def test_timer_writes_a_new_commit_index_once(tmp_path: Path) -> None:
     shutil.copy(tmp_path / "journal", tmp_path / "seen" / "journal")
     journal.close()
     seen = open_journal(tmp_path / "seen")
-    assert 1 == seen.getRaftCommitIndex()
+    assert seen.getRaftCommitIndex() == 1
     seen.close()
 
 
@@ -186,7 +186,7 @@ def test_same_contents_as_the_memory_journal_of_pysyncobj(operations: list[tuple
                 journal = open_journal(Path(folder))
             commit = journal.getRaftCommitIndex()
             expected = (model[:], model.getCurrentTerm(), model.getVotedForNodeId())
-            assert expected == contents(journal)
+            assert contents(journal) == expected
             assert journal.bytes_on_disk >= (Path(folder) / "journal").stat().st_size
         journal.close()
         assert expected == read_journal(Path(folder)) if operations else True
@@ -199,11 +199,11 @@ def test_truncated_journal_keeps_complete_batches(tmp_path: Path) -> None:
         (tmp_path / "journal").write_bytes(data[:size])
         whole = [entries for end, entries in steps if end <= size][-1]
         journal = open_journal(tmp_path)
-        assert (whole, 3, "ns2") == contents(journal)
+        assert contents(journal) == (whole, 3, "ns2")
         after = (b"after", whole[-1][1] + 1 if whole else 1, 9)
         journal.add(*after)
         journal.close()
-        assert [*whole, after] == read_journal(tmp_path)[0]
+        assert read_journal(tmp_path)[0] == [*whole, after]
 
 
 def test_truncated_header_is_refused(tmp_path: Path) -> None:
@@ -252,7 +252,7 @@ def test_damage_to_a_sealed_batch_is_refused(tmp_path: Path, how: str) -> None:
         data = (tmp_path / "journal").read_bytes()
     elif how == "a start after a cut":
         (tmp_path / "journal").write_bytes(data[:-3])
-        assert [(b"first", 1, 1)] == read_journal(tmp_path)[0]
+        assert read_journal(tmp_path)[0] == [(b"first", 1, 1)]
         data = (tmp_path / "journal").read_bytes()
     path = tmp_path / "journal"
     promised = b"first" if how == "a start after a cut" else b"promised"
@@ -296,7 +296,7 @@ def test_torn_write_is_kept_without_space_for_a_copy(tmp_path: Path, is_full: bo
         journal.recover()
     journal.add(b"new", entries[-1][1] + 1, 9)
     journal.close()
-    assert b"torn" == (tmp_path / "journal.torn").read_bytes()
+    assert (tmp_path / "journal.torn").read_bytes() == b"torn"
     assert entries == read_journal(tmp_path)[0][:-1]
 
 
@@ -317,7 +317,7 @@ def test_torn_write_is_cut(tmp_path: Path) -> None:
         torn[begin:end] = rng.choice([bytes(end - begin), rng.randbytes(end - begin)])
         (tmp_path / "journal").write_bytes(torn)
         entries, term, vote = read_journal(tmp_path)
-        assert (b"promised", 1, 1) == entries[0]
+        assert entries[0] == (b"promised", 1, 1)
         assert entries[1:] in ([], [(b"y" * 700, 2, 1)])
         assert (term, vote) in ((0, None), (2, "ns2"))
 
@@ -366,7 +366,7 @@ def test_zeroed_sectors_are_cut_only_from_the_last_batch(tmp_path: Path) -> None
     torn = bytearray(data)
     torn[3072:3584] = bytes(512)
     path.write_bytes(torn[:-MARK_BYTES])  # the seal was never written
-    assert [(b"x" * 2000, 1, 1)] == read_journal(tmp_path)[0]
+    assert read_journal(tmp_path)[0] == [(b"x" * 2000, 1, 1)]
     assert first_end <= path.stat().st_size < 3072
     data[1024:1536] = bytes(512)
     path.write_bytes(data)
@@ -388,7 +388,7 @@ def test_command_cannot_imitate_a_batch_mark(tmp_path: Path) -> None:
     journal.close()
     path = tmp_path / "journal"
     path.write_bytes(path.read_bytes()[: end + 200])
-    assert [(b"first", 1, 1)] == read_journal(tmp_path)[0]
+    assert read_journal(tmp_path)[0] == [(b"first", 1, 1)]
 
 
 @pytest.mark.parametrize(
@@ -405,7 +405,7 @@ def test_journal_of_another_node_or_cluster_is_refused(
     before = (tmp_path / "journal").read_bytes()
     with pytest.raises(RaftError, match=words) as caught:
         open_journal(tmp_path, identity)
-    assert 3 == caught.value.exit_code
+    assert caught.value.exit_code == 3
     assert before == (tmp_path / "journal").read_bytes()
 
 
@@ -418,14 +418,14 @@ def test_newer_format_is_refused(tmp_path: Path) -> None:
         RaftError, match=r"has format 2, and this version reads formats up to 1: install the newer version"
     ) as caught:
         open_journal(tmp_path)
-    assert 3 == caught.value.exit_code
+    assert caught.value.exit_code == 3
 
 
 def test_journal_is_locked(tmp_path: Path) -> None:
     journal = open_journal(tmp_path)
     with pytest.raises(RaftError, match="Another process uses") as caught:
         open_journal(tmp_path)
-    assert 75 == caught.value.exit_code
+    assert caught.value.exit_code == 75
     journal.close()
     journal.close()
     read_journal(tmp_path)
@@ -442,7 +442,7 @@ def test_no_write_after_a_disk_error(tmp_path: Path, what: str, number: int) -> 
     disk.fails, disk.number = what, number
     with pytest.raises(RaftError, match=os.strerror(number)) as caught:
         journal.sync()
-    assert 70 == caught.value.exit_code
+    assert caught.value.exit_code == 70
     calls = disk.calls_after_failure
     for again in (
         journal.sync,
@@ -457,7 +457,7 @@ def test_no_write_after_a_disk_error(tmp_path: Path, what: str, number: int) -> 
             again()
     assert calls == disk.calls_after_failure
     journal.close()
-    assert (b"kept", 1, 1) == read_journal(tmp_path)[0][0]
+    assert read_journal(tmp_path)[0][0] == (b"kept", 1, 1)
 
 
 def test_prepared_compaction_includes_later_changes(tmp_path: Path) -> None:
@@ -476,12 +476,12 @@ def test_prepared_compaction_includes_later_changes(tmp_path: Path) -> None:
     journal.setRaftCommitIndex(9)
     disk.created = 0
     journal.deleteEntriesTo(4)
-    assert 0 == disk.created
+    assert disk.created == 0
     assert not journal.needs_sync
     expected = [*((b"old", index, 1) for index in range(5, 9)), (b"new", 9, 2)]
     journal.close()
     again = open_journal(tmp_path)
-    assert (expected, 2, "ns2", 9) == (*contents(again), again.getRaftCommitIndex())
+    assert (*contents(again), again.getRaftCommitIndex()) == (expected, 2, "ns2", 9)
     again.close()
 
 
@@ -507,10 +507,10 @@ def test_failed_compaction_loses_nothing(tmp_path: Path, what: str) -> None:
     disk.fails = what
     with pytest.raises(RaftError) as caught:
         journal.deleteEntriesTo(5)
-    assert 70 == caught.value.exit_code
+    assert caught.value.exit_code == 70
     journal.close()
     found, term, vote = read_journal(tmp_path)
-    assert (4, "ns2") == (term, vote)
+    assert (term, vote) == (4, "ns2")
     assert found in (entries, entries[5:])
 
 
@@ -525,7 +525,7 @@ def test_compaction_keeps_entries_that_are_not_synced(tmp_path: Path) -> None:
     assert not journal.needs_sync
     assert journal.bytes_on_disk == (tmp_path / "journal").stat().st_size
     expected = [(b"old", 5, 1), (b"old", 6, 1), (b"old", 7, 1), (b"new", 8, 2)]
-    assert expected == journal[:]
+    assert journal[:] == expected
     journal.add(b"newer", 9, 2)
     journal.deleteEntriesTo(1)
     journal.close()
@@ -543,12 +543,12 @@ def test_gap_between_entries_is_an_error(tmp_path: Path) -> None:
 def test_journal_of_format_1_is_read(tmp_path: Path) -> None:
     shutil.copy(GOLDEN, tmp_path / "journal")
     journal = open_journal(tmp_path)
-    assert [(b"", 40, 2), (b"kept", 41, 2), (b"\x00\xff" * 300, 42, 5), (b"last", 43, 5)] == journal[:]
-    assert (5, "ns3", 42) == (
+    assert journal[:] == [(b"", 40, 2), (b"kept", 41, 2), (b"\x00\xff" * 300, 42, 5), (b"last", 43, 5)]
+    assert (
         journal.getCurrentTerm(),
         journal.getVotedForNodeId(),
         journal.getRaftCommitIndex(),
-    )
+    ) == (5, "ns3", 42)
     journal.close()
 
 
@@ -611,7 +611,7 @@ def test_full_disk_keeps_synced_entries(small_disk: Path) -> None:
 
     with pytest.raises(RaftError, match="No space left on device") as caught:
         fill()
-    assert 70 == caught.value.exit_code
+    assert caught.value.exit_code == 70
     assert confirmed > 100
     journal.close()
     assert confirmed <= len(read_journal(small_disk)[0])

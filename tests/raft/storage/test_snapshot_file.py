@@ -35,7 +35,7 @@ def test_written_snapshot_is_read(tmp_path: Path) -> None:
     written(tmp_path)
     found = store(tmp_path).read()
     assert found is not None
-    assert (META, [b"one", b"two" * 1000, b"three"]) == (found[0], list(found[1]))
+    assert (found[0], list(found[1])) == (META, [b"one", b"two" * 1000, b"three"])
 
 
 def test_damaged_snapshot_is_refused(tmp_path: Path) -> None:
@@ -77,12 +77,12 @@ def test_disk_error_keeps_the_old_or_the_new_snapshot(tmp_path: Path, what: str)
     disk.fails = what
     with pytest.raises(RaftError, match="Input/output error") as caught:
         SnapshotStore(tmp_path / "snapshot", "c", disk).write(META, iter([b"newer"]))
-    assert 70 == caught.value.exit_code
+    assert caught.value.exit_code == 70
     found = store(tmp_path).read()
     assert found is not None
     assert list(found[1]) in ([b"newer"], [b"one", b"two" * 1000, b"three"])
     assert what == "sync_directory" or old == (tmp_path / "snapshot").read_bytes()
-    assert ["snapshot"] == [path.name for path in tmp_path.iterdir()]
+    assert [path.name for path in tmp_path.iterdir()] == ["snapshot"]
 
 
 def test_received_chunks_are_synced_every_4_mib(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ def test_received_chunks_are_synced_every_4_mib(tmp_path: Path) -> None:
     for chunk in chunks(source, 256 << 10):
         target.accept(*chunk)
         assert disk.waiting <= 4 << 20
-    assert 0 == disk.waiting
+    assert disk.waiting == 0
 
 
 class CountingDisk(RealDisk):
@@ -130,7 +130,7 @@ def test_received_snapshot_replaces_the_old_one_when_complete(tmp_path: Path) ->
     assert [False] * (len(results) - 1) + [True] == results
     assert not (tmp_path / "b" / "snapshot").exists()
     meta, pieces = target.received()
-    assert (META, [b"one", b"two" * 1000, b"three"]) == (meta, list(pieces))
+    assert (meta, list(pieces)) == (META, [b"one", b"two" * 1000, b"three"])
     target.promote()
     assert (tmp_path / "a" / "snapshot").read_bytes() == (tmp_path / "b" / "snapshot").read_bytes()
     assert list(chunks(source)) == list(chunks(target))
@@ -193,4 +193,4 @@ def test_snapshot_of_format_1_is_read(tmp_path: Path) -> None:
     (tmp_path / "snapshot").write_bytes(GOLDEN.read_bytes())
     found = store(tmp_path).read()
     assert found is not None
-    assert (META, [b"one", b"two" * 1000, b"three"]) == (found[0], list(found[1]))
+    assert (found[0], list(found[1])) == (META, [b"one", b"two" * 1000, b"three"])

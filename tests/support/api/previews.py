@@ -11,10 +11,10 @@ def commit(api: Api, path: str, *shown: str, **given: str) -> httpx.Response:
     """Send a form, look at its preview, and commit it."""
     before = api.cluster.state
     preview = send(api, path, **given)
-    assert (200, before) == (preview.status_code, api.cluster.state)
+    assert (preview.status_code, api.cluster.state) == (200, before)
     for each in shown:
         assert each in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))
-    assert 303 == done.status_code
-    assert 200 == api.get(done.headers["location"]).status_code
+    assert done.status_code == 303
+    assert api.get(done.headers["location"]).status_code == 200
     return done

@@ -22,7 +22,7 @@ def log_in(api: Api, user: str = "alice", password: str = PASSWORD) -> httpx.Res
 
 def session_of(api: Api) -> str:
     response = log_in(api)
-    assert 303 == response.status_code, response.text
+    assert response.status_code == 303, response.text
     return response.headers["set-cookie"].partition(";")[0].partition("=")[2]
 
 

@@ -78,5 +78,6 @@ class Pair:
 def _pair() -> Pair:
     pair = Pair()
     accept(pair.ours, SECONDARY_ZONE.put(pair.source))
-    assert ("loaded", True) == (pair.refresh().status, pair.is_equal())
+    assert pair.refresh().status == "loaded"
+    assert pair.is_equal() is True
     return pair

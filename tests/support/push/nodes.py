@@ -68,7 +68,7 @@ class PusherNodes:
         return [each for each in self.log.entries if isinstance(each, ReportPush)]
 
     def is_synced(self) -> bool:
-        return all("synced" == state_of(self.pushers[NODES[0]], target) for target in self.log.state.targets)
+        return all(state_of(self.pushers[NODES[0]], target) == "synced" for target in self.log.state.targets)
 
 
 def run_pushers(

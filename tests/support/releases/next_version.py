@@ -69,7 +69,7 @@ def run_new_commands() -> list[Outcomes]:
     label, members, zones = KINDS["label"], (Member("ns1"),), (PutZone(ZONE, SETTINGS),)
     put_label, warm = label.put(EXAMPLES["label"].spec), service("192.0.2.1", warm_up_ms=10_000)
     seed = Seed(members, zones)
-    assert OLD_FORMAT >= encode(Entry(PutService(service("192.0.2.1", warm_up_ms=0)), 0))[0]
+    assert encode(Entry(PutService(service("192.0.2.1", warm_up_ms=0)), 0))[0] <= OLD_FORMAT
     logs: list[list[Command]] = [
         [seed, PutService(warm)],
         [seed, put_label, label.delete("shop")],
@@ -80,13 +80,13 @@ def run_new_commands() -> list[Outcomes]:
     outcomes = []
     for log in logs:
         for command in (command for command in log if command != seed):
-            assert FORMAT == encode(Entry(command, 0))[0], command
+            assert encode(Entry(command, 0))[0] == FORMAT, command
         state, new_outcomes = run([SetFormat(FORMAT), *log])
         assert all(result.startswith(Accepted.__name__) for *_, result in new_outcomes), new_outcomes
         # A backup of the new format is refused. One that only claims the old format has things that the old one lacks.
         start, *pieces = backup_commands(state)
         assert isinstance(start, StartRestore)
-        assert FORMAT == encode(Entry(start, 0))[0]
+        assert encode(Entry(start, 0))[0] == FORMAT
         restored, _ = run([SetFormat(FORMAT), start, *pieces])
         assert restored.restored
         assert label.find(state, "shop") == label.find(restored, "shop")
@@ -97,7 +97,7 @@ def run_new_commands() -> list[Outcomes]:
         for commands, mark in ((log, None), (log, OLD_FORMAT), ([start, *pieces], None), (forged, None)):
             outcomes.append(run([SetFormat(OLD_FORMAT), *commands], mark)[1])
     stored: Any = run([SetFormat(FORMAT), seed, PutService(warm)])[0].services[WWW].service
-    assert 10_000 == stored.warm_up_ms
+    assert stored.warm_up_ms == 10_000
     return outcomes
 
 
@@ -121,12 +121,13 @@ def check_api() -> None:
     assert b"is_strict" not in KEYRING.decrypt(b"tsig " + plain.name.encode(), plain.sealed)
     for path, (body, name, value) in writes.items():
         refusal = api.call("PUT", path, json=body | {name: value})
-        assert (409, True) == (refusal.status_code, "finish the upgrade" in refusal.text), refusal.text
+        assert refusal.status_code == 409, refusal.text
+        assert "finish the upgrade" in refusal.text, refusal.text
     cluster.do(SetFormat(FORMAT))
     for path, (body, name, value) in writes.items():
         response = api.call("PUT", path, json=body | {name: value})
         assert response.is_success, response.text
-    assert "red" == api.get("/v1/labels/shop").json()["colour"]
+    assert api.get("/v1/labels/shop").json()["colour"] == "red"
     assert '"warm_up":"10s"' in api.get("/v1/services/shop.example.org").text.replace(" ", "")
     check_setting_is_shown(cluster)
 

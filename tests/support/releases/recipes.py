@@ -78,7 +78,7 @@ def _add_field(path: Path, class_name: str, code: str) -> None:
 def _insert(path: Path, next_line: str, code: str, also_used: str = "") -> None:
     """Insert code and its imports before the line that starts with this text."""
     source = path.read_text()
-    assert 1 == source.count(f"\n{next_line}"), f"{path.name} has changed"
+    assert source.count(f"\n{next_line}") == 1, f"{path.name} has changed"
     added = _imports(path, code + also_used, source) + code
     path.write_text(source.replace(f"\n{next_line}", f"\n{added}\n{next_line}"))
 

@@ -26,7 +26,7 @@ def _on_machine(incident: Incident, node: int, *words: str) -> str:
         env=os.environ | {"PYTHONPATH": str(ROOT)},
         timeout=PATIENCE_S,
     )
-    assert 0 == done.returncode, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
@@ -62,7 +62,7 @@ def empty_nodes_wait(incident: Incident) -> None:
         wait_for(lambda n=node: "qdns node bootstrap" in incident.nodes.log(n), f"ns{node} says what to do")
         incident.expect_answer("precious", "SERVFAIL", node)
         for path in ("/readyz", "/readyz?noleader"):
-            assert 503 == incident.nodes.api("GET", node, path, timeout_s=60).status_code
+            assert incident.nodes.api("GET", node, path, timeout_s=60).status_code == 503
 
 
 @scenario("two clusters have one name")

@@ -61,7 +61,7 @@ def killed_join(incident: Incident) -> None:
     machines.run(2, advice[1])
     expect_answer()
     wait_for(lambda: machines.status(2)["health"] == "healthy", "the cluster is healthy")
-    assert {"ns1": "voter", "ns2": "voter"} == roles(machines.status(1))
+    assert roles(machines.status(1)) == {"ns1": "voter", "ns2": "voter"}
     assert not (machines.home(2) / "data/ns2/set-aside").exists()
 
 

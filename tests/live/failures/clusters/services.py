@@ -153,7 +153,7 @@ def data_damaged(incident: Incident) -> None:
     journal[len(journal) // 2] ^= 0xFF
     path.write_bytes(journal)
     incident.nodes.start(2)
-    assert EXIT_DISK_FAULT == incident.nodes.wait_ended(2)
+    assert incident.nodes.wait_ended(2) == EXIT_DISK_FAULT
     assert "qdns node replace" in incident.cluster.last_line(2, "node.start_failed")
     incident.write("after-damage", 1, 3)
     incident.confirm("ns2", by=1)

@@ -68,7 +68,7 @@ def _cert(nodes: Nodes, *words: str) -> subprocess.CompletedProcess[str]:
 
 def _run_cert(nodes: Nodes, *words: str) -> None:
     done = _cert(nodes, *words)
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
 
 
 def _add_anycast(lab: Lab, number: int, verb: str = "add") -> None:
@@ -111,7 +111,7 @@ def shared_memory_full(incident: Incident) -> None:
     nodes = incident.nodes
     incident.write("first")
     for number in nodes.numbers:
-        assert 0 == shutil.disk_usage(f"/proc/{nodes.pid(number)}/root/dev/shm").free
+        assert shutil.disk_usage(f"/proc/{nodes.pid(number)}/root/dev/shm").free == 0
     wait_for(lambda: nodes.api("GET", 1, "/v1/status", timeout_s=60).json()["health"] == "healthy", "healthy")
 
 

@@ -159,7 +159,7 @@ def restart_during_notification(incident: Incident) -> None:
         incident.nodes.wait_ready(sender)
         servers[1].stop()  # the node would send the old notification before this one
         _wait_for_event(incident, ENDPOINTS[1], "endpoint.down")
-        assert "endpoint.up" == _events(incident, ENDPOINTS[0])[-1]
+        assert _events(incident, ENDPOINTS[0])[-1] == "endpoint.up"
 
 
 STEPS: Steps = [[log_not_read], [restart_during_notification]]

@@ -35,11 +35,12 @@ def test_pipe_is_not_replaced(write: Callable[[Path], None], tmp_path: Path) -> 
     try:
         for path in (pipe, link):
             write(path)
-            assert DATA == os.read(reader, 100)
+            assert os.read(reader, 100) == DATA
     finally:
         os.close(reader)
-    assert (True, True) == (pipe.is_fifo(), link.is_symlink())
-    assert {pipe, link} == set(tmp_path.iterdir())
+    assert pipe.is_fifo() is True
+    assert link.is_symlink() is True
+    assert set(tmp_path.iterdir()) == {pipe, link}
 
 
 @pytest.mark.parametrize("write", [by_replacing, by_replace])
@@ -48,8 +49,9 @@ def test_symbolic_link_is_kept(write: Callable[[Path], None], tmp_path: Path) ->
     link.symlink_to(target)
     for _ in range(2):
         write(link)
-        assert (True, DATA) == (link.is_symlink(), target.read_bytes())
-    assert {target, link} == set(tmp_path.iterdir())
+        assert link.is_symlink() is True
+        assert target.read_bytes() == DATA
+    assert set(tmp_path.iterdir()) == {target, link}
 
 
 def test_symbolic_link_loop(tmp_path: Path) -> None:
@@ -71,4 +73,4 @@ def test_error_keeps_old_file(tmp_path: Path) -> None:
 
     with pytest.raises(OSError, match="broke"):
         fail()
-    assert (b"old", [path]) == (path.read_bytes(), list(tmp_path.iterdir()))
+    assert (path.read_bytes(), list(tmp_path.iterdir())) == (b"old", [path])

@@ -62,21 +62,22 @@ def pids(cluster: LocalCluster) -> list[int | None]:
 
 def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     up = qdns("cluster", "up", "--detach")
-    assert (0, "") == (up.code, up.err)
+    assert (up.code, up.err) == (0, "")
     assert "leader ns1 after " in up.out
     assert cluster.members[0].api in up.out
     assert None not in pids(cluster)
 
     before = pids(cluster)
-    assert 0 == qdns("cluster", "up", "--detach").code
+    assert qdns("cluster", "up", "--detach").code == 0
     assert before == pids(cluster)
 
-    assert 0 == qdns("cluster", "kill", "ns2").code
+    assert qdns("cluster", "kill", "ns2").code == 0
     assert pids(cluster)[1] is None
-    assert 0 == qdns("cluster", "up", "--detach").code
-    assert (before[0], True) == (pids(cluster)[0], pids(cluster)[1] not in (None, before[1]))
+    assert qdns("cluster", "up", "--detach").code == 0
+    assert pids(cluster)[0] == before[0]
+    assert pids(cluster)[1] not in (None, before[1])
 
-    assert 0 == qdns("cluster", "kill", "ns2").code
+    assert qdns("cluster", "kill", "ns2").code == 0
     status = qdns("cluster", "status", "--no-headers")  # the stubs have no status
     assert status.code == 4
     assert [line.split()[:4] for line in status.out.splitlines()] == [
@@ -84,14 +85,15 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
         ["ns2", "✕", "stopped", "-"],
     ]
     assert str(cluster.members[1].program.log_path) in status.out
-    assert (6, True) == (qdns("cluster", "kill", "ns2").code, True)
+    assert qdns("cluster", "kill", "ns2").code == 6
 
     back = qdns("cluster", "restart", "ns2")
-    assert (0, True) == (back.code, back.out.startswith("ns2 is ready after "))
+    assert back.code == 0
+    assert back.out.startswith("ns2 is ready after ")
     down = qdns("cluster", "down")
-    assert (0, "stopped ns1, ns2\n") == (down.code, down.out)
-    assert [None, None] == pids(cluster)
-    assert "no node was running\n" == qdns("cluster", "down").out
+    assert (down.code, down.out) == (0, "stopped ns1, ns2\n")
+    assert pids(cluster) == [None, None]
+    assert qdns("cluster", "down").out == "no node was running\n"
 
 
 def test_up_creates_one_secret_that_each_node_finds(qdns: Qdns, folder: Path) -> None:
@@ -164,7 +166,7 @@ def test_demo_is_not_added_to_a_cluster_on_several_machines(
 def test_leader_is_left_out_without_token(qdns: Qdns, folder: Path) -> None:
     (folder / "needs-token").touch()
     for result in (qdns("cluster", "up", "--detach"), qdns("cluster", "restart", "ns2")):
-        assert 0 == result.code
+        assert result.code == 0
         assert " ready after " in result.out
         assert " leader " not in result.out
 
@@ -173,28 +175,28 @@ def test_port_in_use(qdns: Qdns, cluster: LocalCluster) -> None:
     address = cluster.members[1].listens[0][1]
     with socket.create_server(("127.0.0.1", int(address.rpartition(":")[2]))):
         result = qdns("cluster", "up", "--detach")
-    assert 7 == result.code
+    assert result.code == 7
     assert f"  ns2  tcp {address}  in use by another program\n" in result.err
     assert "[dns] listen" in result.err
-    assert [None, None] == pids(cluster)
+    assert pids(cluster) == [None, None]
 
 
 def test_all_nodes_stop_if_one_fails_to_start(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:
     (folder / "ns2.refuses").touch()
     result = qdns("cluster", "up", "--detach")
-    assert 4 == result.code
+    assert result.code == 4
     assert "error: ns2 stopped right after starting\n" in result.err
     assert "node.start_failed detail='the journal is damaged'" in result.err
-    assert [None, None] == pids(cluster)
+    assert pids(cluster) == [None, None]
 
 
 def test_up_does_not_stop_running_nodes_after_error(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:
-    assert 0 == qdns("cluster", "up", "--detach").code
+    assert qdns("cluster", "up", "--detach").code == 0
     first = pids(cluster)[0]
-    assert 0 == qdns("cluster", "kill", "ns2").code
+    assert qdns("cluster", "kill", "ns2").code == 0
     (folder / "ns2.refuses").touch()
-    assert 4 == qdns("cluster", "up", "--detach").code
-    assert [first, None] == pids(cluster)
+    assert qdns("cluster", "up", "--detach").code == 4
+    assert pids(cluster) == [first, None]
 
 
 def test_ports_are_free_after_stop(tmp_path: Path) -> None:
@@ -230,9 +232,9 @@ def test_stale_pid_file(qdns: Qdns, cluster: LocalCluster) -> None:
     cluster.directory.mkdir(parents=True)
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as other_process:
         cluster.members[0].program.pid_path.write_text(f"{other_process.pid}\n")
-        assert "no node was running\n" == qdns("cluster", "down").out
+        assert qdns("cluster", "down").out == "no node was running\n"
         assert other_process.poll() is None
-        assert 0 == qdns("cluster", "up", "--detach").code
+        assert qdns("cluster", "up", "--detach").code == 0
         assert other_process.pid != cluster.members[0].program.pid()
         assert other_process.stdin is not None
         other_process.stdin.close()
@@ -243,9 +245,9 @@ def test_node_that_ignores_sigterm_is_killed(
 ) -> None:
     monkeypatch.setattr(local_cluster, "STOP_TIMEOUT_S", 0.3)
     (folder / "ns1.deaf").touch()
-    assert 0 == qdns("cluster", "up", "--detach").code
-    assert "stopped ns1, ns2\n" == qdns("cluster", "down").out
-    assert [None, None] == pids(cluster)
+    assert qdns("cluster", "up", "--detach").code == 0
+    assert qdns("cluster", "down").out == "stopped ns1, ns2\n"
+    assert pids(cluster) == [None, None]
 
 
 @pytest.mark.parametrize(("which", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0), (signal.SIGHUP, 0)])
@@ -272,15 +274,15 @@ def test_signal_stops_all_nodes_in_foreground(
             first = cluster.members[0].program.pid()
             assert first is not None
             os.kill(first, signal.SIGKILL)
-            assert "  ns1 was stopped by SIGKILL\n" == next(lines)
+            assert next(lines) == "  ns1 was stopped by SIGKILL\n"
             with cluster.locked():
                 cluster.start([cluster.members[0]])
-            assert "  ns1 is running again\n" == next(lines)
+            assert next(lines) == "  ns1 is running again\n"
             foreground.send_signal(which)
             assert code == foreground.wait(DEADLINE_S)
         finally:
             foreground.kill()
-    assert [None, None] == pids(cluster)
+    assert pids(cluster) == [None, None]
 
 
 def test_concurrent_commands(qdns: Qdns, cluster: LocalCluster) -> None:
@@ -288,15 +290,16 @@ def test_concurrent_commands(qdns: Qdns, cluster: LocalCluster) -> None:
     with (cluster.directory / "lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         result = qdns("cluster", "down")
-    assert (7, True) == (result.code, "another command is starting" in result.err)
+    assert result.code == 7
+    assert "another command is starting" in result.err
 
 
 def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert 0 == qdns("cluster", "up", "--detach").code
+    assert qdns("cluster", "up", "--detach").code == 0
     wait_until(lambda: all(member.program.log_tail(1) for member in cluster.members), "both logged")
     expected = "ns1  node.started node=ns1\nns2  node.started node=ns2\n"
-    assert expected == qdns("cluster", "logs").out
-    assert "ns2  node.started node=ns2\n" == qdns("cluster", "logs", "ns2").out
+    assert qdns("cluster", "logs").out == expected
+    assert qdns("cluster", "logs", "ns2").out == "ns2  node.started node=ns2\n"
 
     chunks = iter([b"half ", b"a line\n", None])
 
@@ -310,15 +313,15 @@ def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
     with monkeypatch.context() as patch:
         replace_sleep(patch, grow)
         result = qdns("cluster", "logs", "ns1", "-n", "0", "--follow")
-    assert (130, "ns1  half a line\n") == (result.code, result.out)
+    assert (result.code, result.out) == (130, "ns1  half a line\n")
 
 
 def test_unknown_node(qdns: Qdns) -> None:
     result = qdns("cluster", "kill", "ns9")
-    assert (
+    assert (result.code, result.err) == (
         6,
         'error: no node "ns9" on this machine\nhint: name one of: ns1, ns2; or run the command on the machine of that node\n',
-    ) == (result.code, result.err)
+    )
 
 
 def test_missing_configuration(
@@ -326,7 +329,8 @@ def test_missing_configuration(
 ) -> None:
     monkeypatch.chdir(tmp_path_factory.mktemp("empty"))
     result = qdns("cluster", "up")
-    assert (3, True) == (result.code, "hint: qdns cluster up -c FILE" in result.err)
+    assert result.code == 3
+    assert "hint: qdns cluster up -c FILE" in result.err
 
 
 def test_timeout_of_wait_ready(cluster: LocalCluster) -> None:
@@ -346,8 +350,8 @@ def test_only_a_named_file_gets_the_token(
     get = Mock(wraps=local_cluster._get)
     monkeypatch.setattr(local_cluster, "_get", get)
     monkeypatch.setenv("QDNS_TOKEN", "qdns_a_b")
-    assert 0 == qdns("cluster", "up", "--detach", *options).code
-    assert {expected} == {call.args[1] for call in get.call_args_list}
+    assert qdns("cluster", "up", "--detach", *options).code == 0
+    assert {call.args[1] for call in get.call_args_list} == {expected}
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
@@ -361,7 +365,7 @@ def test_root_kills_only_workers_of_the_user_who_listed_them(
     with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, user=user) as process:
         state.write_text(json.dumps({"udp_workers": [{"pid": process.pid, "born": start_ticks(process.pid)}]}))
         os.chown(state, 12345, -1)
-        assert 0 == qdns("cluster", "down").code
+        assert qdns("cluster", "down").code == 0
         process.terminate()
         assert -ending == process.wait()
 
@@ -371,7 +375,7 @@ def test_lock_is_not_created_through_a_link(qdns: Qdns, cluster: LocalCluster, f
     (cluster.directory / "lock").symlink_to(folder / "nologin")
     result = qdns("cluster", "down")
     assert not (folder / "nologin").exists()
-    assert 0 != result.code
+    assert result.code != 0
     assert f"cannot open {cluster.directory / 'lock'}" in result.err
 
 
@@ -390,7 +394,7 @@ def test_named_pipe_does_not_block_down(qdns: Qdns, cluster: LocalCluster, name:
     (cluster.directory / "ns1/udp_workers").mkdir(parents=True)
     os.mkfifo(cluster.directory / name)
     (cluster.directory / "ns1/udp_workers/lock").touch()
-    assert 0 == qdns("cluster", "down").code
+    assert qdns("cluster", "down").code == 0
 
 
 @pytest.mark.parametrize("name", ["lock", "ns1.log"])
@@ -406,4 +410,4 @@ def test_hostile_list_of_workers_does_not_stop_down(qdns: Qdns, cluster: LocalCl
     folder.mkdir(parents=True)
     (folder / "lock").touch()
     (folder / "workers.json").write_text(text)
-    assert 0 == qdns("cluster", "down").code
+    assert qdns("cluster", "down").code == 0

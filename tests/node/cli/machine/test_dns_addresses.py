@@ -34,4 +34,4 @@ def test_more_addresses(
     monkeypatch.setattr(installation, "source_address", lambda _destination: PRIVATE)
     monkeypatch.setattr(local_cluster, "unavailable_addresses", in_use)
     machine = LocalMachine("ns1", f"{host}:7300", 7380, bind, "", Path(), has_runtime_directory=False)
-    assert expected == installation.more_dns_addresses(machine, 53)
+    assert installation.more_dns_addresses(machine, 53) == expected

@@ -31,9 +31,9 @@ def test_udp_and_tcp_share_port(listen: str) -> None:
         request = dns.message.make_query("www.example.", "A")
         for ask in (dns.asyncquery.udp, dns.asyncquery.tcp):
             answer = await ask(request, host or own, port=port, timeout=30)
-            assert "192.0.2.1" == answer.answer[0][0].address
-        assert {("udp", "A"): 1, ("tcp", "A"): 1} == dict(server.counters.queries)
-        assert {"NOERROR": 2} == dict(server.counters.responses)
+            assert answer.answer[0][0].address == "192.0.2.1"
+        assert dict(server.counters.queries) == {("udp", "A"): 1, ("tcp", "A"): 1}
+        assert dict(server.counters.responses) == {"NOERROR": 2}
 
     serve(test, DnsSettings((listen,)))
 
@@ -44,7 +44,8 @@ def test_truncated_response_is_complete_over_tcp() -> None:
     async def test(_: DnsServer, host: str, port: int) -> None:
         request = dns.message.make_query("big.example.", "TXT")
         answer, over_tcp = await dns.asyncquery.udp_with_fallback(request, host, port=port, timeout=30)
-        assert (True, 100) == (over_tcp, len(answer.answer[0]))
+        assert over_tcp is True
+        assert len(answer.answer[0]) == 100
 
     serve(test)
 
@@ -62,7 +63,7 @@ def test_pipelined_queries_are_all_answered() -> None:
         writer.write_eof()
         ids = [int.from_bytes((await read_frame(reader))[:2], "big") for _ in packets]
         assert list(range(300)) == sorted(ids)
-        assert b"" == await reader.read()
+        assert await reader.read() == b""
 
     serve(test)
 
@@ -75,7 +76,7 @@ def test_idle_connection_is_closed() -> None:
         reader, dripping = await asyncio.open_connection(host, port)
         dripping.write(b"\x00")
         await until(lambda: server.counters.connections_closed == 2)
-        assert b"" == await reader.read()
+        assert await reader.read() == b""
         silent.close()
 
     serve(test, DnsSettings(("127.0.0.1:0",), stream=QUICK))
@@ -90,7 +91,7 @@ def test_new_connection_closes_longest_idle_one() -> None:
         answer = await dns.asyncquery.tcp(
             dns.message.make_query("www.example.", "A"), host, port=port, timeout=30
         )
-        assert dns.rcode.NOERROR == answer.rcode()
+        assert answer.rcode() == dns.rcode.NOERROR
         assert server.counters.connections_opened - server.counters.connections_closed <= 3
         for _, writer in idle:
             writer.close()
@@ -118,8 +119,8 @@ def test_frame_without_dns_header_closes_connection() -> None:
     async def test(server: DnsServer, host: str, port: int) -> None:
         reader, writer = await asyncio.open_connection(host, port)
         writer.write(framed(b""))
-        assert b"" == await reader.read()
-        assert 1 == server.counters.dropped["short"]
+        assert await reader.read() == b""
+        assert server.counters.dropped["short"] == 1
 
     serve(test)
 
@@ -137,10 +138,10 @@ def test_exception_gives_servfail() -> None:
         request = dns.message.make_query("www.example.", "A")
         reader, writer = await asyncio.open_connection(host, port)
         writer.write(framed(request.to_wire()))
-        assert dns.rcode.SERVFAIL == (await read_frame(reader))[3] & 15
+        assert (await read_frame(reader))[3] & 15 == dns.rcode.SERVFAIL
         writer.write(framed(request.to_wire()))
-        assert dns.rcode.NOERROR == (await read_frame(reader))[3] & 15
-        assert 1 == server.counters.failures
+        assert (await read_frame(reader))[3] & 15 == dns.rcode.NOERROR
+        assert server.counters.failures == 1
         writer.close()
 
     serve(test, get_view=broken)

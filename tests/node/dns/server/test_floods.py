@@ -98,7 +98,7 @@ def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bo
                 client.send(FLOOD)
                 sent += 1
                 await until(lambda: node.share.waiting + node.shed_count() == sent)  # noqa: B023
-            assert PLACES // 2 + 1 == sent
+            assert sent == PLACES // 2 + 1
             assert shed_response(FLOOD) == await loop.sock_recv(client, 4096)
             client.send(OTHER_ZONE)
             await until(lambda: node.share.waiting == sent)
@@ -180,7 +180,7 @@ def test_messages_without_an_immediate_response_free_their_places(
                 for _ in range(10):
                     client.send(FLOOD)
                 await until(lambda: len(dropped) + node.shed_count() == count)  # noqa: B023
-            assert 0 == node.shed_count()
+            assert node.shed_count() == 0
 
     asyncio.run(run())
 
@@ -209,14 +209,14 @@ def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: 
                 await until(lambda: node.share.waiting + node.shed_count() > total)
 
             await ping_and_ask()
-            assert (PLACES // 2, 2) == (node.share.waiting, node.shed_count())
+            assert (node.share.waiting, node.shed_count()) == (PLACES // 2, 2)
             with monkeypatch.context() as losing:
                 losing.setattr(process, "_reply", lambda *_: None)
                 node.has_time = True
                 await until(lambda: not node.share.waiting)
             node.has_time = False
             await ping_and_ask()
-            assert (1, 2) == (node.share.waiting, node.shed_count())
+            assert (node.share.waiting, node.shed_count()) == (1, 2)
 
     asyncio.run(run())
 
@@ -257,7 +257,9 @@ def test_closed_connection_keeps_no_messages_while_it_waits(tmp_path: Path) -> N
             (connection,) = node.server.streams.connections
             connection.abort()
             await until(lambda: connection.transport is None)
-            assert (1, False, b"") == (node.share.waiting, connection.is_queued, connection.pending)
+            assert node.share.waiting == 1
+            assert connection.is_queued is False
+            assert connection.pending == b""
             node.has_time = True
             await until(lambda: not node.share.waiting)
             writer.close()
@@ -277,7 +279,8 @@ def test_connection_waits_and_loses_nothing(tmp_path: Path) -> None:
             await until(lambda: node.share.waiting)
             (connection,) = node.server.streams.connections
             assert connection.transport is not None
-            assert (1, False) == (node.share.waiting, connection.transport.is_reading())
+            assert node.share.waiting == 1
+            assert connection.transport.is_reading() is False
             node.has_time = True
             assert (len(answer).to_bytes(2) + answer) * 500 == await reader.read()
             writer.close()
@@ -290,8 +293,8 @@ def test_shedding_is_a_problem_and_is_logged_once_a_minute(monkeypatch: pytest.M
     report = SheddingReport(5, QUERIES_SHED, "dns.shedding")
     with capture_logs() as lines:
         report.update(5, 0)
-        assert [] == faults.present()
+        assert faults.present() == []
         for total, now_s in ((6, 1), (8, 2), (9, 3), (9, 1 + REPORT_S), (9, 9 * REPORT_S)):
             report.update(total, now_s)
-    assert ["queries_shed"] == [fault.code for fault in faults.present()]
-    assert [1, 3] == [line["messages"] for line in lines]
+    assert [fault.code for fault in faults.present()] == ["queries_shed"]
+    assert [line["messages"] for line in lines] == [1, 3]

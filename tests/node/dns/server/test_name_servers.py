@@ -52,7 +52,7 @@ def test_private_name_server_is_only_for_zones_of_administrators(writable: str, 
     state, egress = State(zones=Map(zones({"good.": "@ NS n\nn A 10.0.0.1\n"}))), EgressPolicy()
     egress.is_writable = lambda name: name == from_text(writable)
     found = name_servers.find_name_servers(state, GOOD, (), egress, ())
-    assert (count, not count) == (len(found.targets), "private" in found.left_out)
+    assert (len(found.targets), "private" in found.left_out) == (count, not count)
 
 
 def test_private_glue_of_another_zone_gets_no_notify() -> None:
@@ -60,7 +60,8 @@ def test_private_glue_of_another_zone_gets_no_notify() -> None:
     egress = EgressPolicy()
     egress.is_writable = lambda _name: False  # it tells only of the closest zone of a name
     found = name_servers.find_name_servers(State(zones=Map(zones(texts))), GOOD, (), egress, ())
-    assert ([], True) == (found.targets, "private" in found.left_out)
+    assert found.targets == []
+    assert "private" in found.left_out
 
 
 def simulate(
@@ -95,12 +96,12 @@ def test_targets_and_retries_are_limited(monkeypatch: pytest.MonkeyPatch) -> Non
     async def script(notifier: NotifySender, _sent: Sent) -> None:
         notifier.zones_changed([WIDE, GOOD])
         await asyncio.sleep(86_400)
-        assert ["some name servers of wide0 get no NOTIFY"] == [text.partition(":")[0] for text in notes()]
+        assert [text.partition(":")[0] for text in notes()] == ["some name servers of wide0 get no NOTIFY"]
         assert not notifier._name_servers._unfinished
 
     counts = Counter(host for _, host in simulate(monkeypatch, crowded_state(1), script))
-    assert 2 == counts.pop(SECONDARY)  # with the reminder
-    assert [6] * TARGETS_MAX == list(counts.values())
+    assert counts.pop(SECONDARY) == 2  # with the reminder
+    assert list(counts.values()) == [6] * TARGETS_MAX
     assert not notes()
 
 
@@ -118,7 +119,7 @@ def test_busy_zones_neither_exceed_the_rate_nor_starve_another(monkeypatch: pyte
 
     sent = simulate(monkeypatch, state, script)
     assert max(Counter(int(at_s) for at_s, _ in sent).values()) <= MESSAGES_PER_S + 10
-    assert 40 * TARGETS_MAX + 1 == len({host for _, host in sent})
+    assert len({host for _, host in sent}) == 40 * TARGETS_MAX + 1
 
 
 def test_a_full_node_still_notifies_some_servers_of_each_zone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,7 +129,7 @@ def test_a_full_node_still_notifies_some_servers_of_each_zone(monkeypatch: pytes
 
     monkeypatch.setattr(name_servers, "NODE_TARGETS_MAX", TARGETS_MAX)
     sent = simulate(monkeypatch, crowded_state(2), script)
-    assert TARGETS_MAX + TARGETS_MIN + 1 == len(sent)
+    assert len(sent) == TARGETS_MAX + TARGETS_MIN + 1
 
 
 def test_forbidden_addresses_get_no_notify_and_no_query(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,7 +142,7 @@ def test_forbidden_addresses_get_no_notify_and_no_query(monkeypatch: pytest.Monk
         assert "127.0.0.1 is a loopback address" in notes()[0]
         await SecondaryMonitor(lambda: state, NotifySettings, lambda: 0, EgressPolicy()).survey([GOOD])
 
-    assert [SECONDARY] * 2 == [host for _, host in simulate(monkeypatch, state, script)]
+    assert [host for _, host in simulate(monkeypatch, state, script)] == [SECONDARY] * 2
 
 
 def test_all_name_servers_share_one_socket(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,7 +169,7 @@ def test_all_name_servers_share_one_socket(monkeypatch: pytest.MonkeyPatch) -> N
 def test_node_that_listens_on_all_addresses_is_not_reported_as_left_out() -> None:
     state, egress = State(zones=Map(zones({"good.": "@ NS n\nn A 127.0.0.53\n"}))), EgressPolicy()
     egress.set_listeners([("0.0.0.0", name_servers.PORT)])
-    assert ([], "") == name_servers.find_name_servers(state, GOOD, (), egress, ())
+    assert name_servers.find_name_servers(state, GOOD, (), egress, ()) == ([], "")
 
 
 def test_full_send_buffer_does_not_block_other_servers() -> None:
@@ -183,7 +184,7 @@ def test_full_send_buffer_does_not_block_other_servers() -> None:
         requester._sockets[socket.AF_INET, ""] = full
         server = ListenAddress(*transport.get_extra_info("sockname"))
         assert await requester.ask(server, notify_message(0, GOOD, None), None, 60)
-        assert -1 == full.fileno()
+        assert full.fileno() == -1
         requester.close()
         transport.close()
 

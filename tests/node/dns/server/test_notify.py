@@ -44,7 +44,7 @@ def test_targets_are_name_servers_and_also_notify() -> None:
     state = State(zones=Map(ZONES))
     assert [ListenAddress("203.0.113.53", 5353)] == list(configured_targets(state, EXAMPLE, settings))
     servers = [ListenAddress("203.0.113.2", 53), ListenAddress("2001:db8::2", 53)]
-    assert (servers, "") == other_targets(state, EXAMPLE, settings, EgressPolicy())
+    assert other_targets(state, EXAMPLE, settings, EgressPolicy()) == (servers, "")
     assert (
         servers[1:]
         == other_targets(
@@ -115,8 +115,8 @@ def test_notify_contains_soa() -> None:
         notifier.zones_changed([EXAMPLE])
         await until(is_done(notifier))
         (message,) = secondary.received
-        assert (dns.opcode.NOTIFY, dns.flags.AA) == (message.opcode(), message.flags & dns.flags.AA)
-        assert "example." == str(message.question[0].name)
+        assert (message.opcode(), message.flags & dns.flags.AA) == (dns.opcode.NOTIFY, dns.flags.AA)
+        assert str(message.question[0].name) == "example."
         assert ZONES[EXAMPLE].serial == message.answer[0][0].serial
 
     run_notifier(test)
@@ -138,7 +138,7 @@ def test_notify_comes_from_dns_address(listen: list[str], sender: str) -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(is_done(notifier))
-        assert [sender] == secondary.senders
+        assert secondary.senders == [sender]
 
     run_notifier(test, listen=tuple(ListenAddress(host, 53) for host in listen))
 
@@ -163,7 +163,7 @@ def test_secondary_gets_all_zones_after_outage() -> None:
 def test_retry_interval_is_limited() -> None:
     """With the defaults, a secondary gets its notification at most 12 s after it is back."""
     usual = NotifySettings()
-    assert 12 == usual.retry_max_s + usual.answer_s
+    assert usual.retry_max_s + usual.answer_s == 12
     pauses: list[float] = []
 
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
@@ -176,14 +176,14 @@ def test_retry_interval_is_limited() -> None:
         await until(lambda: len(pauses) >= 7)
 
     run_notifier(test, unanswered=10_000, answer_s=0.01, retry_first_s=1.0, retry_max_s=10.0)
-    assert [1, 2, 4, 8, 10, 10, 10] == pauses[:7]
+    assert pauses[:7] == [1, 2, 4, 8, 10, 10, 10]
 
 
 def test_retries_for_a_silent_secondary_end() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(lambda: not notifier._secondaries and len(secondary.received) >= 4)
-        assert 4 == len(secondary.received)
+        assert len(secondary.received) == 4
 
     run_notifier(test, unanswered=10_000, silences_max=3)
 
@@ -217,11 +217,11 @@ def test_changes_within_the_interval_share_one_notify() -> None:
         for _ in range(5):
             notifier.zones_changed([EXAMPLE])
             await until(is_done(notifier))
-        assert 1 == len(secondary.received)
+        assert len(secondary.received) == 1
         for _ in range(2):
             notifier._end_interval(EXAMPLE)
             await until(is_done(notifier))
-            assert 2 == len(secondary.received)
+            assert len(secondary.received) == 2
 
     run_notifier(test, interval_s=60)
 
@@ -235,7 +235,7 @@ def test_catalog_is_notified_before_its_members() -> None:
         notifier.state = lambda: State(zones=Map(ZONES), catalogs=Map({other: catalog}))
         notifier.zones_changed([EXAMPLE, other])
         await until(is_done(notifier, *ZONES))
-        assert ["other.", "example."] == secondary.names()
+        assert secondary.names() == ["other.", "example."]
 
     run_notifier(test)
 
@@ -246,13 +246,13 @@ def test_new_leader_notifies_all_zones() -> None:
     async def as_follower(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await asyncio.sleep(0)
-        assert {} == notifier._secondaries
+        assert notifier._secondaries == {}
 
     async def as_leader(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await until(lambda: len(secondary.received) >= len(ZONES))
         await until(is_done(notifier, *ZONES))
-        assert {"example.", "other."} == set(secondary.names())
+        assert set(secondary.names()) == {"example.", "other."}
 
     run_notifier(as_follower, is_leader=False)
     run_notifier(as_leader)
@@ -262,7 +262,7 @@ def test_new_leader_spreads_its_messages() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.became_leader()
         await until(lambda: any(each.reminders for each in notifier._secondaries.values()))
-        assert 1 == len(secondary.received)
+        assert len(secondary.received) == 1
 
     run_notifier(test, takeover_per_s=0.01)
 
@@ -286,7 +286,7 @@ def test_reminder_is_sent_once() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         notifier.zones_changed([EXAMPLE])
         await until(lambda: not notifier._secondaries)
-        assert 2 == len(secondary.received)
+        assert len(secondary.received) == 2
 
     run_notifier(test, reminder_s=0.05)
 
@@ -306,7 +306,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
         notifier.became_leader()
         async with asyncio.timeout(30):
             await until(lambda: len(reachable.received) == 40)
-        assert 8 >= len(unanswered.received)
+        assert len(unanswered.received) <= 8
         await notifier.stop()
         for each in transports:
             each.close()
@@ -322,7 +322,7 @@ def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
         both = NotifySettings(also=(*answering.also, silent), name_servers=False)
         for notifier.settings, expected in ((both, []), (both, [f"{silent} does not answer"]), (answering, [])):
             await monitor.check_some()
-            assert expected == monitor.warnings
+            assert monitor.warnings == expected
 
     run_notifier(test)
 
@@ -335,7 +335,7 @@ def test_monitor_tells_an_unsigned_response_from_silence(monkeypatch: pytest.Mon
         async with asyncio.timeout(30):  # on a busy machine, a response can come too late
             while (lag := (await monitor.survey([EXAMPLE]))[EXAMPLE][0]).state == "unreachable":
                 pass
-        assert ("unsigned", None) == (lag.state, lag.serial)
+        assert (lag.state, lag.serial) == ("unsigned", None)
         assert "without a valid TSIG signature" in lag.warning
 
     monkeypatch.setattr("node.dns.server.secondary_monitor.ANSWER_S", 0.02)

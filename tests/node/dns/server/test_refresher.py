@@ -60,22 +60,28 @@ def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None
     )
     index = pair.ours.state.index
     pair.refresh()
-    assert (True, ["IXFR"], index + 1) == (pair.is_equal(), pair.types, pair.ours.state.index)
-    assert (1, 3) == (pair.ours.state.zones[SHOP].history[-1].serial_from, pair.ours.state.zones[SHOP].serial)
+    assert pair.is_equal() is True
+    assert pair.types == ["IXFR"]
+    assert pair.ours.state.index == index + 1
+    assert (pair.ours.state.zones[SHOP].history[-1].serial_from, pair.ours.state.zones[SHOP].serial) == (1, 3)
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}") for each in range(1_100))))
     pair.refresh()
-    assert (True, index + 5, 0) == (pair.is_equal(), pair.ours.state.index, len(pair.ours.state.imports))
+    assert pair.is_equal() is True
+    assert pair.ours.state.index == index + 5
+    assert len(pair.ours.state.imports) == 0
 
 
 def test_differences_that_do_not_fit_cause_axfr_and_older_serials_need_force(pair: Pair) -> None:
     other = PutZone(SHOP, SETTINGS, tuple(put(f"x{each}").rrset for each in range(20)))
     accept(pair.primary, DeleteZone(SHOP), other, ChangeZone(SHOP, (put("x1", "b"),)))
     pair.refresh()
-    assert (True, ["IXFR", "AXFR"]) == (pair.is_equal(), pair.types)
+    assert pair.is_equal() is True
+    assert pair.types == ["IXFR", "AXFR"]
     accept(pair.primary, DeleteZone(SHOP), other)
     assert "serial 1 is older" in pair.refresh().problem
     accept(pair.ours, RequestRefresh((SHOP,), force=True))
-    assert ("", True) == (pair.refresh().problem, pair.is_equal())
+    assert pair.refresh().problem == ""
+    assert pair.is_equal() is True
 
 
 def test_expensive_nsec3_parameters_are_a_problem(pair: Pair) -> None:
@@ -89,17 +95,17 @@ def test_expensive_nsec3_parameters_are_a_problem(pair: Pair) -> None:
 
 def test_timers(pair: Pair) -> None:
     assert 1000 * (1 + SETTINGS.refresh_s) == pair.refresh().due_ms
-    assert [2, 8, 32, 128, 512, 600] == [pair.refresh(is_up=False).due_ms // 1000 - 1 for _ in range(6)]
+    assert [pair.refresh(is_up=False).due_ms // 1000 - 1 for _ in range(6)] == [2, 8, 32, 128, 512, 600]
     last = pair.refresh(now_s=SETTINGS.expire_s, is_up=False)
     assert ("loaded", 1000 * (1 + SETTINGS.expire_s)) == (last.status, last.due_ms)
-    assert "expired" == pair.refresh(now_s=1 + SETTINGS.expire_s, is_up=False).status
+    assert pair.refresh(now_s=1 + SETTINGS.expire_s, is_up=False).status == "expired"
     transfer = dns.message.make_query("shop.example", "AXFR").to_wire()
     assert (
         2
         == respond(transfer, QueryClient("127.0.0.1", "tcp"), view_of(pair.ours)).rcode
         == explain(pair.ours.state, SHOP, SOA).rcode
     )
-    assert "loaded" == pair.refresh(now_s=2 + SETTINGS.expire_s).status
+    assert pair.refresh(now_s=2 + SETTINGS.expire_s).status == "loaded"
 
 
 def test_what_happens_during_a_transfer_counts(pair: Pair) -> None:
@@ -144,7 +150,7 @@ def test_plan_backup_and_undo(pair: Pair) -> None:
     accept(pair.ours, DeleteZone(SHOP))
     assert (SECONDARY_ZONE.put(pair.source, 0),) == make_plan(pair.ours.state, desired).steps
     undo_last(pair.ours)
-    assert () == make_plan(pair.ours.state, desired).steps
+    assert make_plan(pair.ours.state, desired).steps == ()
     assert "never transferred" in refusal(pair.ours, PromoteZone(SHOP))
 
 
@@ -165,7 +171,7 @@ def test_notify(pair: Pair, zone: str, address: str, is_signed: bool, serial: in
     if is_signed:
         message.use_tsig(dnspython_key(KEY))
     sent = respond(message.to_wire(), QueryClient(address, "udp"), view_of(pair.ours), now_s=int(time.time()))
-    assert expected == (sent.rcode, sent.notified)
+    assert (sent.rcode, sent.notified) == expected
 
 
 @pytest.mark.parametrize(("number", "is_stripped"), [(0, True), (-1, True), (-1, False)])
@@ -192,8 +198,8 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
         CATALOG.put(Catalog(ONE, ("*",))),
     )
     assert (
-        "left out: mail.example.org (it is inside example.org), example.org (it already exists)"
-        == pair.follow(ONE).problem
+        pair.follow(ONE).problem
+        == "left out: mail.example.org (it is inside example.org), example.org (it already exists)"
     )
     assert sorted([*many, SHOP]) == followed_members(pair.ours.state, ONE)
     assert "comes from the catalog" in refusal(pair.ours, DeleteZone(SHOP))
@@ -203,11 +209,9 @@ def test_catalog_adds_and_deletes_only_its_own_members() -> None:
     pair.refresh(ONE)
     pair.refresh()
     accept(pair.ours, PromoteZone(ONE))
-    assert ({ZONE, SHOP}, 0, True) == (
-        set(pair.ours.state.zones),
-        len(pair.ours.state.secondary_zones),
-        pair.is_equal(),
-    )
+    assert set(pair.ours.state.zones) == {ZONE, SHOP}
+    assert len(pair.ours.state.secondary_zones) == 0
+    assert pair.is_equal() is True
 
 
 def test_member_starts_again_and_moves(pair: Pair) -> None:
@@ -215,14 +219,15 @@ def test_member_starts_again_and_moves(pair: Pair) -> None:
     pair.follow(ONE)
     accept(pair.primary, DeleteZone(SHOP), PutZone(SHOP, SETTINGS))
     pair.refresh(ONE)
-    assert (ONE, True) == (pair.refresh().catalog, pair.is_equal())
+    assert pair.refresh().catalog == ONE
+    assert pair.is_equal() is True
     accept(
         pair.primary,
         BatchCommand((CATALOG.put(Catalog(ONE, ("none",))), CATALOG.put(Catalog(TWO, ("shop.*",))))),
     )
     assert "is in the catalog one.invalid" in pair.follow(TWO).problem
-    assert ["", "", ""] == [pair.refresh(each).problem for each in (ONE, TWO, ONE)]
-    assert [SHOP] == followed_members(pair.ours.state, TWO)
+    assert [pair.refresh(each).problem for each in (ONE, TWO, ONE)] == ["", "", ""]
+    assert followed_members(pair.ours.state, TWO) == [SHOP]
 
 
 def test_zone_without_version_is_no_catalog() -> None:
@@ -233,13 +238,13 @@ def test_a_zone_that_expired_by_a_wrong_clock_is_served_again() -> None:
     pair = Pair()
     accept(pair.ours, SECONDARY_ZONE.put(pair.source))
     pair.refresh()
-    assert "expired" == pair.refresh(now_s=10**8, is_up=False).status
-    assert "loaded" == pair.refresh(now_s=2, is_up=False).status
+    assert pair.refresh(now_s=10**8, is_up=False).status == "expired"
+    assert pair.refresh(now_s=2, is_up=False).status == "loaded"
 
 
 def test_a_refresh_in_the_future_does_not_postpone_the_expiry() -> None:
     pair = Pair()
     accept(pair.ours, SECONDARY_ZONE.put(pair.source))
     pair.refresh(now_s=10**9)
-    assert "loaded" == pair.refresh(now_s=2, is_up=False).status
-    assert "expired" == pair.refresh(now_s=10**8, is_up=False).status
+    assert pair.refresh(now_s=2, is_up=False).status == "loaded"
+    assert pair.refresh(now_s=10**8, is_up=False).status == "expired"

@@ -41,7 +41,7 @@ def serve(pair: Pair, zone: Zone) -> None:
 def test_serial_alone_changes_and_wraps(pair: Pair) -> None:
     for serial in (2**31, 2**32 - 1, 0, 5):
         serve(pair, with_serial(pair.primary.state.zones[SHOP], serial, ()))
-        assert ("", serial) == (pair.refresh().problem, pair.ours.state.zones[SHOP].serial)
+        assert (pair.refresh().problem, pair.ours.state.zones[SHOP].serial) == ("", serial)
 
 
 def test_failed_transfer_leaves_no_copy(pair: Pair) -> None:
@@ -59,7 +59,7 @@ def test_expired_zone_takes_any_serial(pair: Pair) -> None:
     accept(pair.primary, ChangeZone(SHOP, (put("new"),)))
     pair.refresh()
     accept(pair.primary, DeleteZone(SHOP), PutZone(SHOP, SETTINGS))
-    assert ["expired", "loaded"] == [pair.refresh(now_s=2 * SETTINGS.expire_s).status for _ in range(2)]
+    assert [pair.refresh(now_s=2 * SETTINGS.expire_s).status for _ in range(2)] == ["expired", "loaded"]
     assert pair.is_equal()
 
 
@@ -94,13 +94,13 @@ def test_disabled_delegation_gives_no_names_to_a_catalog(pair: Pair) -> None:
     cut = replace(rrset("mail.example.org.", "NS", "elsewhere."), disabled=True)
     accept(pair.ours, ChangeZone(ZONE, (PutRRset(cut),)))
     problem = member_problem(pair.ours.state, replace(pair.source, name=ONE), cut.name, {})
-    assert "it is inside example.org" == problem
+    assert problem == "it is inside example.org"
 
 
 def test_catalog_cannot_block_plans_by_listing_a_configured_zone(pair: Pair) -> None:
     accept(pair.primary, CATALOG.put(Catalog(ONE, ("shop.*",))))
     pair.follow(ONE)
-    assert () == make_plan(pair.ours.state, DesiredState(objects=(SECONDARY_ZONE.put(pair.source),))).steps
+    assert make_plan(pair.ours.state, DesiredState(objects=(SECONDARY_ZONE.put(pair.source),))).steps == ()
 
 
 @pytest.mark.parametrize(

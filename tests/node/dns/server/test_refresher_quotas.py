@@ -69,7 +69,7 @@ def test_refreshes_without_news_share_an_entry(pair: Pair) -> None:
             await leader.refresh(now_s)
         assert index == pair.ours.state.index
         await leader.refresher.write_timers(time.monotonic() + CONFIRMATIONS_S)
-        assert (index + 1, 9_000) == (pair.ours.state.index, pair.ours.state.secondary_zones[SHOP].refreshed_ms)
+        assert (pair.ours.state.index, pair.ours.state.secondary_zones[SHOP].refreshed_ms) == (index + 1, 9_000)
         accept(pair.ours, RequestRefresh((SHOP,)))
         await leader.refresh(10)
         assert not pair.ours.state.secondary_zones[SHOP].requested
@@ -82,7 +82,7 @@ def test_zone_expires_counted_from_a_refresh_that_the_log_lacks(pair: Pair) -> N
     leader.run(lambda: leader.refresh(100))
     asyncio.run(leader.refresh(99 + SETTINGS.expire_s))
     secondary = pair.ours.state.secondary_zones[SHOP]
-    assert ("loaded", 1, 100_000) == (secondary.status, secondary.failures, secondary.refreshed_ms)
+    assert (secondary.status, secondary.failures, secondary.refreshed_ms) == ("loaded", 1, 100_000)
 
 
 def test_zone_expires_while_its_transfer_runs(pair: Pair) -> None:
@@ -94,9 +94,9 @@ def test_zone_expires_while_its_transfer_runs(pair: Pair) -> None:
             leader.now_s = SETTINGS.expire_s + now_s
             await leader.refresher.write_timers(monotonic_s)
             statuses.append(pair.ours.state.secondary_zones[SHOP].status)
-        assert ["loaded", "loaded", "loaded", "expired"] == statuses
+        assert statuses == ["loaded", "loaded", "loaded", "expired"]
         assert await leader.refresher.refresh(started, SHOP)
-        assert "loaded" == pair.ours.state.secondary_zones[SHOP].status
+        assert pair.ours.state.secondary_zones[SHOP].status == "loaded"
 
     leader.run(work)
 
@@ -107,13 +107,14 @@ def test_zone_cannot_grow_step_by_step_but_can_shrink(pair: Pair) -> None:
     for name in ("a", "b"):
         accept(pair.primary, ChangeZone(SHOP, (put(name),)))
         problems.append(pair.refresh().problem)
-    assert [
+    assert problems == [
         "",
         "shop.example would have 24 records, but its quota is 23; an administrator can raise it",
-    ] == problems
+    ]
     accept(pair.ours, quota(plain(SHOP), records=5), RequestRefresh((SHOP,), force=True))
     accept(pair.primary, ChangeZone(SHOP, tuple(DeleteRRset(put(name).rrset.name, TXT) for name in "ab")))
-    assert ("", True) == (pair.refresh().problem, pair.is_equal())
+    assert pair.refresh().problem == ""
+    assert pair.is_equal() is True
 
 
 def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
@@ -127,7 +128,8 @@ def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
 def test_transfer_that_outgrows_memory_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
     pair.memory = MemoryUse(100_000_000, 100_000_000, "ns2")
     accept(pair.primary, ChangeZone(SHOP, (put("n1", "b"),)))
-    assert ("", True) == (pair.refresh().problem, pair.is_equal())
+    assert pair.refresh().problem == ""
+    assert pair.is_equal() is True
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
     index = pair.ours.state.index
     assert "not enough memory" in pair.refresh().problem
@@ -141,7 +143,7 @@ def test_members_share_the_quota_of_their_catalog() -> None:
     accept(pair.ours, quota(plain(ONE), records=zone_usage(pair.ours.state, ONE)["records"] + 19))
     assert f"{plain(ONE)} would have" in pair.refresh().problem
     accept(pair.ours, quota(plain(ONE)))
-    assert "loaded" == pair.refresh().status
+    assert pair.refresh().status == "loaded"
 
 
 def test_a_primary_has_one_entry_with_records_in_the_log(pair: Pair) -> None:
@@ -161,4 +163,4 @@ def test_a_primary_has_one_entry_with_records_in_the_log(pair: Pair) -> None:
 
     refresher._propose = propose
     asyncio.run(write_parts())
-    assert [1, 1, 1] == pending_counts
+    assert pending_counts == [1, 1, 1]

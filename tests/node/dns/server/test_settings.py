@@ -51,11 +51,11 @@ def settings_of(
 def test_allow_update(lines: str, keys: set[bytes] | None, networks: tuple[object, ...] | None) -> None:
     access = settings_of(lines).respond.access
     assert (keys, networks) == (access.update_keys, access.update_networks)
-    assert [CERTBOT] == list(access.updates)
+    assert list(access.updates) == [CERTBOT]
 
 
 def test_allow_transfer() -> None:
-    assert LOOPBACK == settings_of("").respond.access.transfer_networks
+    assert settings_of("").respond.access.transfer_networks == LOOPBACK
     access = settings_of('allow_transfer = ["key:xfr"]').respond.access
     assert (frozenset({XFR}), ()) == (access.transfer_keys, access.transfer_networks)
 
@@ -63,10 +63,10 @@ def test_allow_transfer() -> None:
 def test_also_notify() -> None:
     settings = settings_of("", KEYS + NODES, node="ns1")
     notify = with_secondaries(settings, [("192.0.2.1:53", ""), ("192.0.2.2:5353", "xfr")]).notify
-    assert ("192.0.2.1:53", "192.0.2.2:5353") == notify.also
+    assert notify.also == ("192.0.2.1:53", "192.0.2.2:5353")
     assert [ListenAddress("192.0.2.2", 5353)] == list(notify.keys)
-    assert XFR == notify.keys[ListenAddress("192.0.2.2", 5353)].name
-    assert {"127.0.0.1", "127.0.0.2", "127.0.0.3"} == notify.own_addresses
+    assert notify.keys[ListenAddress("192.0.2.2", 5353)].name == XFR
+    assert notify.own_addresses == {"127.0.0.1", "127.0.0.2", "127.0.0.3"}
 
 
 def test_nodes_share_cookie_secret() -> None:
@@ -76,20 +76,20 @@ def test_nodes_share_cookie_secret() -> None:
     assert masters[0] == masters[1]
     assert masters[0] != settings_of("", cluster.replace("one", "two") + NODES, node="ns1").cookie_master
     read = settings_of('cookie_secret = "env:C"', NODES, node="ns1")
-    assert ((b"\x0a" * 16,), None) == (read.respond.cookie_secrets, read.cookie_master)
+    assert (read.respond.cookie_secrets, read.cookie_master) == ((b"\x0a" * 16,), None)
     off = settings_of('cookies = false\ncookie_secret = "env:C"', NODES, node="ns1")
-    assert ((), None) == (off.respond.cookie_secrets, off.cookie_master)
+    assert (off.respond.cookie_secrets, off.cookie_master) == ((), None)
     assert masters[0].hex() not in repr(settings_of("", cluster + NODES, node="ns1"))
 
 
 def test_unreadable_tsig_key_is_omitted() -> None:
-    assert {} == settings_of("", environ={}).respond.keys
+    assert settings_of("", environ={}).respond.keys == {}
 
 
 def test_forward() -> None:
-    assert ((), None) == (settings_of("").respond.forward_for, component._make_forwarder(settings_of("").table))
+    assert (settings_of("").respond.forward_for, component._make_forwarder(settings_of("").table)) == ((), None)
     settings = settings_of('forward = "192.0.2.1"\nforward_for = "10.0.0.0/8"')
-    assert (1, ["192.0.2.1:53"]) == (len(settings.policy.forward_for), settings.table.forward)
+    assert (len(settings.policy.forward_for), settings.table.forward) == (1, ["192.0.2.1:53"])
 
 
 def test_missing_cookie_secret() -> None:
@@ -102,7 +102,7 @@ def test_relative_path_of_certificate(tmp_path: Path) -> None:
     text = '[dns]\ntls_listen = "127.0.0.1:853"\ntls = { cert = "cert.pem", key = "file:key.pem" }\n'
     settings = node_settings(loads(text, {}, base=tmp_path), {}).secrets.tables.dns
     assert settings.tls is not None
-    assert (tmp_path / "cert.pem", tmp_path / "key.pem") == (settings.tls.cert, settings.tls.key)
+    assert (settings.tls.cert, settings.tls.key) == (tmp_path / "cert.pem", tmp_path / "key.pem")
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,7 @@ def test_no_workers_start_without_the_compiled_reader(
     monkeypatch.setattr(udp_workers, "rejection_reason", lambda: "there is no compiled reader")
     settings = settings_of(line)
     with structlog.testing.capture_logs() as lines:
-        assert 0 == component.count_udp_workers(settings.table, ["127.0.0.1:53", "192.0.2.1:53"])
+        assert component.count_udp_workers(settings.table, ["127.0.0.1:53", "192.0.2.1:53"]) == 0
     assert ["answers_slow"] * is_problem == [fault.code for fault in faults.present()]
     assert ["dns.slow"] * is_problem == [entry["event"] for entry in lines]
     results = doctor._check_workers(loads(f"[dns]\n{line}", {}))
@@ -125,8 +125,8 @@ def test_no_workers_start_without_the_compiled_reader(
 def test_slow_answers_on_loopback_are_only_a_note(monkeypatch: pytest.MonkeyPatch) -> None:
     """A demo on a machine without a compiler is not degraded."""
     monkeypatch.setattr(udp_workers, "rejection_reason", lambda: "there is no compiled reader")
-    assert 0 == component.count_udp_workers(settings_of("").table, ["127.0.0.1:9000", "[::1]:9000"])
-    assert [("answers_slow", "note")] == [(fault.code, fault.severity) for fault in faults.present()]
+    assert component.count_udp_workers(settings_of("").table, ["127.0.0.1:9000", "[::1]:9000"]) == 0
+    assert [(fault.code, fault.severity) for fault in faults.present()] == [("answers_slow", "note")]
 
 
 @pytest.mark.parametrize(
@@ -144,6 +144,6 @@ def test_unsupported_machine_is_named_with_advice(
     monkeypatch.setattr("platform.machine", lambda: machine)
     monkeypatch.setattr("sys.maxsize", 2 ** (bits - 1) - 1)
     with structlog.testing.capture_logs() as lines:
-        assert 0 == component.count_udp_workers(table, ["192.0.2.1:53"])
+        assert component.count_udp_workers(table, ["192.0.2.1:53"]) == 0
     assert advice in lines[0]["reason"]
     assert advice in faults.present()[0].text

@@ -52,7 +52,7 @@ def test_connections_before_tls_handshake_are_limited(tmp_path: Path) -> None:
         closings = [asyncio.create_task(is_closed(reader)) for reader, _writer in silent]
         for closing in islice(asyncio.as_completed(closings), len(silent) - CONNECTIONS_MAX):
             assert await closing
-        assert CONNECTIONS_MAX == sum(not closing.done() for closing in closings)
+        assert sum(not closing.done() for closing in closings) == CONNECTIONS_MAX
         answer = await dns.asyncquery.tls(
             dns.message.make_query("www.example.", "A"),
             "127.0.0.1",
@@ -61,7 +61,7 @@ def test_connections_before_tls_handshake_are_limited(tmp_path: Path) -> None:
             ssl_context=client_context(authority),
             server_hostname="ns.example",
         )
-        assert "192.0.2.1" == answer.answer[0][0].address
+        assert answer.answer[0][0].address == "192.0.2.1"
         for _, writer_ in silent:
             writer_.close()
 
@@ -83,7 +83,7 @@ def test_incomplete_tls_handshake_times_out(tmp_path: Path) -> None:
                 async with asyncio.timeout(30):
                     await reader.read()
             writer.close()
-        assert [] == errors
+        assert errors == []
 
     serve(test, tls_settings(tmp_path, authority, handshake_s=0.3), lambda: view(ZONES))
 
@@ -152,7 +152,7 @@ def test_each_query_gets_its_response_from_table_or_zones() -> None:
             packets[int.from_bytes(response[:2], "big")] = b""
             assert asked[12:20] == response[12:20]
             assert len(response) > 20_000 or b"big" not in asked
-        assert b"" == await reader.read()
+        assert await reader.read() == b""
         assert 0 < server.counters.queries["tcp", "TXT"] == sum(server.counters.queries.values())
         del table
 
@@ -169,7 +169,7 @@ def test_nothing_is_written_to_closed_connection(caplog: pytest.LogCaptureFixtur
         writer.close()
 
     serve(test)
-    assert [] == caplog.records
+    assert caplog.records == []
 
 
 def test_client_that_does_not_read_gets_no_more_from_table() -> None:

@@ -37,7 +37,7 @@ def test_new_connections_are_answered_while_the_main_process_is_blocked(tmp_path
         assert dns.query.tls(
             WWW, HOST, 20, served.tls_port, ssl_context=context, server_hostname="ns.example"
         ).answer
-        assert [("A", "NOERROR", 1)] == list(stats.answers(served.tcp.counters["tls"]))
+        assert list(stats.answers(served.tcp.counters["tls"])) == [("A", "NOERROR", 1)]
 
     serve(tmp_path, test)
 
@@ -55,21 +55,21 @@ def test_cookies_and_padding_need_no_main_process(tmp_path: Path) -> None:
             query, HOST, 20, served.tls_port, ssl_context=context, server_hostname="ns.example"
         )
         cookie, idle, padding = response.options
-        assert (24, b"\0\x64", 12) == (len(cookie.to_wire()), idle.to_wire(), padding.otype)
-        assert 468 == len(response.wire)
+        assert (len(cookie.to_wire()), idle.to_wire(), padding.otype) == (24, b"\0\x64", 12)
+        assert len(response.wire) == 468
 
     serve(tmp_path, test)
 
 
 def test_worker_follows_table_and_certificate(tmp_path: Path) -> None:
     async def test(served: Served) -> None:
-        assert "192.0.2.1" == await served.address()
+        assert await served.address() == "192.0.2.1"
         server_context(tmp_path, served.authority, "new.example")
         served.tcp.apply_policy(Policy(), CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem"))
         served.tcp.show_table(AnswerTable(zones({"example.": "www A 192.0.2.2"})).writer.heap)
         while await served.address() != "192.0.2.2":
             pass
-        assert "new.example" == await certificate_name(served.tls_port, served.authority, "new.example")
+        assert await certificate_name(served.tls_port, served.authority, "new.example") == "new.example"
 
     serve(tmp_path, test)
 
@@ -81,8 +81,8 @@ def test_relayed_messages_keep_their_client_and_arrive_whole_after_it_stopped_se
             writer.write((framed(bytes(9000)) + framed(WWW.to_wire())) * 500)
             writer.write_eof()
             responses = [await read_frame(reader) for _ in range(1000)]
-            assert (500, 2) == (responses.count(b"127.0.0.7 tcp" * 2000), len(set(responses)))
-            assert b"" == await reader.read()
+            assert (responses.count(b"127.0.0.7 tcp" * 2000), len(set(responses))) == (500, 2)
+            assert await reader.read() == b""
 
     serve(tmp_path, test, lambda _, address, over: f"{address} {over}".encode() * 2000)
 
@@ -101,9 +101,9 @@ def test_transfer_runs_at_the_speed_of_its_client_and_outlasts_the_lifetime(tmp_
         await read_frame(reader)
         younger, other = await asyncio.open_connection(HOST, served.port)
         with closing(writer), closing(other):
-            assert b"" == await younger.read()
+            assert await younger.read() == b""
             assert len(sent) < 1000
-            assert 999 * 60_002 == len(await reader.read())
+            assert len(await reader.read()) == 999 * 60_002
 
     serve(tmp_path, test, lambda *_: transfer(), lifetime_s=0.5)
 
@@ -116,7 +116,7 @@ def test_worker_that_hangs_is_replaced(tmp_path: Path, monkeypatch: pytest.Monke
         with monkeypatch.context() as patch:
             patch.setattr(tcp_supervisor, "_PING_INTERVAL_S", 0.01)
             await until(lambda: served.tcp.process is None)
-        assert "192.0.2.1" == await served.address()
+        assert await served.address() == "192.0.2.1"
 
     serve(tmp_path, test)
 
@@ -125,7 +125,7 @@ def test_main_process_answers_if_no_worker_can_start(tmp_path: Path, monkeypatch
     monkeypatch.setattr(ipc, "version", lambda: "before an upgrade")
 
     async def test(served: Served) -> None:
-        assert ("192.0.2.1", None) == (await served.address(), served.tcp.process)
+        assert (await served.address(), served.tcp.process) == ("192.0.2.1", None)
 
     serve(tmp_path, test)
 
@@ -143,7 +143,7 @@ def test_busy_main_process_takes_many_relays_in_one_turn(tmp_path: Path) -> None
                 assert client.recv(1)  # the second message was answered, so the first one waits here
             for _ in range(20):
                 await asyncio.sleep(0)
-            assert 100 == len(relayed)
+            assert len(relayed) == 100
 
     serve(tmp_path, test, lambda packet, *_: relayed.append(packet))
 

@@ -64,12 +64,12 @@ class Server:
 def test_flood_gets_a_fixed_share(monkeypatch: pytest.MonkeyPatch, zone_count: int) -> None:
     server = Server(monkeypatch)
     rcodes = {server.rcode(f"slow{number}.z{number % zone_count}.") for number in range(2_000)}
-    assert {0, SERVFAIL} == rcodes
+    assert rcodes == {0, SERVFAIL}
     assert time_limit.SHARE * server.now_s < server.busy_s < time_limit.SHARE * server.now_s + 1.5
-    assert 0 == server.rcode("www.z9.")
+    assert server.rcode("www.z9.") == 0
     assert {f"z{number}" for number in range(zone_count)} == {fault.subject for fault in faults.present()}
     server.now_s += 10
-    assert 0 == server.rcode("slow.z0.")
+    assert server.rcode("slow.z0.") == 0
 
 
 def flood(server: Server, name: str, option: bytes = b"") -> None:
@@ -82,25 +82,25 @@ def test_usual_queries_and_transfers_go_on(monkeypatch: pytest.MonkeyPatch) -> N
     """Anybody can put a zone into debt. That must not take its other names away, even those never asked for before."""
     server = Server(monkeypatch)
     flood(server, "slow.z0.")
-    assert [0, 0] == [server.rcode("new.z0."), server.rcode("few.z0.", MX)]
-    assert SERVFAIL != server.rcode("z0.", 251)
+    assert [server.rcode("new.z0."), server.rcode("few.z0.", MX)] == [0, 0]
+    assert server.rcode("z0.", 251) != SERVFAIL
     flood(server, "slow.t.")
-    assert NXDOMAIN == server.rcode("missing.t.")
+    assert server.rcode("missing.t.") == NXDOMAIN
 
 
 def test_large_response_is_refused_only_in_debt(monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server(monkeypatch)
     query = packet(from_text("many.z0."), MX)
-    assert 600 == len(dns.message.from_wire(server.answer_stream(query)).answer[0])
+    assert len(dns.message.from_wire(server.answer_stream(query)).answer[0]) == 600
     flood(server, "slow.z0.")
-    assert SERVFAIL == dns.message.from_wire(server.answer_stream(query)).rcode()
+    assert dns.message.from_wire(server.answer_stream(query)).rcode() == SERVFAIL
 
 
 def test_flood_of_long_queries_does_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """Queries with padding or a signature are long, too."""
     server = Server(monkeypatch)
     flood(server, "www.z0.", b"slow" * 500)
-    assert [0, 0] == [server.rcode("www.z0."), server.rcode("www.z0.", option=bytes(400))]
+    assert [server.rcode("www.z0."), server.rcode("www.z0.", option=bytes(400))] == [0, 0]
 
 
 def test_flood_is_limited_on_a_busy_machine(monkeypatch: pytest.MonkeyPatch) -> None:

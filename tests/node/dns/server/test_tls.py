@@ -36,8 +36,8 @@ def test_query_over_tls(tmp_path: Path) -> None:
             ssl_context=client_context(authority),
             server_hostname="ns.example",
         )
-        assert "192.0.2.1" == answer.answer[0][0].address
-        assert 1 == server.counters.queries["tls", "A"]
+        assert answer.answer[0][0].address == "192.0.2.1"
+        assert server.counters.queries["tls", "A"] == 1
 
     context = server_context(tmp_path, authority, "ns.example")
     serve(test, DnsSettings(("127.0.0.1:0",), ("127.0.0.1:0",), context), lambda: view(ZONES))
@@ -60,15 +60,15 @@ def test_only_responses_over_tls_are_padded(transport: str, multiple: int) -> No
 def test_no_padding_without_option() -> None:
     """RFC 7830 section 4."""
     answer = exchange(query("www.example. A", use_edns=0), view(ZONES), QueryClient("192.0.2.9", "tls"))
-    assert () == answer.options
+    assert answer.options == ()
 
 
 def test_keepalive_timeout_over_tcp_only() -> None:
     """RFC 7828 section 3.3: in units of 100 ms."""
     packet = query("www.example. A", use_edns=0, options=[dns.edns.GenericOption(KEEPALIVE, b"")])
     options = exchange(packet, view(ZONES), QueryClient("192.0.2.9", "tcp", 10.0)).options
-    assert [(KEEPALIVE, b"\x00\x64")] == [(option.otype, option.to_wire()) for option in options]
-    assert () == exchange(packet, view(ZONES), QueryClient("192.0.2.9", "udp", 10.0)).options
+    assert [(option.otype, option.to_wire()) for option in options] == [(KEEPALIVE, b"\x00\x64")]
+    assert exchange(packet, view(ZONES), QueryClient("192.0.2.9", "udp", 10.0)).options == ()
 
 
 def test_renewed_certificate_is_loaded(tmp_path: Path) -> None:
@@ -84,14 +84,14 @@ def test_renewed_certificate_is_loaded(tmp_path: Path) -> None:
         await server.start()
         port = read_address(server.tls_addresses[0]).port
         watching = asyncio.create_task(certificate.watch())
-        assert "one.example" == await certificate_name(port, authority, "one.example")
+        assert await certificate_name(port, authority, "one.example") == "one.example"
         files.key.write_text("no key")
         await until(lambda: certificate._marks[1][2] == len("no key"))
-        assert "one.example" == await certificate_name(port, authority, "one.example")
+        assert await certificate_name(port, authority, "one.example") == "one.example"
         before = certificate._current
         issue(authority, "two.example", files)
         await until(lambda: certificate._current is not before)
-        assert "two.example" == await certificate_name(port, authority, "two.example")
+        assert await certificate_name(port, authority, "two.example") == "two.example"
         watching.cancel()
         await server.stop()
 
@@ -106,7 +106,7 @@ def test_alpn_is_dot(tmp_path: Path) -> None:
     async def test(server: DnsServer, *_: object) -> None:
         port = read_address(server.tls_addresses[0]).port
         _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client, server_hostname="ns.example")
-        assert "dot" == writer.get_extra_info("ssl_object").selected_alpn_protocol()
+        assert writer.get_extra_info("ssl_object").selected_alpn_protocol() == "dot"
         writer.close()
 
     context = server_context(tmp_path, authority, "ns.example")

@@ -40,7 +40,7 @@ def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) 
         query = packet(asked, type_, edns=1232, dnssec=True)
         assert "*" in fqdn or table.answer(query) is not None
         response = dns.message.from_wire(table.expected(query)[0])
-        assert (0, []) == (response.rcode(), response.answer)
+        assert (response.rcode(), response.answer) == (0, [])
         if denial is not None:
             keys = dns.message.from_wire(table.expected(packet(ZONE, DNSKEY, edns=1232))[0]).answer[0]
             validate(
@@ -50,15 +50,15 @@ def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) 
         return {response.authority[0].ttl, min(proofs, default=response.authority[0].ttl)}
 
     node.do(unchecked(fqdn, IPV4, ttl=7))
-    assert {60} == negative_ttls(AAAA)  # it never had any
+    assert negative_ttls(AAAA) == {60}  # it never had any
     node.do(unchecked(fqdn, IPV6, ttl=7))
-    assert {7} == negative_ttls(A)
+    assert negative_ttls(A) == {7}
     node.do(ChangeZone(ZONE, (PutRRset(rrset("other", "A", IPV4)),)))  # a new serial
-    assert {7} == negative_ttls(A)
+    assert negative_ttls(A) == {7}
     rebuilt, missing = AnswerTable(node.served.zones), packet(from_text("missing.example.org"), A)
     assert rebuilt.is_expected(missing, rebuilt.answer(missing) or b"")
     node.do(unchecked(fqdn, IPV4, ttl=9))
-    assert {9} == negative_ttls(AAAA)
+    assert negative_ttls(AAAA) == {9}
     node.do(unchecked(fqdn, IPV4, IPV6, ttl=9))
-    assert {60} == negative_ttls(TXT)
+    assert negative_ttls(TXT) == {60}
     assert node.served.zones is node.state.zones

@@ -53,7 +53,7 @@ def address(last: int) -> RRset:
 
 def assert_fails_alone(table: AnswerTable) -> None:
     """``is_answered`` also compares the responses: the alias has the bad zone's address, or its serial."""
-    assert ["bad.good"] == failed_zones()
+    assert failed_zones() == ["bad.good"]
     assert not is_answered(table, "www.bad.good.", A)
     assert not is_answered(table, "missing.bad.good.", A)
     assert is_answered(table, "www.good.", A)
@@ -97,7 +97,7 @@ def test_internal_error(functions: list[tuple[object, str]], is_new: bool) -> No
             assert_fails_alone(table)
         assert names - len(table.zones[BAD].nodes) == table.writer.nodes
     put(table, address(9))
-    assert ([], names) == (failed_zones(), table.writer.nodes)
+    assert (failed_zones(), table.writer.nodes) == ([], names)
     assert is_answered(table, "www.bad.good.", A)
 
 
@@ -127,8 +127,8 @@ def test_zone_that_does_not_fit(monkeypatch: pytest.MonkeyPatch, changed: Change
     table.writer.report_failed_zones()
     assert other_cause in faults.present()
     faults.end("answers_slow", "TCP worker")
-    assert ["bad.good"] == failed_zones()
+    assert failed_zones() == ["bad.good"]
     del large.zones[BAD]
     table.change(large.zones, changed)
-    assert [] == failed_zones()
+    assert failed_zones() == []
     assert is_answered(table, "www.bad.good.", A)

@@ -64,7 +64,7 @@ def test_reader_never_sees_partial_write() -> None:
         )
         zone_map = {apex: after}
         table.writer.publish(zone_map, Changed(names=((apex, name), (apex, apex)), zones=(apex,)))
-    assert 0 == reader.returncode
+    assert reader.returncode == 0
     assert reader.stdout is not None
     reads, versions = map(int, reader.stdout.read().split())
     assert reads > 100
@@ -96,7 +96,7 @@ def test_address_space_of_large_blocks_is_reused() -> None:
     time.sleep(0.06)
     heap.advance()
     assert heap.put(bytes(6 * 2**18)) == offset
-    assert 0 == heap.free_bytes
+    assert heap.free_bytes == 0
     heap.close()
 
 
@@ -122,7 +122,7 @@ def test_slots_grow_and_reuse_deleted_entries() -> None:
     for number, key in enumerate(keys):
         slots.reserve(1)
         place, old = slots.find(key, number % 7)
-        assert 0 == old
+        assert old == 0
         slots.insert(place, number % 7, heap.put(key))
         if number % 3 == 0:
             slots.delete(slots.find(key, number % 7)[0])
@@ -131,13 +131,13 @@ def test_slots_grow_and_reuse_deleted_entries() -> None:
     for number, key in enumerate(keys[:600]):
         found = slots.find(key, number % 7)[1]
         assert bool(found) == (number % 3 != 0)
-    assert 401 == slots.live
+    assert slots.live == 401
     heap.close()
 
 
 def test_new_table_uses_little_memory() -> None:
     heap = Heap()
-    assert layout.MAPPED_BYTES == os.fstat(heap.fd).st_size
+    assert os.fstat(heap.fd).st_size == layout.MAPPED_BYTES
     assert os.fstat(heap.fd).st_blocks * 512 < 2**20
     assert isinstance(heap.buffer, mmap.mmap)
     heap.close()
@@ -159,7 +159,7 @@ def test_reader_follows_growth() -> None:
     assert before == table.answer(query)
     last = packet(from_text("h2999.example."), 1)
     assert table.expected(last, 1) == [table.answer(last)]
-    assert 3_000 < table.writer.nodes
+    assert table.writer.nodes > 3_000
 
 
 def test_dropped_heap_closes_its_descriptors() -> None:

@@ -54,7 +54,7 @@ class LeasedTable(AnswerTable):
     def is_answered(self, name: Name) -> bool:
         """Return whether the table answers for a name, on repeated queries too."""
         results = {self.answer(packet(name, 1)) is not None for _ in range(4)}
-        assert 1 == len(results)
+        assert len(results) == 1
         return results.pop()
 
 
@@ -70,18 +70,18 @@ def test_leased_names_need_current_expiry_check(table: LeasedTable, changed: Cha
     assert table.is_answered(ALIAS)
     table.leases.names.add(WWW)
     table.change(table.zones, changed)
-    assert [False, False, True] == [table.is_answered(name) for name in (WWW, ALIAS, OTHER)]
+    assert [table.is_answered(name) for name in (WWW, ALIAS, OTHER)] == [False, False, True]
     table.hold(60)
-    assert [True, True, True] == [table.is_answered(name) for name in (WWW, ALIAS, OTHER)]
+    assert [table.is_answered(name) for name in (WWW, ALIAS, OTHER)] == [True, True, True]
     table.hold(-1)
-    assert [False, False, True] == [table.is_answered(name) for name in (WWW, ALIAS, OTHER)]
+    assert [table.is_answered(name) for name in (WWW, ALIAS, OTHER)] == [False, False, True]
 
 
 def test_new_table_has_existing_leases(table: LeasedTable) -> None:
     table.leases.names.add(WWW)
     table.use_writer(TableWriter(1232, refusal, table.leases))
     table.writer.publish(table.zones, None)
-    assert [False, False, True] == [table.is_answered(name) for name in (WWW, ALIAS, OTHER)]
+    assert [table.is_answered(name) for name in (WWW, ALIAS, OTHER)] == [False, False, True]
     table.hold(60)
     assert table.is_answered(WWW)
     assert table.is_expected(packet(WWW, 1), table.answer(packet(WWW, 1)) or b"")
@@ -103,5 +103,5 @@ def test_name_is_normal_after_lease_ended(table: LeasedTable) -> None:
     rrset = make_rrset(WWW, 1, 60, [b"\x0a\x00\x00\x01"])
     after = with_changes(table.zones[APEX], [Replacement(WWW, 1, rrset)], 2)
     table.change({APEX: after}, Changed(names=((APEX, WWW), (APEX, APEX)), zones=(APEX,), leases=(KEY,)))
-    assert [True, True, True] == [table.is_answered(name) for name in (WWW, ALIAS, OTHER)]
+    assert [table.is_answered(name) for name in (WWW, ALIAS, OTHER)] == [True, True, True]
     assert table.is_expected(packet(ALIAS, 1), table.answer(packet(ALIAS, 1)) or b"")

@@ -32,7 +32,7 @@ def test_answers_of_reverse_zone(style: Elsewhere | None) -> None:
     table, names = AnswerTable({APEX: reverse}), [from_text(str(number), APEX) for number in range(1, 7)]
     renderer = Renderer(1232, lambda _: 0)
     is_plain = [renderer.plain_node(1, reverse, name) is not None for name in names]
-    assert [True, False, False, True, True, True] == is_plain
+    assert is_plain == [True, False, False, True, True, True]
     for name, type_, dnssec in product(names, (PTR, TXT, A, ANY), (False, True)):
         for spelled in (name, name.upper()):
             asked = packet(spelled, type_, edns=1232, dnssec=dnssec)

@@ -141,7 +141,7 @@ def test_example_of_the_layout_is_a_real_block() -> None:
     rows = re.findall(r"^    ((?:[0-9a-f]{2,} )+)", layout.__doc__ or "", re.MULTILINE)
     table = AnswerTable(zones({"example.": "www A 192.0.2.1\n"}))
     block = bytes.fromhex("".join(rows))
-    assert 73 == len(block)
+    assert len(block) == 73
     assert block in table.writer.heap.buffer[: table.writer.heap.end]
 
 
@@ -233,4 +233,4 @@ def test_table_rotates_addresses() -> None:
     response = [table.answer(query) for _ in range(7)]
     first = expected.index(response[1] or b"")
     assert [expected[(first + number) % 3] for number in range(6)] == response[1:]
-    assert 3 == len(set(response[1:]))
+    assert len(set(response[1:])) == 3

@@ -63,7 +63,7 @@ def test_deferred_name_of_one_class_stays_hidden_from_others(monkeypatch: pytest
     server.do(for_class("office", "intranet", "A", "10.0.0.1"))
     for forwarded in (1, 0):
         server.forwarded = 0
-        assert ["10.0.0.1", "NXDOMAIN"] == [server.data("intranet", client) for client in (OFFICE, OTHER)]
+        assert [server.data("intranet", client) for client in (OFFICE, OTHER)] == ["10.0.0.1", "NXDOMAIN"]
         assert forwarded == server.forwarded
         server.table.writer.render_deferred()
 
@@ -84,21 +84,21 @@ def test_zones_take_turns() -> None:
         with pytest.raises(VariantsRefused):
             limits.charge(1)
         limits.end_name(apex, from_text(label, apex), 0)
-    assert [busy, quiet, busy, busy] == [limits.take_deferred()[0] for _ in range(4)]
+    assert [limits.take_deferred()[0] for _ in range(4)] == [busy, quiet, busy, busy]
 
 
 def test_zone_has_limited_memory_for_variants(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(variant_limits, "ZONE_BYTES_MAX", 12_000)
     server = with_aliases()
     assert 0 < len(prepared(server)) < len(LABELS)
-    assert ["example.org"] == full_zones()
-    assert 1 == len({server.data(label, OTHER) for label in LABELS})
+    assert full_zones() == ["example.org"]
+    assert len({server.data(label, OTHER) for label in LABELS}) == 1
     for label in ALIASES[1:]:
         server.do(record(f"{label}.example.org", "ALIAS"))
     server.table.writer.render_deferred()
     server.forwarded = 0
-    assert 1 == len({server.data(label, OTHER) for label in ("www", "cname", ALIASES[0])})
-    assert ([], 0) == (full_zones(), server.forwarded)
+    assert len({server.data(label, OTHER) for label in ("www", "cname", ALIASES[0])}) == 1
+    assert (full_zones(), server.forwarded) == ([], 0)
 
 
 def with_cnames(monkeypatch: pytest.MonkeyPatch, service: PutService, labels: list[str]) -> Server:
@@ -129,7 +129,7 @@ def test_work_does_not_grow_with_cnames_to_one_service(
         renderings.append(any_node.call_count)
         assert FRA not in {server.data(label, EU) for label in labels}
         assert 0 < server.forwarded < count
-        assert ["www.example.org"] == full_zones()
+        assert full_zones() == ["www.example.org"]
     assert renderings[0] == renderings[1]
 
 
@@ -142,14 +142,14 @@ def test_refused_cnames_are_prepared_when_their_target_stops_varying(monkeypatch
     assert server.table.writer.has_deferred
     render_all(server)
     assert all(NYC in server.data(label, EU) for label in labels)
-    assert ([], 0) == (full_zones(), server.forwarded)
+    assert (full_zones(), server.forwarded) == ([], 0)
 
 
 def test_warning_about_cnames_ends_with_their_zone(monkeypatch: pytest.MonkeyPatch) -> None:
     server = with_cnames(monkeypatch, by_site("nearest"), [f"c{number}" for number in range(20)])
-    assert ["www.example.org"] == full_zones()
+    assert full_zones() == ["www.example.org"]
     server.table.writer.publish({}, None, classes=server.view.classes)
-    assert [] == full_zones()
+    assert full_zones() == []
 
 
 @pytest.mark.parametrize("apex_text", ["other.test.", "org."], ids=["beside", "above"])
@@ -162,11 +162,11 @@ def test_cnames_of_another_zone_do_not_depend_on_a_service(
     server.do(None)
     with mock.patch.object(writer, "render_classes", side_effect=render_classes) as render:
         server.vote(FRA, up=False)
-    assert {ZONE} == {call.args[4].name for call in render.call_args_list}
+    assert {call.args[4].name for call in render.call_args_list} == {ZONE}
     for number in range(20):
         response = server.ask(packet(from_text(f"c{number}", other.name), A), EU)
-        assert ["www.example.org."] == [str(rrset[0]) for rrset in response.answer]
-    assert 0 == server.forwarded
+        assert [str(rrset[0]) for rrset in response.answer] == ["www.example.org."]
+    assert server.forwarded == 0
     assert set() == server.view.classes.differing(server.view.zones, from_text("c0", other.name), A)
 
 
@@ -176,7 +176,7 @@ def test_signed_cname_to_another_zone_is_prepared_for_every_type() -> None:
         for dnssec, types in ((False, [CNAME]), (True, [CNAME, RRSIG])):
             response = server.ask(question("out", type_, dnssec=dnssec), OTHER)
             assert types == [rrset.rdtype for rrset in response.answer]
-    assert 0 == server.forwarded
+    assert server.forwarded == 0
 
 
 def test_cname_is_followed_only_while_no_zone_below_has_its_target() -> None:

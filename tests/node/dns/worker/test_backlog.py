@@ -100,12 +100,12 @@ def worker() -> Iterator[Worker]:
 def test_flood_is_truncated_and_leaves_places_to_all_others(worker: Worker) -> None:
     responses = [worker.ask(FLOOD) for _ in range(PLACES)]
     assert [None] * (PLACES // 2) + [shed_response(FLOOD)] * (PLACES // 2) == responses
-    assert PLACES // 2 == worker.table.words[stats.SHED]
+    assert worker.table.words[stats.SHED] == PLACES // 2
     response = dns.message.from_wire(shed_response(FLOOD))
     assert dns.message.from_wire(FLOOD).is_response(response)
-    assert (dns.flags.TC, 0, dns.flags.DO) == (response.flags & dns.flags.TC, response.edns, response.ednsflags)
+    assert (response.flags & dns.flags.TC, response.edns, response.ednsflags) == (dns.flags.TC, 0, dns.flags.DO)
     for other in (*list(MESSAGES)[1:], query("two.")):
-        assert [None] * 20 == [worker.ask(other) for _ in range(20)]
+        assert [worker.ask(other) for _ in range(20)] == [None] * 20
     assert None is worker.ask(FLOOD, "127.0.0.2")
     assert dns.message.from_wire(worker.ask(query("www.one.", "A")) or b"").answer
     for ticket in list(worker.tickets):
@@ -115,8 +115,8 @@ def test_flood_is_truncated_and_leaves_places_to_all_others(worker: Worker) -> N
 
 def test_forged_addresses_leave_places_to_other_zones(worker: Worker) -> None:
     responses = [worker.ask(FLOOD, f"127.0.{number // 200}.{1 + number % 200}") for number in range(2 * PLACES)]
-    assert PLACES > responses.count(None)
-    assert [None] * 10 == [worker.ask(query("two.")) for _ in range(10)]
+    assert responses.count(None) < PLACES
+    assert [worker.ask(query("two.")) for _ in range(10)] == [None] * 10
 
 
 def test_only_queries_get_a_truncated_response(worker: Worker) -> None:
@@ -150,18 +150,18 @@ def test_truncated_responses_have_the_rate_limit(worker: Worker) -> None:
     limits = LimiterSettings(responses_per_s=0, slip=0)
     worker.table.native.use_limiter(Limiter(mmap.mmap(-1, ACCOUNTS_BYTES), 1, 0, limits, bytes(16)))
     worker.fill()
-    assert b"" == worker.ask(FLOOD)
+    assert worker.ask(FLOOD) == b""
 
 
 def test_clearing_frees_lost_places_once() -> None:
     backlog = Backlog()
     tickets = [backlog.admit(7) for _ in range(PLACES // 2)]
-    assert NO_TICKET == backlog.admit(7)
+    assert backlog.admit(7) == NO_TICKET
     backlog.clear()
     assert NO_TICKET not in [backlog.admit(7) for _ in tickets]
     for ticket in tickets:
         backlog.release(ticket)
-    assert NO_TICKET == backlog.admit(7)
+    assert backlog.admit(7) == NO_TICKET
 
 
 @needs_ipv6

@@ -82,12 +82,12 @@ def test_each_response_goes_to_its_client(table: AnswerTable, listener: socket.s
             answer = client.recv(4096)
             assert number == int.from_bytes(answer[:2], "big")
             assert (0 if number % 5 == 0 else 3) == answer[3] & 15
-    assert 8 == len(forwarded)
-    assert 40 == sum(table.words[stats.TIMES : stats.TIMES + stats.TIME_BUCKETS])
-    assert 8 == table.words[stats.SHORT]
-    assert 8 == table.words[stats.ANSWER]
+    assert len(forwarded) == 8
+    assert sum(table.words[stats.TIMES : stats.TIMES + stats.TIME_BUCKETS]) == 40
+    assert table.words[stats.SHORT] == 8
+    assert table.words[stats.ANSWER] == 8
     for number, query, sender in forwarded:
-        assert 4 == number
+        assert number == 4
         assert send_one(listener, query[:2] + b"\x80" + query[3:], sender)
     for number, client in enumerate(clients):
         if number % 5 == 1:
@@ -164,11 +164,11 @@ def test_messages_per_turn_are_limited(table: AnswerTable) -> None:
     for _ in range(BATCH * BATCHES + 6):
         client.send(WWW)
     client.send(bytes(PACKET_BYTES_MAX + 1))
-    assert BATCH * BATCHES == batch.serve(table.native)
-    assert 7 == batch.serve(table.native)
-    assert 0 == batch.serve(table.native)
-    assert 1 == table.words[stats.OVERSIZED]
-    assert BATCH * BATCHES + 6 == sum(count for _, _, count in stats.answers(table.words.tolist()))
+    assert batch.serve(table.native) == BATCH * BATCHES
+    assert batch.serve(table.native) == 7
+    assert batch.serve(table.native) == 0
+    assert table.words[stats.OVERSIZED] == 1
+    assert sum(count for _, _, count in stats.answers(table.words.tolist())) == BATCH * BATCHES + 6
     client.close()
     listener.close()
 
@@ -188,7 +188,7 @@ def test_compiled_reader_returns_to_python(table: AnswerTable, *, has_unusual_qu
     if not has_unusual_query:
         table.writer.withdraw()
     assert (2 * BATCH if has_unusual_query else BATCH) == batch.serve(table.native)
-    assert BATCH == batch.serve(table.native)
+    assert batch.serve(table.native) == BATCH
     assert ([CHAOS] if has_unusual_query else [WWW] * 2 * BATCH) == forwarded
     client.close()
     listener.close()
@@ -205,7 +205,7 @@ def test_query_after_change_gets_new_response(table: AnswerTable) -> None:
         return client.recv(4096)
 
     assert bytes((192, 0, 2, 1)) in ask("www.example.")
-    assert 5 == ask("www.new.")[3] & 15
+    assert ask("www.new.")[3] & 15 == 5
     changed = with_changes(
         table.zones[APEX], [Replacement(WWW_NAME, 1, make_rrset(WWW_NAME, 1, 60, [bytes((192, 0, 2, 9))]))], 2
     )
@@ -223,5 +223,5 @@ def test_reader_makes_room_for_many_new_zones(table: AnswerTable) -> None:
     forwarded: list[bytes] = []
     with open_datagram(ListenAddress("127.0.0.1", 0)) as listener, connect(listener) as client:
         batch = SocketBatch(0, listener, lambda _, query, __: forwarded.append(query))
-        assert [0, 1] == [len(ask_all(table, batch, client, [WWW])) for _ in range(2)]
-    assert 1 == len(forwarded)
+        assert [len(ask_all(table, batch, client, [WWW])) for _ in range(2)] == [0, 1]
+    assert len(forwarded) == 1

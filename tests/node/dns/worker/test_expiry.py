@@ -27,7 +27,7 @@ def test_notice_counts_for_a_while_and_only_without_a_main_process(monkeypatch: 
     assert not is_behind_at(103)
     receiver.note(main_heard_at=100)
     times_s = (99 + BEHIND_S, 100 + BEHIND_S, 103 + expiry.NOTICE_COUNTS_S)
-    assert [False, True, False] == [is_behind_at(now_s) for now_s in times_s]
+    assert [is_behind_at(now_s) for now_s in times_s] == [False, True, False]
 
 
 def test_only_a_new_table_resets_the_time(monkeypatch: pytest.MonkeyPatch) -> None:

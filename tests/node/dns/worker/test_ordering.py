@@ -42,7 +42,7 @@ def run_with_sanitizer(folder: Path) -> "subprocess.CompletedProcess[str]":
 
 def test_no_data_race(tmp_path: Path) -> None:
     done = run_with_sanitizer(tmp_path)
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_weaker_order_is_a_data_race(
     weakened.write_text(weakened.read_text().replace(f"__ATOMIC_{order}", "__ATOMIC_RELAXED"))
     monkeypatch.setattr(build_native, "FOLDER", tmp_path)
     done = run_with_sanitizer(tmp_path)
-    assert _DATA_RACE == done.returncode, done.stderr
+    assert done.returncode == _DATA_RACE, done.stderr
     assert "ThreadSanitizer: data race" in done.stderr
     assert "Traceback" not in done.stderr
 
@@ -81,4 +81,4 @@ def test_code_for_aarch64_has_barriers_and_fits_large_pages(tmp_path: Path) -> N
     assert "\tstlr\t" in code["store"]
     for function in ("fence", "refresh", "serve", "answer_stream"):
         assert "\tdmb\tish\n" in code[function], function
-    assert {"2**16"} == set(re.findall(r"LOAD .* align (\S+)", listing))
+    assert set(re.findall(r"LOAD .* align (\S+)", listing)) == {"2**16"}

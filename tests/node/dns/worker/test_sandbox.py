@@ -38,7 +38,7 @@ pytestmark = pytest.mark.usefixtures("reader")
 def try_actions(folder: Path, *arguments: str) -> tuple[dict[str, Any], str]:
     command = [sys.executable, "-m", "tests.node.dns.worker.forbidden_actions", str(folder), *arguments]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert 0 == done.returncode, done.stderr
+    assert done.returncode == 0, done.stderr
     report, last = done.stdout.splitlines()
     return json.loads(report), last
 
@@ -46,19 +46,19 @@ def try_actions(folder: Path, *arguments: str) -> tuple[dict[str, Any], str]:
 def test_actions_succeed_without_the_sandbox(tmp_path: Path) -> None:
     """Except those that the read-only descriptor prevents."""
     report, last = try_actions(tmp_path, "none")
-    assert (["map the table writable", "mprotect the table", "punch a hole"], "executed") == (
+    assert (
         report["refused"],
         last,
-    )
+    ) == (["map the table writable", "mprotect the table", "punch a hole"], "executed")
 
 
 @pytest.mark.parametrize("kind", ["udp", "tcp"])
 @pytest.mark.parametrize("options", [(), ("without-landlock",)])
 def test_actions_fail_in_the_sandbox(tmp_path: Path, kind: str, options: tuple[str, ...]) -> None:
     report, last = try_actions(tmp_path, kind, *options)
-    assert ([], "not executed") == (report["succeeded"], last)
+    assert (report["succeeded"], last) == ([], "not executed")
     if options:
-        assert {"landlock": "too old"} == report["missing"]
+        assert report["missing"] == {"landlock": "too old"}
 
 
 def check_process(pid: int) -> None:
@@ -67,9 +67,9 @@ def check_process(pid: int) -> None:
         line.partition(b"=")[0] for line in (process / "environ").read_bytes().split(b"\0")
     }
     status = dict(re.findall(r"(\w+):\s*(.*)\n", (process / "status").read_text()))
-    assert ("1", "2") == (status["NoNewPrivs"], status["Seccomp"])
-    assert [0] * 4 == [int(status[key], 16) for key in ("CapInh", "CapPrm", "CapEff", "CapAmb")]
-    assert {"r--s"} == set(re.findall(r" (\S{4}) .*quorumdns-table", (process / "maps").read_text()))
+    assert (status["NoNewPrivs"], status["Seccomp"]) == ("1", "2")
+    assert [int(status[key], 16) for key in ("CapInh", "CapPrm", "CapEff", "CapAmb")] == [0] * 4
+    assert set(re.findall(r" (\S{4}) .*quorumdns-table", (process / "maps").read_text())) == {"r--s"}
 
 
 def test_real_workers_are_restricted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,7 +107,7 @@ def test_tcp_worker_gets_a_renewed_certificate(tmp_path: Path, monkeypatch: pyte
 
         async def is_renewed() -> bool:
             with suppress(OSError):
-                return "new.example" == await certificate_name(served.tls_port, served.authority, "new.example")
+                return await certificate_name(served.tls_port, served.authority, "new.example") == "new.example"
             return False
 
         await until(is_renewed)
@@ -196,7 +196,7 @@ def test_unknown_call_looks_like_one_of_an_old_kernel() -> None:
                 print(errno.errorcode[error.errno])
     """
     output = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
-    assert ["ENOSYS", "EPERM"] == output.split()
+    assert output.split() == ["ENOSYS", "EPERM"]
 
 
 def test_blocking_relay_does_not_block_the_main_process(tmp_path: Path) -> None:
@@ -231,7 +231,7 @@ def test_tcp_worker_leaves_no_descriptors_behind(tmp_path: Path, messages: list[
                 socket.send_fds(worker, messages[-1:], [passed.fileno()])
             with suppress(ChildProcessError):
                 await served.tcp._read(link)
-            assert b"" == ours.recv(1, socket.MSG_DONTWAIT)
+            assert ours.recv(1, socket.MSG_DONTWAIT) == b""
 
     serve(tmp_path, test)
 
@@ -273,7 +273,7 @@ def test_doctor_warns_while_workers_lack_a_protection(tmp_path: Path, monkeypatc
 
         async with running(MainProcess(tmp_path / "udp_workers"), free_address()):
             await until(is_reported)
-            assert [] == faults.present()
+            assert faults.present() == []
 
     asyncio.run(check("os.close(-1)", ["the sandbox of the UDP workers lacks landlock"]))
     asyncio.run(check("None", []))

@@ -60,10 +60,10 @@ def test_common_queries_are_not_forwarded(tmp_path: Path) -> None:
             for name, type_ in ((WWW, 28), (from_text("al.example."), 1), (from_text("no.example."), 1)):
                 question = packet(name, type_, edns=1232)
                 assert expected(main, question) == await ask(client, question)
-            assert [] == main.forwarded
+            assert main.forwarded == []
             answered = {(type_, rcode): count for type_, rcode, count in stats.answers(main.workers.counts())}
-            assert 1 == answered["AAAA", "NOERROR"]
-            assert 1 == answered["A", "NXDOMAIN"]
+            assert answered["AAAA", "NOERROR"] == 1
+            assert answered["A", "NXDOMAIN"] == 1
             assert stats.events(main.workers.counts())["native"] > 0
 
     asyncio.run(scenario())
@@ -83,7 +83,7 @@ def test_unusual_queries_are_forwarded(tmp_path: Path) -> None:
             nsid = packet(WWW, 1, edns=1232)[:-2] + b"\x00\x04\x00\x03\x00\x00"
             for unusual in (chaos, notify, nsid):
                 assert expected(main, unusual) == await ask(client, unusual)
-            assert [chaos, notify, nsid] == main.forwarded
+            assert main.forwarded == [chaos, notify, nsid]
 
     asyncio.run(scenario())
 
@@ -330,8 +330,8 @@ def test_workers_of_deleted_directory_get_no_queries_after_start(tmp_path: Path)
                 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other_client:
                     other_client.setblocking(False)
                     other_client.connect(client.getpeername())
-                    assert SERVFAIL == (await ask(other_client, query))[3] & 15
-        assert 32 == len(wiped.forwarded)
+                    assert (await ask(other_client, query))[3] & 15 == SERVFAIL
+        assert len(wiped.forwarded) == 32
 
     asyncio.run(scenario())
 
@@ -362,7 +362,7 @@ def test_workers_that_were_not_saved_release_their_address(tmp_path: Path) -> No
         former = process.read_state(tmp_path)
         process.delete_state(tmp_path)
         async with running(MainProcess(tmp_path), address) as client:
-            assert 0 == (await ask(client, packet(WWW, 1)))[3] & 15
+            assert (await ask(client, packet(WWW, 1)))[3] & 15 == 0
 
             async def have_ended() -> bool:
                 return not process.still_running(former)
@@ -392,8 +392,8 @@ def test_stop_ends_workers(tmp_path: Path) -> None:
             return [slot.pid for slot in main.workers.slots]
 
     pids = asyncio.run(scenario())
-    assert [] == [pid for pid in pids if Path(f"/proc/{pid}").exists()]
-    assert ["lock"] == sorted(each.name for each in tmp_path.iterdir())
+    assert [pid for pid in pids if Path(f"/proc/{pid}").exists()] == []
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["lock"]
 
 
 PROGRAM = """
@@ -465,7 +465,7 @@ def test_no_query_is_lost_when_main_process_restarts(tmp_path: Path) -> None:
             answered += client.recv(4096)[3] & 15 == 0
         assert second is not None
         try:
-            assert 10_000 == answered
+            assert answered == 10_000
             assert set(pids) & set(worker_pids(tmp_path))  # one that connects too late is replaced
         finally:
             second.kill()
@@ -517,7 +517,7 @@ def test_workers_of_other_version_are_replaced(tmp_path: Path, *, has_other_tabl
     try:
         replaced_at = None
         while replaced_at is None or time.monotonic() < replaced_at + 1:
-            assert {0} == ask_all()
+            assert ask_all() == {0}
             assert time.monotonic() < deadline + 60
             ended = not any(Path(f"/proc/{pid}").exists() for pid in before)
             if ended and replaced_at is None:
@@ -554,9 +554,9 @@ def test_worker_without_main_process(tmp_path: Path) -> None:
             client.send(packet(WWW, 1)[:2] + b"\x28" + packet(WWW, 1)[3:])
             with contextlib.suppress(TimeoutError):  # one on its way up went with the main process
                 rcode = client.recv(4096)[3] & 15
-        assert 2 == rcode
+        assert rcode == 2
         client.send(packet(from_text("never.asked.example."), 1))
-        assert 3 == client.recv(4096)[3] & 15
+        assert client.recv(4096)[3] & 15 == 3
     for each in directory.iterdir():
         each.unlink()
     directory.rmdir()

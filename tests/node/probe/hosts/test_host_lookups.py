@@ -92,19 +92,20 @@ def failed_lookups():
 def test_name_is_looked_up_once_for_all_services_and_reported_once():
     world, resolver = World(alias("www"), alias("shop"), nodes=ONE), resolving("192.0.2.1", ttl_s=59)
     run_for(590, world, resolver)
-    assert {(LB, A): 10, (LB, AAAA): 10} == resolver.queries
-    assert [2] == [len(command.reports) for command in report_commands(world)]
-    assert (("192.0.2.1",), []) == (addresses(world), world.probed)
+    assert resolver.queries == {(LB, A): 10, (LB, AAAA): 10}
+    assert [len(command.reports) for command in report_commands(world)] == [2]
+    assert (addresses(world), world.probed) == (("192.0.2.1",), [])
     run_for(60, world, resolver)  # a restart
-    assert 1 == len(report_commands(world))
+    assert len(report_commands(world)) == 1
 
 
 def test_service_of_one_family_reports_and_probes_only_that_one():
     world = World(replace(service("www", LB), family="ipv6"), alias("shop"), nodes=ONE)
     run_for(10, world, resolving("192.0.2.1", "2001:db8::1"))
-    assert [("192.0.2.1", "2001:db8::1"), ("2001:db8::1",)] == sorted(reports(world))
-    assert ("2001:db8::1",) == addresses(world)
-    assert ("2001:db8::1" in str(world.probed), "192.0.2.1" in str(world.probed)) == (True, False)
+    assert sorted(reports(world)) == [("192.0.2.1", "2001:db8::1"), ("2001:db8::1",)]
+    assert addresses(world) == ("2001:db8::1",)
+    assert "2001:db8::1" in str(world.probed)
+    assert "192.0.2.1" not in str(world.probed)
 
 
 @pytest.mark.parametrize(
@@ -116,7 +117,7 @@ def test_service_of_one_family_ignores_failures_of_the_other(family, address, ot
     resolver.put(LB)
     resolver.answers[LB, other_type] = SERVFAIL
     run_for(300, world, resolver)
-    assert [(address,), ()] == reports(world)
+    assert reports(world) == [(address,), ()]
     assert world.state.services[WWW].hosts[LB].unresolved_ms
 
 
@@ -125,8 +126,8 @@ def test_service_of_one_family_withdraws_its_report_if_only_that_family_fails():
     run_for(5, world, resolver)
     resolver.answers[LB, AAAA] = SERVFAIL
     run_for(300, world, resolver)
-    assert [("2001:db8::1",), None] == reports(world)
-    assert ("2001:db8::1",) == addresses(world)
+    assert reports(world) == [("2001:db8::1",), None]
+    assert addresses(world) == ("2001:db8::1",)
 
 
 def test_interval_has_limits_and_ignores_a_missing_family():
@@ -135,7 +136,7 @@ def test_interval_has_limits_and_ignores_a_missing_family():
     resolver.put("long.test", "192.0.2.1", ttl_s=86_400)
     resolver.answers["long.test", AAAA] = AddressAnswer(ttl_s=0)
     run_for(595, world, resolver)
-    assert (60, 2) == (resolver.queries["short.test", A], resolver.queries["long.test", AAAA])
+    assert (resolver.queries["short.test", A], resolver.queries["long.test", AAAA]) == (60, 2)
 
 
 def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
@@ -144,12 +145,12 @@ def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
 
     async def script(_):
         await asyncio.sleep(205)
-        assert {(LB, A): 21, (LB, AAAA): 3} == resolver.queries
+        assert resolver.queries == {(LB, A): 21, (LB, AAAA): 3}
         resolver.put(LB, "2001:db8::1")
         await asyncio.sleep(10)
 
     run_probers(world, script, resolver=resolver)
-    assert [("192.0.2.1",), ("2001:db8::1",)] == reports(world)
+    assert reports(world) == [("192.0.2.1",), ("2001:db8::1",)]
 
 
 def test_only_voters_look_up_and_only_while_a_service_needs_it():
@@ -163,7 +164,7 @@ def test_only_voters_look_up_and_only_while_a_service_needs_it():
         await asyncio.sleep(60)
 
     run_probers(world, script, resolver=resolver)
-    assert 1 == resolver.queries[LB, A]
+    assert resolver.queries[LB, A] == 1
 
 
 def test_lost_and_cleared_reports_are_sent_again_once_a_second():
@@ -191,11 +192,11 @@ def test_failing_resolver_changes_no_address_and_is_a_problem():
         await until(lambda: addresses(world))
         resolver.fail(LB)
         await asyncio.sleep(100)
-        assert [("192.0.2.1",)] == reports(world)
+        assert reports(world) == [("192.0.2.1",)]
         assert LB in failed_lookups()[0]
-        assert 1 == prober.summary().host_names_failing
+        assert prober.summary().host_names_failing == 1
         await asyncio.sleep(200)
-        assert ([("192.0.2.1",), None], ("192.0.2.1",)) == (reports(world), addresses(world))
+        assert (reports(world), addresses(world)) == ([("192.0.2.1",), None], ("192.0.2.1",))
         resolver.put(LB, "192.0.2.2")
         await until(lambda: addresses(world) == ("192.0.2.2",) and not failed_lookups(), limit_s=12)
 
@@ -212,7 +213,7 @@ def test_hanging_voter_does_not_hold_up_a_target_that_differs_by_voter():
         resolver.fail(LB, HANGS)
         await until(lambda: prober.lookups.result(WWW, world.state.services[WWW].hosts[LB]).error, limit_s=20)
         await asyncio.sleep(5)
-        assert ("192.0.2.1",) == addresses(world)  # one failure changes nothing
+        assert addresses(world) == ("192.0.2.1",)  # one failure changes nothing
         await until(lambda: addresses(world) == ("192.0.2.2",), limit_s=20)
 
     run_probers(world, script, "ns1", resolver=resolver)
@@ -224,7 +225,7 @@ def test_failing_family_keeps_its_addresses_also_after_a_restart():
     resolver.put(LB, "192.0.2.2")
     resolver.answers[LB, AAAA] = HANGS
     run_for(600, world, resolver)
-    assert [("192.0.2.1", "2001:db8::1"), ("192.0.2.2", "2001:db8::1")] == reports(world)
+    assert reports(world) == [("192.0.2.1", "2001:db8::1"), ("192.0.2.2", "2001:db8::1")]
 
 
 def test_name_that_vanishes_from_a_cache_by_halves_is_reported_once():
@@ -237,7 +238,7 @@ def test_name_that_vanishes_from_a_cache_by_halves_is_reported_once():
         await asyncio.sleep(30)
 
     run_probers(world, script, resolver=resolver)
-    assert [("192.0.2.1", "2001:db8::1"), ()] == reports(world)
+    assert reports(world) == [("192.0.2.1", "2001:db8::1"), ()]
 
 
 def test_hanging_names_do_not_delay_a_working_one():
@@ -328,7 +329,7 @@ def test_cnames_that_lead_back_are_reported():
     run_for(15, world, resolver)
     host = world.state.services[WWW].hosts[LB]
     assert "lead back to www.example.test" in host.problem
-    assert ("192.0.2.1",) == addresses(world, "other", "cdn.test")
+    assert addresses(world, "other", "cdn.test") == ("192.0.2.1",)
 
 
 def test_cname_to_the_own_wildcard_is_a_loop():
@@ -353,8 +354,8 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
         )
 
     assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
-    assert (("192.0.2.1",), ("10.0.0.2",)) == (addresses(world), addresses(world, "admin", "db.corp.test"))
-    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+    assert (addresses(world), addresses(world, "admin", "db.corp.test")) == (("192.0.2.1",), ("10.0.0.2",))
+    assert {address for *_, address in world.probed} == {"192.0.2.1"}
 
 
 def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
@@ -372,14 +373,14 @@ def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
     async def script(_):
         await asyncio.sleep(300)
         assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
-        assert [] == failed_lookups()
+        assert failed_lookups() == []
         resolver.fail(LB, SERVFAIL)
         await asyncio.sleep(300)
         assert LB in failed_lookups()[0]
 
     run_probers(world, script, resolver=resolver)
     host = world.state.services[WWW].hosts[LB]
-    assert (("192.0.2.1",), 0) == (host.addresses, host.unresolved_ms)
+    assert (host.addresses, host.unresolved_ms) == (("192.0.2.1",), 0)
 
 
 def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an_internal_name():
@@ -387,10 +388,10 @@ def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an
     world.do(PutZone(ZONE, SETTINGS))
     world.do(record("hop.example.test", "CNAME", f"{LB}."))
     run_for(5, world, resolver)
-    assert [()] == reports(world)
+    assert reports(world) == [()]
     assert "[egress]" in world.state.services[WWW].hosts["hop.example.test"].problem
     run_for(5, world, resolver, egress=with_writable())
-    assert [(), ("10.0.0.1", "127.0.0.1")] == reports(world)
+    assert reports(world) == [(), ("10.0.0.1", "127.0.0.1")]
 
 
 def test_search_for_loops_has_a_limit(monkeypatch):
@@ -406,7 +407,7 @@ def test_search_for_loops_has_a_limit(monkeypatch):
         monkeypatch.setattr(host_lookups, "find_target", searches)
         return prober.lookups.result(WWW, world.state.services[WWW].hosts[LB])
 
-    assert ("192.0.2.1",) == run_probers(world, script, resolver=resolver).addresses
+    assert run_probers(world, script, resolver=resolver).addresses == ("192.0.2.1",)
     assert 0 < searches.call_count <= 100
 
 
@@ -436,8 +437,8 @@ def test_rebinding_does_not_reach_a_forbidden_address():
         await asyncio.sleep(30)
 
     run_probers(world, script, resolver=resolver)
-    assert [("192.0.2.1",), ()] == reports(world)
-    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+    assert reports(world) == [("192.0.2.1",), ()]
+    assert {address for *_, address in world.probed} == {"192.0.2.1"}
 
 
 def test_nodes_vote_on_each_agreed_address_also_while_the_resolver_is_dead():
@@ -446,8 +447,8 @@ def test_nodes_vote_on_each_agreed_address_also_while_the_resolver_is_dead():
 
     async def script(_):
         await asyncio.sleep(30)
-        assert {"192.0.2.1": False, "192.0.2.2": True} == world.votes("www")
-        assert ("192.0.2.2",) == published_addresses(world.state.services[WWW])
+        assert world.votes("www") == {"192.0.2.1": False, "192.0.2.2": True}
+        assert published_addresses(world.state.services[WWW]) == ("192.0.2.2",)
         resolver.fail(LB, SERVFAIL)
         await asyncio.sleep(200)
         world.answers = {"192.0.2.2": REFUSED}
@@ -461,7 +462,7 @@ def test_node_probes_what_the_majority_found_and_not_its_own_result():
     for node in ("ns2", "ns3"):
         world.do(ReportAddresses(node, (AddressReport(WWW, LB, ("192.0.2.1",)),)))
     run_for(30, world, resolving("203.0.113.66"))
-    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+    assert {address for *_, address in world.probed} == {"192.0.2.1"}
 
 
 def test_rotating_pool_with_a_check_costs_few_entries_and_a_stable_one_none():
@@ -472,7 +473,7 @@ def test_rotating_pool_with_a_check_costs_few_entries_and_a_stable_one_none():
         for number in range(100):
             resolver.put(LB, *(f"192.0.2.{(4 * number + offset) % 200}" for offset in range(4)))
             await asyncio.sleep(10)
-            assert 4 == len(published_addresses(world.state.services[WWW]))
+            assert len(published_addresses(world.state.services[WWW])) == 4
             changes.append(addresses(world))
         await asyncio.sleep(400)
         entries = len(world.log)
@@ -489,9 +490,9 @@ def test_registered_address_is_not_probed_where_the_egress_policy_forbids_it():
     world.do(PutZone(ZONE, SETTINGS))
     world.do(record("in.example.test", "A", "192.0.2.1", "10.0.0.1", "169.254.169.254", "127.0.0.1"))
     run_for(30, world, StubResolver(), egress=with_writable(deny=["10.0.0.0/8"]))
-    assert {"192.0.2.1", "127.0.0.1"} == {address for *_, address in world.probed}
+    assert {address for *_, address in world.probed} == {"192.0.2.1", "127.0.0.1"}
     stored = world.state.services[WWW]
-    assert ("127.0.0.1", "192.0.2.1") == published_addresses(stored)
+    assert published_addresses(stored) == ("127.0.0.1", "192.0.2.1")
     assert "[egress] deny" in dict(stored.endpoints)["10.0.0.1"].withdrawn_votes[0][1].evidence
 
 
@@ -515,7 +516,7 @@ def test_no_record_of_our_zones_leads_a_probe_or_trial_to_a_forbidden_address(an
         await prober.run_trial(Trial.of(world.state.services[WWW]))
 
     run_probers(world, script, resolver=resolving("192.0.2.1", METADATA))
-    assert {"192.0.2.1"} == {address for *_, address in world.probed}
+    assert {address for *_, address in world.probed} == {"192.0.2.1"}
 
 
 @pytest.mark.parametrize(("writable", "probed"), [((), {"10.0.0.1", "127.0.0.1"}), ((INNER,), set())])
@@ -536,7 +537,7 @@ def test_forbidden_address_stays_so_while_a_cname_keeps_it():
     world.do(record(INNER, "A"))
     world.do(record(INNER, "CNAME", f"{LB}."))
     run_for(30, world, resolver)
-    assert (("169.254.169.254",), []) == (addresses(world, target=INNER), world.probed)
+    assert (addresses(world, target=INNER), world.probed) == (("169.254.169.254",), [])
 
 
 def test_writer_of_a_name_cannot_raise_the_rate_of_probes_at_will():
@@ -583,7 +584,7 @@ def test_stream_of_forbidden_addresses_delays_no_failover():
             await asyncio.sleep(0.25)
             if number == 40:
                 world.answers["192.0.2.1"] = REFUSED
-        assert {"192.0.2.1": False} == world.votes("shop")
+        assert world.votes("shop") == {"192.0.2.1": False}
 
     world.propose = propose_slowly
     run_probers(world, script, resolver=StubResolver())
@@ -593,7 +594,7 @@ def test_addresses_of_a_limited_host_name_use_the_share_of_the_zone():
     world = World(nodes=ONE)
     world.put(service("www", LB), is_limited=True)
     run_for(10, world, resolving("198.51.100.1", "198.51.100.2"))
-    assert [ZONE, ZONE] == [probe.share_zone for probe in world.slots()]
+    assert [probe.share_zone for probe in world.slots()] == [ZONE, ZONE]
 
 
 @pytest.mark.parametrize("is_writable", [True, False])
@@ -616,7 +617,7 @@ def test_addresses_that_a_limited_client_registers_use_the_share_of_its_zone(is_
         await until(lambda: seen)
 
     run_probers(world, script, resolver=StubResolver(), egress=with_writable(*[INNER] * is_writable))
-    assert {((ZONE,) if is_writable else (), False)} == seen
+    assert seen == {((ZONE,) if is_writable else (), False)}
 
 
 def test_target_of_a_cname_passes_if_one_address_does():
@@ -625,13 +626,14 @@ def test_target_of_a_cname_passes_if_one_address_does():
 
     async def script(_):
         await asyncio.sleep(30)
-        assert {LB: True} == world.votes("www")
-        assert (1, True) == (len(probe_times(world, "192.0.2.1")), len(probe_times(world, "192.0.2.2")) > 10)
+        assert world.votes("www") == {LB: True}
+        assert len(probe_times(world, "192.0.2.1")) == 1
+        assert len(probe_times(world, "192.0.2.2")) > 10
         world.answers["192.0.2.2"] = REFUSED
         await until(lambda: world.votes("www") == {LB: False})
 
     run_probers(world, script, resolver=resolving("192.0.2.1", "192.0.2.2", "2001:db8::1"))
-    assert "192.0.2.2: connection refused; no success at 2 other addresses" == world.log[-1].votes[0].evidence
+    assert world.log[-1].votes[0].evidence == "192.0.2.2: connection refused; no success at 2 other addresses"
 
 
 def test_node_that_cannot_resolve_the_target_of_a_cname_does_not_vote_down():
@@ -641,10 +643,10 @@ def test_node_that_cannot_resolve_the_target_of_a_cname_does_not_vote_down():
         await until(lambda: world.votes("www"))
         resolver.fail(LB, SERVFAIL)
         await asyncio.sleep(30)
-        assert {LB: True} == world.votes("www")
+        assert world.votes("www") == {LB: True}
         world.answers["192.0.2.1"] = REFUSED
         await asyncio.sleep(30)
-        assert {} == world.votes("www")
+        assert world.votes("www") == {}
         resolver.put(LB, "192.0.2.1")
         await until(lambda: world.votes("www") == {LB: False})
 
@@ -667,7 +669,7 @@ def test_silence_of_the_addresses_found_shows_isolation():
 def test_probe_address_replaces_the_addresses_found():
     world = World(replace(service("www"), endpoints=(Endpoint(HostName(LB), probe_address="192.0.2.9"),)))
     run_for(10, world, resolving("192.0.2.1"))
-    assert {"192.0.2.9"} == {address for *_, address in world.probed}
+    assert {address for *_, address in world.probed} == {"192.0.2.9"}
 
 
 def test_request_goes_to_the_address_found_and_names_the_service():
@@ -706,7 +708,7 @@ def test_name_in_the_tls_handshake(authority, host, server_name, is_up):
             await prober.stop()
 
     asyncio.run(main())
-    assert {server_name} == server_names
+    assert server_names == {server_name}
 
 
 def test_redirect_does_not_lead_from_a_registered_address_to_a_port_of_a_node():
@@ -731,13 +733,13 @@ def test_redirect_does_not_lead_from_a_registered_address_to_a_port_of_a_node():
             await prober.stop()
         return world.votes("www")
 
-    assert ({"127.0.0.1": False}, []) == (asyncio.run(main()), requests)
+    assert (asyncio.run(main()), requests) == ({"127.0.0.1": False}, [])
 
 
 def test_placeholder_as_host_is_replaced_in_parts():
     parts = (Check("https", 443, host="{}"), Check("tls", 443, host="www.example.test"), Check("tcp", 22))
     check = with_host(Check("composite", 0, parts=tuple(map(Part, parts))), LB)
-    assert [LB, "www.example.test", ""] == [part.check.host for part in check.parts]
+    assert [part.check.host for part in check.parts] == [LB, "www.example.test", ""]
 
 
 def test_only_a_real_change_of_the_ttl_is_reported():
@@ -746,10 +748,10 @@ def test_only_a_real_change_of_the_ttl_is_reported():
     for counted_down_s in (17, 3, 59):
         resolver.put(LB, "192.0.2.1", ttl_s=counted_down_s)
         run_for(3, world, resolver)  # a restart
-    assert (1, 60) == (len(report_commands(world)), world.state.services[WWW].ttl)
+    assert (len(report_commands(world)), world.state.services[WWW].ttl) == (1, 60)
     resolver.put(LB, "192.0.2.1", ttl_s=20)
     run_for(70, world, resolver)
-    assert (2, 20) == (len(report_commands(world)), world.state.services[WWW].ttl)
+    assert (len(report_commands(world)), world.state.services[WWW].ttl) == (2, 20)
 
 
 def test_family_that_becomes_link_local_loses_its_addresses_while_the_other_has_some():
@@ -758,7 +760,7 @@ def test_family_that_becomes_link_local_loses_its_addresses_while_the_other_has_
     run_for(5, world, resolver)
     resolver.answers[LB, AAAA] = link_local
     run_for(30, world, resolver)
-    assert ("192.0.2.1",) == addresses(world)
+    assert addresses(world) == ("192.0.2.1",)
     resolver.answers[LB, A] = link_local
     run_for(30, world, resolver)
-    assert [("192.0.2.1", "2001:db8::1"), ("192.0.2.1",)] == reports(world)
+    assert reports(world) == [("192.0.2.1", "2001:db8::1"), ("192.0.2.1",)]

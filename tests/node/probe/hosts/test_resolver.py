@@ -68,9 +68,9 @@ def test_loop_and_long_chain_have_no_address():
     loop = answered("lb.example.net. 30 CNAME a.test.", "a.test. 30 CNAME lb.example.net.")
     links = [f"{number}.test. 30 CNAME {number + 1}.test." for number in range(CNAMES_MAX)]
     chain = answered("lb.example.net. 30 CNAME 0.test.", *links, f"{CNAMES_MAX}.test. 30 A 192.0.2.1")
-    assert [((), True, "")] * 2 == [
-        (answer.addresses, answer.is_loop, answer.error) for answer in (loop, chain)
-    ]
+    assert [(answer.addresses, answer.is_loop, answer.error) for answer in (loop, chain)] == [
+        ((), True, "")
+    ] * 2
 
 
 def test_missing_records_are_a_result_with_the_negative_ttl():
@@ -80,7 +80,7 @@ def test_missing_records_are_a_result_with_the_negative_ttl():
 
 def test_ipv4_address_in_ipv6_form_is_dropped():
     records = ("lb.example.net. 5 AAAA ::ffff:127.0.0.1", "lb.example.net. 5 AAAA 2001:db8::1")
-    assert ("2001:db8::1",) == answered(*records, type_=AAAA).addresses
+    assert answered(*records, type_=AAAA).addresses == ("2001:db8::1",)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,8 @@ def test_ipv4_address_in_ipv6_form_is_dropped():
 def test_bad_response_is_no_result(respond, reason):
     answer = look_up(lambda packet: [respond(packet)])
     assert reason in answer.error
-    assert ((), False) == (answer.addresses, answer.is_nxdomain)
+    assert answer.addresses == ()
+    assert answer.is_nxdomain is False
 
 
 def test_silent_resolver():
@@ -111,7 +112,7 @@ def test_response_with_another_id_is_ignored():
         forged = response_to(bytes([packet[0] ^ 1]) + packet[1:], "lb.example.net. 5 A 203.0.113.66")
         return [forged, response_to(packet, "lb.example.net. 5 A 192.0.2.1")]
 
-    assert ("192.0.2.1",) == look_up(respond).addresses
+    assert look_up(respond).addresses == ("192.0.2.1",)
 
 
 def test_truncated_response_is_fetched_over_tcp():
@@ -129,7 +130,7 @@ def test_truncated_response_is_fetched_over_tcp():
             async with await asyncio.start_server(serve, *address):
                 return await Resolver([f"127.0.0.1:{address[1]}"]).look_up(LB, A, 60)
 
-    assert ("192.0.2.1",) == asyncio.run(main()).addresses
+    assert asyncio.run(main()).addresses == ("192.0.2.1",)
 
 
 def test_resolver_that_answered_is_asked_first():
@@ -147,20 +148,20 @@ def test_resolver_that_answered_is_asked_first():
             resolver = Resolver([f"127.0.0.1:{bad}", f"127.0.0.1:{good}"])
             return [(await resolver.look_up(LB, A, 60)).addresses for _ in range(3)]
 
-    assert [("192.0.2.1",)] * 3 == asyncio.run(main())
-    assert 1 == len(refused)
+    assert asyncio.run(main()) == [("192.0.2.1",)] * 3
+    assert len(refused) == 1
 
 
 def test_localhost_needs_no_resolver():
     answer = asyncio.run(Resolver(["127.0.0.1:1"]).look_up(from_text("localhost"), A, 60))
-    assert ("127.0.0.1",) == answer.addresses
+    assert answer.addresses == ("127.0.0.1",)
 
 
 def test_resolvers_of_the_system(tmp_path):
     path = tmp_path / "resolv.conf"
-    assert [] == read_system_resolvers(str(path))
+    assert read_system_resolvers(str(path)) == []
     path.write_text("# comment\nsearch corp.test\nnameserver 192.0.2.53\nnameserver 2001:db8::53\n")
-    assert [("192.0.2.53", 53), ("2001:db8::53", 53)] == read_system_resolvers(str(path))
+    assert read_system_resolvers(str(path)) == [("192.0.2.53", 53), ("2001:db8::53", 53)]
 
 
 @pytest.mark.parametrize(

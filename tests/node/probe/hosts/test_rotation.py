@@ -32,18 +32,18 @@ def test_rotating_pool_changes_about_once_in_the_hold_time(pool, count):
 
 
 def test_rotating_pool_that_moves_is_followed_at_the_second_answer():
-    assert ["b", "c"] == follow("ababababcc")[-2:]
+    assert follow("ababababcc")[-2:] == ["b", "c"]
 
 
 def test_target_that_stops_flapping_is_followed_at_the_sixth_answer():
-    assert ["b", "a"] == follow("abab" + "a" * 6)[-2:]
+    assert follow("abab" + "a" * 6)[-2:] == ["b", "a"]
 
 
 def test_address_that_left_a_rotating_pool_is_given_up():
     results = follow("abababab" + "cd" * 20)
-    assert "b" == results[30]
+    assert results[30] == "b"
     assert results[-1] in ("c", "d")
 
 
 def test_rotating_pool_that_vanishes_is_followed_at_once():
-    assert "" == follow([*"abababab", ""])[-1]
+    assert follow([*"abababab", ""])[-1] == ""

@@ -34,42 +34,42 @@ def busy_cache(ttl_s: int, age_s: float = 0, period_s: int | None = None) -> Res
     ("ttl_s", "expected"), [(0, 5), (8, 5), (10, 10), (50, 45), (59, 45), (60, 60), (500, 300), (86_400, 3600)]
 )
 def test_rounding_and_limits(ttl_s: int, expected: int) -> None:
-    assert [expected] == reported(lambda _: ttl_s, 100)
+    assert reported(lambda _: ttl_s, 100) == [expected]
 
 
 @pytest.mark.parametrize("ttl_s", [15, 30, 60, 300, 3600, 86_400])
 def test_countdown_changes_nothing_also_after_a_restart(ttl_s: int) -> None:
     known = min(ttl_s, 3600)
     for share in (0, 0.2, 0.5):
-        assert [known] == reported(busy_cache(ttl_s, share * ttl_s, ttl_s + 1), 1_000, known)
+        assert reported(busy_cache(ttl_s, share * ttl_s, ttl_s + 1), 1_000, known) == [known]
 
 
 @pytest.mark.parametrize(("ttl_s", "expected"), [(15, 10), (30, 20), (60, 45), (120, 90)])
 def test_resolver_that_never_shows_the_whole_ttl(ttl_s: int, expected: int) -> None:
     """That looks like a TTL of a second less."""
-    assert [ttl_s, expected] == reported(busy_cache(ttl_s), 3_000, ttl_s)
-    assert [expected] == reported(busy_cache(ttl_s), 3_000, expected)
+    assert reported(busy_cache(ttl_s), 3_000, ttl_s) == [ttl_s, expected]
+    assert reported(busy_cache(ttl_s), 3_000, expected) == [expected]
 
 
 @pytest.mark.parametrize(("ttl_s", "lookups"), [(50, 3), (57, 3), (59, 64)])
 def test_small_fall_is_followed(ttl_s: int, lookups: int) -> None:
-    assert [60, 45] == reported(lambda _: ttl_s, lookups, 60)
+    assert reported(lambda _: ttl_s, lookups, 60) == [60, 45]
 
 
 def test_small_rise_needs_equal_answers() -> None:
-    assert [45, 60] == reported(lambda _: 60, 3, 45)
+    assert reported(lambda _: 60, 3, 45) == [45, 60]
     answers = iter(([60] + [59] * 99) * 10)
-    assert [60, 45] == reported(lambda _: next(answers), 1_000)
+    assert reported(lambda _: next(answers), 1_000) == [60, 45]
 
 
 def test_ttl_as_short_as_the_interval() -> None:
-    assert [10] == reported(busy_cache(10, 5, period_s=11), 1_000, 10)
+    assert reported(busy_cache(10, 5, period_s=11), 1_000, 10) == [10]
     # Each lookup meets the cache at the same age, which looks like a lower TTL. That is safe, and stable, too.
-    assert [10, 5] == reported(busy_cache(10, 5), 1_000, 10)
+    assert reported(busy_cache(10, 5), 1_000, 10) == [10, 5]
 
 
 def test_first_answer_is_counted_down() -> None:
-    assert [15, 60] == reported(busy_cache(60, 43, period_s=61), 100)
+    assert reported(busy_cache(60, 43, period_s=61), 100) == [15, 60]
 
 
 @pytest.mark.parametrize("ttl_s", [20, 60, 300])
@@ -81,22 +81,22 @@ def test_resolver_with_many_caches(ttl_s: int) -> None:
 
 
 def test_changes_of_the_ttl() -> None:
-    assert [300, 30] == reported(lambda now_s: 300 if now_s < 500 else 30, 5)
-    assert [300] == reported(lambda now_s: 300 if now_s < 500 else 30, 4)
-    assert [30, 300] == reported(lambda now_s: 30 if now_s < 10 else 300, 2)
+    assert reported(lambda now_s: 300 if now_s < 500 else 30, 5) == [300, 30]
+    assert reported(lambda now_s: 300 if now_s < 500 else 30, 4) == [300]
+    assert reported(lambda now_s: 30 if now_s < 10 else 300, 2) == [30, 300]
     chance = random.Random(1)
     assert 20 <= reported(lambda now_s: chance.randint(0, 300 if now_s < 5_000 else 30), 200, 300)[-1] <= 30
 
 
 def test_node_that_always_asks_a_little_late() -> None:
-    assert [20, 15] == reported(lambda _: 16, 100, 20)
+    assert reported(lambda _: 16, 100, 20) == [20, 15]
 
 
 def test_resolver_that_alternates() -> None:
     answers = iter([300, 5] * 100)
-    assert [300] == reported(lambda _: next(answers), 200)
+    assert reported(lambda _: next(answers), 200) == [300]
 
 
 def test_odd_answer_after_a_fall_does_not_bring_back_the_old_ttl() -> None:
     answers = iter([300, 30, 30, 30, 12, 30, 30])
-    assert [300, 30] == reported(lambda _: next(answers), 7)
+    assert reported(lambda _: next(answers), 7) == [300, 30]

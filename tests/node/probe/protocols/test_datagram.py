@@ -76,7 +76,9 @@ def test_closed_port_is_refused(kind, address):
         free.bind((address, 0))
         port = free.getsockname()[1]
     result = asyncio.run(run(Check(kind, port, send="x"), FQDN, address, 2))
-    assert (False, "connection refused", True) == (result.up, result.evidence, result.answered)
+    assert result.up is False
+    assert result.evidence == "connection refused"
+    assert result.answered is True
 
 
 WWW = "www.example.test. 5 A 192.0.2.1"
@@ -166,13 +168,14 @@ def test_dns_query_name_and_type():
     probe("dns", answers)
     probe("dns", answers, query_name=from_text("example.test"), query_type=6)
     texts = [(str(each.q.qname), each.q.qtype, each.q.qclass, each.header.rd) for each in requests]
-    assert [("www.example.test.", 1, 1, 1), ("example.test.", 6, 1, 1)] == texts
+    assert texts == [("www.example.test.", 1, 1, 1), ("example.test.", 6, 1, 1)]
     assert requests[0].header.id != requests[1].header.id
 
 
 def test_invalid_expectation_is_untried():
     result = probe("dns", lambda q: [reply(q, WWW)], expect="not an address")
-    assert (False, False) == (result.up, result.tried)
+    assert result.up is False
+    assert result.tried is False
 
 
 def test_sockets_are_closed():
@@ -198,9 +201,11 @@ def test_icmp(address):
     """Without permission to ping, the result is untried."""
     result = asyncio.run(run(Check("icmp", 0), FQDN, address, 1))
     if may_ping(socket.SOCK_DGRAM, socket.SOCK_RAW):
-        assert (True, "echo reply") == (result.up, result.evidence)
+        assert result.up is True
+        assert result.evidence == "echo reply"
     else:
-        assert (False, False) == (result.up, result.tried)
+        assert result.up is False
+        assert result.tried is False
         assert "ping_group_range" in result.evidence
 
 
@@ -217,10 +222,12 @@ def test_icmp_with_raw_socket(address, monkeypatch):
     monkeypatch.setattr("node.probe.protocols.datagram.open_datagram", open_)
     if may_ping(socket.SOCK_RAW):
         result = asyncio.run(run(Check("icmp", 0), FQDN, address, 1))
-        assert (True, "echo reply") == (result.up, result.evidence)
+        assert result.up is True
+        assert result.evidence == "echo reply"
     refused.append(socket.SOCK_RAW)
     result = asyncio.run(run(Check("icmp", 0), FQDN, address, 1))
-    assert (False, False) == (result.up, result.tried)
+    assert result.up is False
+    assert result.tried is False
     assert "lacks CAP_NET_RAW" in result.evidence
 
 
@@ -244,8 +251,10 @@ def test_missing_route_is_untried(kind):
     """This node's interface is down."""
     port = 0 if kind == "icmp" else 9
     result = asyncio.run(run(Check(kind, port, verify=False), FQDN, "192.0.2.1", 1))
-    assert (False, False, False) == (result.up, result.tried, result.answered)
-    assert "this node has no route to the endpoint: Network is unreachable" == result.evidence
+    assert result.up is False
+    assert result.tried is False
+    assert result.answered is False
+    assert result.evidence == "this node has no route to the endpoint: Network is unreachable"
 
 
 def test_lost_query_is_repeated():
@@ -256,4 +265,4 @@ def test_lost_query_is_repeated():
         return [b"pong"] if len(received) == 2 else []
 
     assert probe("udp", answer_the_second, timeout_s=3.0, send="ping", expect="pong").up
-    assert [b"ping", b"ping"] == received
+    assert received == [b"ping", b"ping"]

@@ -54,7 +54,9 @@ def test_exec(name, monkeypatch):
     monkeypatch.setenv("SECRET", "hidden")
     argv, up, evidence = CASES[name]
     result = probe(argv)
-    assert (up, evidence, True) == (result.up, result.evidence, result.tried)
+    assert result.up == up
+    assert result.evidence == evidence
+    assert result.tried is True
 
 
 @pytest.mark.parametrize(
@@ -69,17 +71,22 @@ def test_exec(name, monkeypatch):
 def test_program_that_could_not_check_is_untried(text, evidence):
     """Exit status 3 is "unknown" for monitoring plugins."""
     result = probe(shell(text))
-    assert (False, False, evidence) == (result.up, result.tried, result.evidence)
+    assert result.up is False
+    assert result.tried is False
+    assert result.evidence == evidence
 
 
 def test_unknown_command_is_untried():
     result = probe(None)
-    assert (False, False, "this node has no exec check it") == (result.up, result.tried, result.evidence)
+    assert result.up is False
+    assert result.tried is False
+    assert result.evidence == "this node has no exec check it"
 
 
 def test_missing_program_is_untried():
     result = probe(("/nowhere/at/all",))
-    assert (False, False) == (result.up, result.tried)
+    assert result.up is False
+    assert result.tried is False
     assert "/nowhere/at/all cannot be run" in result.evidence
 
 
@@ -104,7 +111,9 @@ def test_process_group_is_killed(ending, tmp_path):
         await eventually(lambda: pid_file.exists() and len(pid_file.read_text().split()) == 2)
         if ending == "deadline":
             result = await task
-            assert (False, "no end within 500 ms", True) == (result.up, result.evidence, result.tried)
+            assert result.up is False
+            assert result.evidence == "no end within 500 ms"
+            assert result.tried is True
         else:
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
@@ -141,7 +150,8 @@ def test_cancelled_start_leaves_no_process(tmp_path):
 def test_child_processes_are_killed_after_exit(tmp_path):
     pid_file = tmp_path / "pid"
     result = probe(shell(f"sleep 60 >/dev/null & echo $! >{pid_file}; echo fine"))
-    assert (True, "fine") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "fine"
     asyncio.run(eventually(lambda: not is_alive(pid_file.read_text().strip())))
 
 
@@ -149,4 +159,5 @@ def test_no_file_descriptor_is_inherited():
     with Path(os.devnull).open():
         code = "import os; print(sorted(int(x) for x in os.listdir('/proc/self/fd'))[:4])"
         result = probe((sys.executable, "-c", code))
-    assert (True, "[0, 1, 2, 3]") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "[0, 1, 2, 3]"

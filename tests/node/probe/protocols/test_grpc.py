@@ -129,7 +129,9 @@ def test_grpc(name):
     """Only SERVING is up."""
     handler, up, evidence = CASES[name]
     result = probe(handler, faulty_servers.timeout_for(evidence))
-    assert (up, evidence, True) == (result.up, result.evidence, result.answered)
+    assert result.up == up
+    assert result.evidence == evidence
+    assert result.answered is True
 
 
 def test_request_bytes():
@@ -139,7 +141,7 @@ def test_request_bytes():
     header += b"\x0f\x10\x10application/grpc" + b"\x00\x02te\x08trailers"
     expected = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + SETTINGS
     expected += frame(1, 4, header) + frame(0, 1, b"\0\0\0\0\x0b\x0a\x09shop.Cart")
-    assert expected == call
+    assert call == expected
     assert bytes.fromhex("8387") in build_call("", "a", is_secure=True)
     long = build_call("x" * 300, "h" * 130, is_secure=False)
     assert b"\x01\x7f\x03" + b"h" * 130 in long
@@ -194,5 +196,5 @@ def test_grpc_over_tls():
             return await run(check, FQDN, "127.0.0.1", 2)
 
     assert asyncio.run(main(False)).up
-    assert "certificate is not from a trusted issuer" == asyncio.run(main(True)).evidence
-    assert ["h2"] == protocols
+    assert asyncio.run(main(True)).evidence == "certificate is not from a trusted issuer"
+    assert protocols == ["h2"]

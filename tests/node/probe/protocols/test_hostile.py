@@ -97,7 +97,9 @@ def test_full_backlog_is_a_timeout(kind):
     """The network gave no response, so ``answered`` is false."""
     with faulty_servers.full_backlog() as port:
         result = asyncio.run(run(check_of(kind, port), FQDN, "127.0.0.1", TIMEOUT_S))
-    assert (False, "no connection within 400 ms", False) == (result.up, result.evidence, result.answered)
+    assert result.up is False
+    assert result.evidence == "no connection within 400 ms"
+    assert result.answered is False
 
 
 @pytest.mark.parametrize("kind", ["http", "https", "tcp", "tls"])
@@ -123,8 +125,9 @@ def test_closed_listener_is_down(authority, kind):
 
     before, after = asyncio.run(main())
     assert before.up, before.evidence
-    assert 1 == len(connections)
-    assert (False, "connection refused") == (after.up, after.evidence)
+    assert len(connections) == 1
+    assert after.up is False
+    assert after.evidence == "connection refused"
 
 
 def test_redirects_proxies_and_netrc_are_ignored(authority, monkeypatch, tmp_path):
@@ -165,8 +168,8 @@ def test_redirects_proxies_and_netrc_are_ignored(authority, monkeypatch, tmp_pat
             return requests, heads, results
 
     requests, heads, results = asyncio.run(main())
-    assert [] == requests
-    assert ["HTTP 301", "HTTP 301"] == [result.evidence.partition(" to ")[0] for result in results]
+    assert requests == []
+    assert [result.evidence.partition(" to ")[0] for result in results] == ["HTTP 301", "HTTP 301"]
     assert not any(b"authorization" in head.lower() or b"secret" in head for head in heads)
     assert os.environ["NETRC"]
 

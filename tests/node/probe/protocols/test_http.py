@@ -136,7 +136,9 @@ GOOD = {
 def test_good_endpoints_are_up(name):
     handler, options, evidence = GOOD[name]
     result = probe(handler, **options)
-    assert (True, evidence, True) == (result.up, result.evidence, result.answered)
+    assert result.up is True
+    assert result.evidence == evidence
+    assert result.answered is True
 
 
 BAD = {
@@ -267,14 +269,16 @@ BAD = {
 def test_bad_endpoints_are_down(name):
     handler, options, evidence = BAD[name]
     result = probe(handler, faulty_servers.timeout_for(evidence), **options)
-    assert (False, evidence, True) == (result.up, result.evidence, result.answered)
+    assert result.up is False
+    assert result.evidence == evidence
+    assert result.answered is True
 
 
 def test_too_slow_pattern_is_untried():
     handler = responds(HEAD + b"\r\n" + b"a" * 5000 + b"!")
     result = probe(handler, 20.0, expect_body="(a+)+$")
     expected = (False, False, True, "expect_body takes more than 250 ms on this body")
-    assert expected == (result.up, result.tried, result.answered, result.evidence)
+    assert (result.up, result.tried, result.answered, result.evidence) == expected
 
 
 def test_request_headers():
@@ -303,7 +307,7 @@ def test_request_headers():
         b"",
         b"",
     ]
-    assert expected == received[0].split(b"\r\n")
+    assert received[0].split(b"\r\n") == expected
 
 
 HOSTS = {
@@ -329,8 +333,8 @@ def test_host_header_has_non_default_port(kind, port, host):
 
 def test_configured_host_header_is_used():
     request = build_request(Check("http", 8080, headers=(("host", "other.test"),)), "www.test")
-    assert [b"host: other.test"] == [
-        line for line in request.split(b"\r\n") if line.lower().startswith(b"host")
+    assert [line for line in request.split(b"\r\n") if line.lower().startswith(b"host")] == [
+        b"host: other.test"
     ]
 
 
@@ -351,7 +355,7 @@ def test_configured_host_header_is_used():
 def test_content_length_of_methods_with_body(method, headers, expected):
     """RFC 9110 section 8.6."""
     lines = build_request(Check("http", 80, method=method, headers=headers), "a").decode().split("\r\n")
-    assert expected == [line for line in lines if line.lower().startswith("content-length")]
+    assert [line for line in lines if line.lower().startswith("content-length")] == expected
     assert lines[0] == f"{method.upper()} / HTTP/1.1"
 
 
@@ -392,7 +396,7 @@ def test_response_in_any_pieces(body, sizes, cuts, framing):
     data = b"HTTP/1.1 103 Early Hints\r\nLink: <a>\r\n\r\n" + HEAD + heads[framing]
     edges = [0, *sorted(min(cut, len(data)) for cut in cuts), len(data)]
     pieces = [data[start:end] for start, end in pairwise(edges)]
-    assert (200, body) == read(*pieces)
+    assert read(*pieces) == (200, body)
 
 
 @given(st.binary(max_size=400), st.binary(max_size=400))
@@ -438,13 +442,14 @@ def test_compressed_body_in_any_pieces(members, size):
 
 def test_repeated_content_length():
     """RFC 9110 section 8.6."""
-    assert (200, b"ok") == read(HEAD + b"Content-Length: 2\r\nContent-Length: 2\r\n\r\nok")
+    assert read(HEAD + b"Content-Length: 2\r\nContent-Length: 2\r\n\r\nok") == (200, b"ok")
 
 
 def test_transfer_encoding_overrides_content_length():
     """RFC 9112 section 6.3."""
-    assert (200, b"ok") == read(
-        HEAD + b"Content-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"
+    assert read(HEAD + b"Content-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n") == (
+        200,
+        b"ok",
     )
 
 
@@ -453,7 +458,8 @@ def test_body_is_complete_with_its_last_chunk(trailer):
     reader = HttpReader(wants_body=True)
     if not reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n" + trailer):
         reader.finish()
-    assert (False, b"ok") == (reader.is_cut, reader.body)
+    assert reader.is_cut is False
+    assert reader.body == b"ok"
 
 
 @pytest.mark.parametrize("rest", [b"", b"0", b"1\r\n", b"2\r\n", b"9\r\n", b"9\r\nab"])
@@ -468,7 +474,7 @@ def test_body_is_incomplete_without_its_last_chunk(rest):
 def test_white_space_around_the_transfer_encoding(field):
     reader = HttpReader(wants_body=True)
     assert not reader.feed(HEAD + field + b"\r\n\r\n2\r\nok\r\n")
-    assert b"ok" == reader.body
+    assert reader.body == b"ok"
     with pytest.raises(ProbeFailed, match="ended within its body"):
         reader.finish()
 
@@ -476,20 +482,22 @@ def test_white_space_around_the_transfer_encoding(field):
 def test_tiny_chunks_end_the_reading_early():
     reader = HttpReader(wants_body=True)
     assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + b"1\r\nA\r\n" * 10_000)
-    assert (True, 8192) == (reader.is_cut, len(reader.body))
+    assert reader.is_cut is True
+    assert len(reader.body) == 8192
 
 
 def test_endless_trailer_is_not_read():
     reader = HttpReader(wants_body=True)
     assert reader.feed(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n" + b"A: b\r\n" * 2000)
-    assert (False, b"ok") == (reader.is_cut, reader.body)
+    assert reader.is_cut is False
+    assert reader.body == b"ok"
 
 
 @pytest.mark.parametrize("extension", [b"; a=b", b" ; a = b", b";\ta", b';a="b; c"; d=e', b";", b" "])
 def test_white_space_in_chunk_extensions(extension):
     """RFC 9112 section 7.1.1."""
     chunks = b"4%s\r\n1; a\r\n0%s\r\n\r\n" % (extension, extension)
-    assert (200, b"1; a") == read(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + chunks)
+    assert read(HEAD + b"Transfer-Encoding: chunked\r\n\r\n" + chunks) == (200, b"1; a")
 
 
 @pytest.mark.parametrize("read_bytes", [1000, 1_000_000])
@@ -498,7 +506,8 @@ def test_bad_chunk_after_the_body_limit_is_not_seen_however_the_reads_are_split(
     response = HEAD + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\nzz\r\n" % (size, b"a" * size)
     reader = HttpReader(wants_body=True)
     assert any(reader.feed(response[at : at + read_bytes]) for at in range(0, len(response), read_bytes))
-    assert (True, BODY_BYTES_MAX) == (reader.is_cut, len(reader.body))
+    assert reader.is_cut is True
+    assert len(reader.body) == BODY_BYTES_MAX
 
 
 def test_header_lines_are_limited():
@@ -517,4 +526,4 @@ def test_pattern_that_depends_on_the_next_character_waits_for_it(pattern, first)
             check = Check("http", server.port, expect_body=pattern)
             return await run(check, from_text("www.test"), "127.0.0.1", 20)
 
-    assert "body does not match" == asyncio.run(main()).evidence
+    assert asyncio.run(main()).evidence == "body does not match"

@@ -50,13 +50,15 @@ def probe(handler, timeout_s=PATIENCE_S, **options):
 
 def test_auto_waits_for_a_page_longer_than_for_a_connection():
     result = probe(responds(b"HTTP/1.1 200 OK\r\n", b"\r\n", pause_s=0.5), None)
-    assert (result.up, result.connected) == (True, True)
+    assert result.up is True
+    assert result.connected is True
 
 
 def test_auto_ends_a_hanging_request(monkeypatch):
     monkeypatch.setattr(checks, "AUTO_TIMEOUT_S", 0.6)
     result = probe(never_answers, None)
-    assert (result.evidence, result.connected) == ("no answer within 600 ms", True)
+    assert result.evidence == "no answer within 600 ms"
+    assert result.connected is True
 
 
 @pytest.mark.parametrize(("timeout_s", "limit"), [(None, "200 ms"), (0.5, "500 ms")])
@@ -64,14 +66,16 @@ def test_only_auto_has_a_limit_for_each_connection(timeout_s, limit):
     with full_backlog() as port:
         result = probe(recording([], moved(f"http://www.example.test:{port}/")), timeout_s)
     assert result.evidence.endswith(f"then no connection within {limit}")
-    assert (result.tried, result.connected) == (True, False)
+    assert result.tried is True
+    assert result.connected is False
 
 
 def test_auto_does_not_wait_long_for_a_datagram():
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind((LOCAL, 0))
         result = asyncio.run(run(Check("dns", silent.getsockname()[1]), FQDN, LOCAL, None))
-    assert (result.evidence, result.connected) == ("no answer within 200 ms", False)
+    assert result.evidence == "no answer within 200 ms"
+    assert result.connected is False
 
 
 def test_blocked_event_loop_does_not_count_against_a_connection():
@@ -84,7 +88,8 @@ def test_blocked_event_loop_does_not_count_against_a_connection():
             return running.result()
 
     result = asyncio.run(main())
-    assert (result.evidence, result.tried) == ("this node is too busy to check", False)
+    assert result.evidence == "this node is too busy to check"
+    assert result.tried is False
 
 
 @pytest.mark.parametrize(("observe_only", "connected"), [(False, False), (True, True)])
@@ -95,7 +100,8 @@ def test_combined_check_needs_the_connections_of_the_parts_that_count(observe_on
             return await run(Check("composite", 0, parts=parts), FQDN, LOCAL, PATIENCE_S)
 
     result = asyncio.run(main())
-    assert (result.up, result.connected) == (False, connected)
+    assert result.up is False
+    assert result.connected == connected
 
 
 # --- rate limits and advice -----------------------------------------------------------------------

@@ -52,14 +52,16 @@ def follow(authority, kind, target, name="www.example.test", **options):
 
 def test_upgrade_to_https_keeps_secrets(authority):
     result, (request,) = follow(authority, "http", "https://www.example.test:{}/new")
-    assert (True, "HTTP 200 after 1 redirect") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "HTTP 200 after 1 redirect"
     assert b"Authorization: Bearer t0ken\r\n" in request
     assert b"hunter2" in request
 
 
 def test_upgrade_to_https_verifies_the_certificate(authority):
     result, requests = follow(authority, "http", "https://www.example.test:{}/new", name="other.test")
-    assert (False, []) == (result.up, requests)
+    assert result.up is False
+    assert requests == []
     assert result.evidence.endswith("/new, then certificate is not for www.example.test")
 
 
@@ -68,7 +70,8 @@ def test_upgrade_to_https_verifies_the_certificate(authority):
 )
 def test_another_name_of_the_endpoint_is_asked_without_secrets(authority, scheme, name):
     result, (request,) = follow(authority, "http", f"{scheme}://{name}:{{}}/", name=name)
-    assert (True, "HTTP 200 after 1 redirect") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "HTTP 200 after 1 redirect"
     assert f"Host: {name}:".encode() in request
     assert b"t0ken" not in request
     assert b"hunter2" not in request
@@ -76,7 +79,8 @@ def test_another_name_of_the_endpoint_is_asked_without_secrets(authority, scheme
 
 def test_other_failures_behind_a_redirect_get_no_advice_to_accept_it(authority):
     result, _ = follow(authority, "http", "https://example.test:1/")
-    assert (False, True) == (result.up, result.evidence.endswith("then connection refused"))
+    assert result.up is False
+    assert result.evidence.endswith("then connection refused")
 
 
 def test_wildcard_certificate_does_not_show_that_the_endpoint_has_a_name(authority):
@@ -94,7 +98,9 @@ def test_another_name_on_the_same_port_gets_no_secrets():
 
 def test_redirect_to_another_server_fails_with_advice(authority):
     result, requests = follow(authority, "http", "https://login.test:{}/")
-    assert (False, True, []) == (result.up, result.tried, requests)
+    assert result.up is False
+    assert result.tried is True
+    assert requests == []
     assert re.search(f"then certificate is not for login.test{ADVICE}", result.evidence)
     accepted, _ = follow(authority, "http", "https://login.test:{}/", expect_status=((307, 307),))
     assert accepted.up
@@ -102,7 +108,7 @@ def test_redirect_to_another_server_fails_with_advice(authority):
 
 def test_verification_does_not_depend_on_the_version_of_python(authority):
     context = checks.make_context(verify=True, ca_file=authority.path)
-    assert ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN == context.verify_flags
+    assert context.verify_flags == ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
 
 
 @pytest.mark.parametrize(("kind", "scheme"), [("http", "http"), ("https", "https"), ("https", "http")])
@@ -148,7 +154,9 @@ def test_another_port_gets_no_secrets(authority, kind, scheme):
 )
 def test_refused_redirects(authority, kind, target, options, reason):
     result, requests = follow(authority, kind, target, **options)
-    assert (False, True, []) == (result.up, result.tried, requests)
+    assert result.up is False
+    assert result.tried is True
+    assert requests == []
     assert result.evidence.startswith("HTTP 307 to ")
     assert f": {reason}" in result.evidence
     assert re.search(
@@ -174,7 +182,8 @@ def test_unusable_credentials_send_nothing_and_do_not_count(authority, name, tab
             return await run(check, FQDN, "127.0.0.1", 20, resources_with(authority, table))
 
     result = asyncio.run(main())
-    assert (False, []) == (result.tried, requests)
+    assert result.tried is False
+    assert requests == []
     assert evidence in result.evidence
     assert "t0ken" not in result.evidence
 
@@ -200,7 +209,7 @@ def test_renewed_client_certificate_is_used(authority, tmp_path):
                 results.append(await run(check, FQDN, "127.0.0.1", 20, resources))
         return [(result.tried, result.up) for result in results]
 
-    assert [(False, False), (True, False), (True, True)] == asyncio.run(main())
+    assert asyncio.run(main()) == [(False, False), (True, False), (True, True)]
 
 
 def client_certificate(authority, path):
@@ -240,7 +249,7 @@ def test_another_port_gets_no_client_certificate(authority, tmp_path, schemes, i
             return await run(Check(schemes[0], server.port, **SECRETS), FQDN, "127.0.0.1", 20, resources)
 
     assert asyncio.run(main()).up
-    assert [is_offered] == [bool(certificate) for certificate in certificates]
+    assert [bool(certificate) for certificate in certificates] == [is_offered]
 
 
 def test_unusable_client_certificate_does_not_load_the_trust_store_for_each_probe(
@@ -254,7 +263,8 @@ def test_unusable_client_certificate_does_not_load_the_trust_store_for_each_prob
     monkeypatch.setattr(checks, "make_context", make_context)
     for clock[0], loads in ((0, 1), (1, 1), (REREAD_S, 2)):
         result = asyncio.run(run(Check("https", 1, credentials="shop"), FQDN, "127.0.0.1", 20, resources))
-        assert (False, loads) == (result.tried, make_context.call_count)
+        assert result.tried is False
+        assert make_context.call_count == loads
         assert "cannot be used" in result.evidence
 
 
@@ -270,13 +280,14 @@ def test_probes_wait_for_one_trust_store_while_the_event_loop_goes_on(monkeypatc
 
         monkeypatch.setattr(checks, "_LOADING_S", 0.01)
         for result in await asyncio.gather(probe(), probe()):
-            assert (False, True) == (result.tried, "do not respond" in result.evidence)
+            assert result.tried is False
+            assert "do not respond" in result.evidence
         monkeypatch.setattr(checks, "_LOADING_S", 30)
         responds.set()
         assert "refused" in (await probe()).evidence
 
     asyncio.run(main())
-    assert 1 == load.call_count
+    assert load.call_count == 1
 
 
 def test_dot_within_a_label_does_not_match_the_services_of_credentials():

@@ -76,7 +76,9 @@ CASES = {
 def test_tcp(name):
     handler, options, up, evidence = CASES[name]
     result = probe(handler, faulty_servers.timeout_for(evidence), **options)
-    assert (up, evidence, True) == (result.up, result.evidence, result.answered)
+    assert result.up == up
+    assert result.evidence == evidence
+    assert result.answered is True
 
 
 @needs_ipv6
@@ -87,7 +89,9 @@ def test_ipv6():
 @pytest.mark.parametrize("address", ["127.0.0.1", pytest.param("::1", marks=needs_ipv6)])
 def test_closed_port_is_refused(address):
     result = asyncio.run(run(Check("tcp", free_port()), FQDN, address, 1))
-    assert (False, "connection refused", True) == (result.up, result.evidence, result.answered)
+    assert result.up is False
+    assert result.evidence == "connection refused"
+    assert result.answered is True
 
 
 @pytest.mark.parametrize(

@@ -44,18 +44,21 @@ def probe(
 
 def test_certificate_for_service_name(authority):
     result = probe(authority, authority.issue_cert("www.example.test"))
-    assert (True, "HTTP 200") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "HTTP 200"
 
 
 def test_certificate_for_configured_host(authority):
     result = probe(authority, authority.issue_cert("other.test"), host="other.test:8443")
-    assert (True, "HTTP 200") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "HTTP 200"
 
 
 def test_body_over_tls(authority):
     good = probe(authority, authority.issue_cert("www.example.test"), expect_body="^ok$")
     bad = probe(authority, authority.issue_cert("www.example.test"), expect_body="^well$")
-    assert (True, False) == (good.up, bad.up)
+    assert good.up is True
+    assert bad.up is False
 
 
 def test_server_name_indication(authority):
@@ -69,13 +72,14 @@ def test_server_name_indication(authority):
             await run(Check("https", server.port, verify=False), FQDN, "127.0.0.1", 2)
 
     asyncio.run(main())
-    assert ["www.example.test"] == names
+    assert names == ["www.example.test"]
 
 
 def test_certificate_for_other_name_is_down(authority):
     for name in ("other.test", "127.0.0.1"):
         result = probe(authority, authority.issue_cert(name))
-        assert (False, "certificate is not for www.example.test") == (result.up, result.evidence)
+        assert result.up is False
+        assert result.evidence == "certificate is not for www.example.test"
         assert result.answered
 
 
@@ -83,7 +87,8 @@ def test_expired_certificate_is_down(authority):
     past = datetime(2020, 1, 2, tzinfo=UTC)
     certificate = authority.issue_cert("www.example.test", not_before=past - timedelta(days=9), not_after=past)
     result = probe(authority, certificate)
-    assert (False, "certificate expired 2020-01-02") == (result.up, result.evidence)
+    assert result.up is False
+    assert result.evidence == "certificate expired 2020-01-02"
 
 
 def test_not_yet_valid_certificate_is_down(authority):
@@ -92,12 +97,14 @@ def test_not_yet_valid_certificate_is_down(authority):
         "www.example.test", not_before=start, not_after=start + timedelta(days=9)
     )
     result = probe(authority, certificate)
-    assert (False, "certificate is not valid yet") == (result.up, result.evidence)
+    assert result.up is False
+    assert result.evidence == "certificate is not valid yet"
 
 
 def test_unknown_issuer_is_down(authority):
     result = probe(authority, authority.issue_cert("www.example.test"), trusted=False)
-    assert (False, "certificate is not from a trusted issuer") == (result.up, result.evidence)
+    assert result.up is False
+    assert result.evidence == "certificate is not from a trusted issuer"
 
 
 def test_self_signed_certificate_is_down(authority):
@@ -111,14 +118,16 @@ def test_self_signed_certificate_is_down(authority):
             return await run(Check("https", server.port), FQDN, "127.0.0.1", 2)
 
     result = asyncio.run(main())
-    assert (False, "certificate is self-signed") == (result.up, result.evidence)
+    assert result.up is False
+    assert result.evidence == "certificate is self-signed"
 
 
 def test_verify_false_accepts_any_certificate(authority):
     past = datetime(2020, 1, 2, tzinfo=UTC)
     certificate = authority.issue_cert("other.test", not_before=past - timedelta(days=9), not_after=past)
     result = probe(authority, certificate, trusted=False, verify=False)
-    assert (True, "HTTP 200") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == "HTTP 200"
 
 
 def test_required_client_certificate_is_down(authority):
@@ -135,7 +144,9 @@ def test_required_client_certificate_is_down(authority):
         return result
 
     result = asyncio.run(main())
-    assert (False, True, True) == (result.up, result.answered, result.tried)
+    assert result.up is False
+    assert result.answered is True
+    assert result.tried is True
 
 
 def test_tls_errors_are_not_untried():
@@ -144,7 +155,8 @@ def test_tls_errors_are_not_untried():
         error = ssl.SSLError(number, "no")
         error.reason = "NO_REASON"
         failure = explain_os_error(error, Progress())
-        assert (True, True) == (failure.answered, failure.tried)
+        assert failure.answered is True
+        assert failure.tried is True
 
 
 def test_https_check_of_plain_port_is_down(authority):
@@ -153,7 +165,9 @@ def test_https_check_of_plain_port_is_down(authority):
         writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
     result = probe(authority, None, handler=plain)
-    assert (False, "no TLS on this port", True) == (result.up, result.evidence, result.answered)
+    assert result.up is False
+    assert result.evidence == "no TLS on this port"
+    assert result.answered is True
 
 
 def test_http_check_of_tls_port_is_down(authority):
@@ -169,7 +183,9 @@ def test_http_check_of_tls_port_is_down(authority):
 
 def test_incomplete_handshake_is_down(authority):
     result = probe(authority, None, 0.3, faulty_servers.never_answers)
-    assert (False, "no TLS handshake within 300 ms", True) == (result.up, result.evidence, result.answered)
+    assert result.up is False
+    assert result.evidence == "no TLS handshake within 300 ms"
+    assert result.answered is True
 
 
 def probe_handshake(authority, certificate, **options):
@@ -190,13 +206,15 @@ def expiring_in(authority, days, name="www.example.test"):
 def test_tls_check_reports_version_and_expiry(authority):
     result = probe_handshake(authority, expiring_in(authority, 30))
     day = datetime.now(UTC) + timedelta(days=30, minutes=5)
-    assert (True, f"TLS 1.3, certificate until {day:%Y-%m-%d}") == (result.up, result.evidence)
+    assert result.up is True
+    assert result.evidence == f"TLS 1.3, certificate until {day:%Y-%m-%d}"
 
 
 def test_tls_check_verifies_name(authority):
     certificate = expiring_in(authority, 30, "other.test")
     bad = probe_handshake(authority, certificate)
-    assert (False, "certificate is not for www.example.test") == (bad.up, bad.evidence)
+    assert bad.up is False
+    assert bad.evidence == "certificate is not for www.example.test"
     assert probe_handshake(authority, certificate, verify=False).up
     assert probe_handshake(authority, certificate, host="other.test").up
 
@@ -207,15 +225,19 @@ def test_expiry_warning(authority, expires_in, days, warns):
     warning = f"certificate ends {day:%Y-%m-%d}" if warns else ""
     handshake = probe_handshake(authority, expiring_in(authority, expires_in), warn_expiry_days=days)
     https = probe(authority, expiring_in(authority, expires_in), warn_expiry_days=days)
-    assert (True, warning) == (handshake.up, handshake.warning)
-    assert (True, warning) == (https.up, https.warning)
+    assert handshake.up is True
+    assert handshake.warning == warning
+    assert https.up is True
+    assert https.warning == warning
 
 
 def test_missing_ca_certificates_are_untried(monkeypatch, tmp_path):
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none.pem"))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
     result = asyncio.run(run(Check("https", 1), FQDN, "127.0.0.1", 1))
-    assert (False, False, False) == (result.up, result.answered, result.tried)
+    assert result.up is False
+    assert result.answered is False
+    assert result.tried is False
     assert result.evidence.startswith("there are no CA certificates")
 
 
@@ -225,10 +247,12 @@ def test_unreadable_ca_file_is_untried(tmp_path):
         return await run(Check("https", 1), FQDN, "127.0.0.1", 1, resources)
 
     result = asyncio.run(main())
-    assert (False, False, False) == (result.up, result.answered, result.tried)
+    assert result.up is False
+    assert result.answered is False
+    assert result.tried is False
     assert result.evidence.startswith("cannot read CA certificates from")
 
 
 def test_tls_name():
     expected = {"a.test": "a.test", "a.test:8443": "a.test", "[::1]:443": "::1", "::1": "::1"}
-    assert expected == {host: tls_name(host) for host in expected}
+    assert {host: tls_name(host) for host in expected} == expected

@@ -85,8 +85,8 @@ def test_session_is_resumed(authority, version):
     async def script():
         return [await bench.probe() for _ in range(4)]
 
-    assert ["HTTP 200"] * 4 == [each.evidence for each in run_bench(bench, script)]
-    assert [False, True, True, True] == bench.resumed
+    assert [each.evidence for each in run_bench(bench, script)] == ["HTTP 200"] * 4
+    assert bench.resumed == [False, True, True, True]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -100,7 +100,7 @@ def test_session_lifetime(authority, version):
             bench.now_s += 1
 
     run_bench(bench, script)
-    assert [0, 10, 20] == [number for number, resumed in enumerate(bench.resumed) if not resumed]
+    assert [number for number, resumed in enumerate(bench.resumed) if not resumed] == [0, 10, 20]
 
 
 def test_no_resumption_without_permission(authority):
@@ -111,7 +111,7 @@ def test_no_resumption_without_permission(authority):
             await bench.probe(resumes)
 
     run_bench(bench, script)
-    assert [False, False, False, True, False] == bench.resumed
+    assert bench.resumed == [False, False, False, True, False]
 
 
 @pytest.mark.parametrize("version", VERSIONS)
@@ -126,8 +126,8 @@ def test_new_certificate_after_restart_is_verified(authority, version):
             return [*before, await bench.probe()]
 
     results = asyncio.run(main())
-    assert ["HTTP 200", "HTTP 200", "certificate expired 2020-01-02"] == [each.evidence for each in results]
-    assert [False, True] == bench.resumed  # the last one never got so far
+    assert [each.evidence for each in results] == ["HTTP 200", "HTTP 200", "certificate expired 2020-01-02"]
+    assert bench.resumed == [False, True]  # the last one never got so far
 
 
 def test_restarted_server_is_up(authority):
@@ -141,7 +141,7 @@ def test_restarted_server_is_up(authority):
             return await bench.probe()
 
     assert asyncio.run(main()).up
-    assert [False, False] == bench.resumed
+    assert bench.resumed == [False, False]
 
 
 def test_new_certificate_with_old_tickets_is_verified_after_lifetime(authority):
@@ -157,7 +157,7 @@ def test_new_certificate_with_old_tickets_is_verified_after_lifetime(authority):
         return results
 
     ended = "certificate expired 2020-01-02"
-    assert {1.0: "HTTP 200", RESUMED_S_MAX - 0.1: "HTTP 200", RESUMED_S_MAX: ended} == run_bench(bench, script)
+    assert run_bench(bench, script) == {1.0: "HTTP 200", RESUMED_S_MAX - 0.1: "HTTP 200", RESUMED_S_MAX: ended}
 
 
 def test_failed_probe_discards_session(authority):
@@ -173,7 +173,7 @@ def test_failed_probe_discards_session(authority):
         await bench.probe()
 
     run_bench(bench, script)
-    assert [False, True, False, True, False] == bench.resumed
+    assert bench.resumed == [False, True, False, True, False]
 
 
 def test_cancelled_probe_discards_session(authority):
@@ -201,7 +201,7 @@ def test_sessions_are_not_shared(authority):
                 assert (await bench.probe(**options)).up
 
     run_bench(bench, script)
-    assert [False] * 4 + [True] * 4 == bench.resumed
+    assert bench.resumed == [False] * 4 + [True] * 4
 
 
 def test_tls_check_never_resumes(authority):
@@ -214,7 +214,7 @@ def test_tls_check_never_resumes(authority):
         expired(authority).configure_cert(bench.tls)
         return await bench.probe(kind="tls")
 
-    assert "certificate expired 2020-01-02" == run_bench(bench, script).evidence
+    assert run_bench(bench, script).evidence == "certificate expired 2020-01-02"
 
 
 def test_expiry_warning_with_resumed_session(authority):
@@ -225,7 +225,7 @@ def test_expiry_warning_with_resumed_session(authority):
         return [(await bench.probe(warn_expiry_days=14)).warning for _ in range(3)]
 
     assert [f"certificate ends {soon:%Y-%m-%d}"] * 3 == run_bench(bench, script)
-    assert [False, True, True] == bench.resumed
+    assert bench.resumed == [False, True, True]
 
 
 def test_composite_parts_never_resume(authority):
@@ -239,7 +239,7 @@ def test_composite_parts_never_resume(authority):
             assert (await run(check, FQDN, "127.0.0.1", 2, bench.resources, True)).up
 
     run_bench(bench, script)
-    assert [False] * 4 == bench.resumed
+    assert bench.resumed == [False] * 4
 
 
 def test_large_session_is_not_stored(authority, monkeypatch):
@@ -250,7 +250,7 @@ def test_large_session_is_not_stored(authority, monkeypatch):
         return [await bench.probe() for _ in range(3)]
 
     assert all(each.up for each in run_bench(bench, script))
-    assert [False] * 3 == bench.resumed
+    assert bench.resumed == [False] * 3
     assert len(bench.resources.sessions) == 0
 
 
@@ -283,7 +283,7 @@ def test_no_resumption_after_suspension(authority, monkeypatch):
         await bench.probe()
 
     run_bench(bench, script)
-    assert [False, False] == bench.resumed
+    assert bench.resumed == [False, False]
 
 
 def test_number_of_sessions_is_limited(authority, monkeypatch):
@@ -299,8 +299,8 @@ def test_number_of_sessions_is_limited(authority, monkeypatch):
         await bench.probe(fqdn=names[2], host="www.example.test")
         return len(bench.resources.sessions)
 
-    assert 1 == run_bench(bench, script)
-    assert [False] * 3 + [True] * 2 + [False] * 2 == bench.resumed
+    assert run_bench(bench, script) == 1
+    assert bench.resumed == [False] * 3 + [True] * 2 + [False] * 2
 
 
 @pytest.mark.parametrize(
@@ -319,7 +319,7 @@ def test_only_frequent_probes_may_resume(options, resumes):
         await prober.stop()
 
     run_virtually(main)
-    assert [False, False, resumes, resumes] == [allowed for _, _, allowed in world.resumed][:4]
+    assert [allowed for _, _, allowed in world.resumed][:4] == [False, False, resumes, resumes]
 
 
 def test_probes_after_failure_do_not_resume():
@@ -340,7 +340,7 @@ def test_probes_after_failure_do_not_resume():
         return down, [allowed for _, _, allowed in world.resumed]
 
     down, back = run_virtually(main)
-    assert [True, False, False] == down[:3]
+    assert down[:3] == [True, False, False]
     assert back
     assert not any(back[:2])
 

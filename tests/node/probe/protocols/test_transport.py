@@ -82,7 +82,7 @@ def test_large_write_is_complete(connector):
             return protocol
 
     protocol = asyncio.run(main())
-    assert (b"same", ["made", "eof", "NoneType"]) == (bytes(protocol.received), protocol.callbacks)
+    assert (bytes(protocol.received), protocol.callbacks) == (b"same", ["made", "eof", "NoneType"])
 
 
 def test_reset_is_reported_once(connector):
@@ -93,7 +93,7 @@ def test_reset_is_reported_once(connector):
             await eventually(lambda: len(protocol.callbacks) == 2)
             return protocol.callbacks
 
-    assert ["made", "ConnectionResetError"] == asyncio.run(main())
+    assert asyncio.run(main()) == ["made", "ConnectionResetError"]
 
 
 def test_refused_connection_is_reported(connector):
@@ -106,7 +106,7 @@ def test_refused_connection_is_reported(connector):
         await eventually(lambda: protocol.callbacks != [])
         return protocol.callbacks
 
-    assert ["ConnectionRefusedError"] == asyncio.run(main())
+    assert asyncio.run(main()) == ["ConnectionRefusedError"]
 
 
 @pytest.mark.parametrize(
@@ -156,5 +156,5 @@ def test_lost_start_of_a_connection_is_repeated_within_the_timeout_of_a_check():
                 transport.abort()
                 return protocol.callbacks, len(attempts)
 
-    assert (["made"], 2) == asyncio.run(main())
+    assert asyncio.run(main()) == (["made"], 2)
     assert 0.2 < REPEAT_S < 0.9

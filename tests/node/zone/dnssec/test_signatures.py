@@ -38,7 +38,7 @@ def without(rrsets: list[RRset], *keys: tuple[object, int]) -> list[RRset]:
 
 def test_a_signed_zone_has_no_findings(signed: list[RRset]) -> None:
     """Glue and delegations have no signatures, and need none."""
-    assert [] == found(signed)
+    assert found(signed) == []
 
 
 @pytest.mark.parametrize(
@@ -70,17 +70,18 @@ def test_what_breaks_a_signed_zone_is_found(
 
 def test_times_of_signatures(signed: list[RRset]) -> None:
     """A warning comes three days before the end, an error with it; both are one finding for the whole zone."""
-    assert ["warning"] == [each.partition(":")[0] for each in found(signed, NOW_S + 28 * DAY_S)]
+    assert [each.partition(":")[0] for each in found(signed, NOW_S + 28 * DAY_S)] == ["warning"]
     ended = found(signed, NOW_S + 31 * DAY_S)
-    assert (1, True) == (len(ended), "its signature expired on 2027-02-14 08:00 UTC, and those of" in ended[0])
+    assert len(ended) == 1
+    assert "its signature expired on 2027-02-14 08:00 UTC, and those of" in ended[0]
     assert "is not valid before" in found(signed, NOW_S - 2 * DAY_S)[0]
 
 
 def test_the_work_is_bounded(signed: list[RRset]) -> None:
     """Whoever has little time verifies some signatures, those of the apex first, and says so."""
-    assert ["warning: example.com.: only the first 5 signatures were verified"] == found(
-        signed, signatures_max=5
-    )
+    assert found(signed, signatures_max=5) == [
+        "warning: example.com.: only the first 5 signatures were verified"
+    ]
 
 
 def test_keys_with_the_same_tag_are_bounded(signed: list[RRset], monkeypatch: pytest.MonkeyPatch) -> None:

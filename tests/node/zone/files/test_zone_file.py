@@ -42,7 +42,7 @@ def test_relative_names_and_default_ttl():
         "mail.example.com. 60 A 192.0.2.1",
         "other.example.com. 5 A 192.0.2.2",
     ]
-    assert expected == records_of(text)
+    assert records_of(text) == expected
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
@@ -50,12 +50,12 @@ def test_stream(end):
     lines = ["a A 192.0.2.1", "", "  TXT ( x", "  y )", "b A 192.0.2.2", ""]
     data = end.join(lines).encode()
     assert records_of("\n".join(lines)) == records_of(open_text(data))
-    assert [5] == [line for line, _ in problems_of(open_text(data.replace(b"b A", b"b AA")))]
+    assert [line for line, _ in problems_of(open_text(data.replace(b"b A", b"b AA")))] == [5]
 
 
 def test_too_long_line_is_rejected():
     problems = problems_of(open_text(b"a" * 3 * ENTRY_CHARACTERS_MAX))
-    assert 3 == len(problems)
+    assert len(problems) == 3
     assert "characters" in problems[0][1]
 
 
@@ -68,7 +68,7 @@ def test_directives():
         "h2.sub.example.com. 3600 A 10.0.0.2",
         "b.example.com. 3600 A 192.0.2.2",
     ]
-    assert expected == records_of(text)
+    assert records_of(text) == expected
 
 
 def test_blank_owner_and_parentheses():
@@ -79,7 +79,7 @@ def test_blank_owner_and_parentheses():
         'w.example.com. 5 TXT "a;(" "b"',
         "w.example.com. 5 MX 1 m.example.com.",
     ]
-    assert expected == records_of(text)
+    assert records_of(text) == expected
 
 
 def test_records_are_grouped_into_rrsets():
@@ -99,11 +99,11 @@ def test_include():
         "y.deep.sub.example.com. 5 A 192.0.2.8",
         "z.example.com. 5 A 192.0.2.9",
     ]
-    assert expected == records_of(text, include=files.__getitem__)
+    assert records_of(text, include=files.__getitem__) == expected
 
 
 def test_include_not_allowed_or_too_deep():
-    assert [(1, "$INCLUDE is not allowed here")] == problems_of("$INCLUDE more\n")
+    assert problems_of("$INCLUDE more\n") == [(1, "$INCLUDE is not allowed here")]
     assert "deeper than 8" in problems_of("$INCLUDE a\n", include=lambda _: "$INCLUDE a\n")[0][1]
 
 
@@ -112,7 +112,7 @@ def test_missing_included_file():
         raise FileNotFoundError(2, "No such file or directory")
 
     expected = [(2, "cannot include gone: No such file or directory")]
-    assert expected == problems_of("\n$INCLUDE gone\n", include=missing)
+    assert problems_of("\n$INCLUDE gone\n", include=missing) == expected
 
 
 def test_problem_in_included_file():
@@ -176,7 +176,7 @@ def test_warnings(line, records, warning):
     text = f"a A 192.0.2.1\n{line}\n"
     assert records == records_of(text)
     result = parse(text, ORIGIN, 5).warnings
-    assert 2 == result[0].place.line
+    assert result[0].place.line == 2
     assert warning in str(result[0])
 
 
@@ -193,14 +193,14 @@ def test_warnings(line, records, warning):
     ],
 )
 def test_formats_of_other_tools(line):
-    assert ["w.example.com. 60 A 192.0.2.1"] == records_of(f"{line}\n")
+    assert records_of(f"{line}\n") == ["w.example.com. 60 A 192.0.2.1"]
 
 
 def test_generate_nibbles():
     """BIND's bases n and N, for reverse zones of IPv6."""
     expected = ["f.1.example.com. 5 PTR h31.", "f.1.0.example.com. 5 PTR h31."]
     text = "$GENERATE 31-31 ${0,3,n} PTR h$.\n$GENERATE 31-31 ${0,5,N} PTR h$.\n"
-    assert expected == records_of(text)
+    assert records_of(text) == expected
 
 
 def test_encodings():
@@ -209,7 +209,7 @@ def test_encodings():
     latin, utf8 = (
         parse(open_text(text.encode(each)), ORIGIN, 5).rrsets[0].rdatas for each in ("latin-1", "utf-8")
     )
-    assert ((b"\6Z\xfcrich",), (b"\7Z\xc3\xbcrich",)) == (latin, utf8)
+    assert (latin, utf8) == ((b"\6Z\xfcrich",), (b"\7Z\xc3\xbcrich",))
     for encoding in ("utf-8-sig", "utf-16"):
         assert text == open_text(text.encode(encoding)).read()
 
@@ -217,7 +217,7 @@ def test_encodings():
 def test_soa_name_without_final_dot():
     """Cloudflare exports ``example.com 3600 IN SOA``, which is example.com.example.com. by RFC 1035."""
     contents = parse(f"example.com 5 IN {SOA}\t7 NS ns.\n", ORIGIN, 5)
-    assert [ORIGIN, ORIGIN] == [rrset.name for rrset in contents.rrsets]
+    assert [rrset.name for rrset in contents.rrsets] == [ORIGIN, ORIGIN]
     assert "no final dot" in contents.warnings[0].text
 
 
@@ -231,8 +231,8 @@ def test_all_problems_are_reported():
         (6, "e: a record needs a name, an optional ttl, a type and data"),
     ]
     result = problems_of(text)
-    assert expected == result[:5]
-    assert 7 == result[5][0]
+    assert result[:5] == expected
+    assert result[5][0] == 7
     assert result[5][1].startswith("$TTL soon: ")
 
 
@@ -257,11 +257,12 @@ def test_invalid_zones(text, line, fragment, monkeypatch):
     """RFC 2181 sections 5.2 and 8, RFC 1034 section 3.6.2, and the limits."""
     monkeypatch.setattr("node.zone.files.zone_file.RECORDS_MAX", 100)
     problems = problems_of(text)
-    assert (line, True) == (problems[0][0], fragment in problems[0][1]), problems
+    assert problems[0][0] == line, problems
+    assert fragment in problems[0][1], problems
 
 
 def test_number_of_problems_is_limited():
-    assert 100 == len(problems_of("nonsense\n" * 10_000))
+    assert len(problems_of("nonsense\n" * 10_000)) == 100
 
 
 def test_write_and_parse():
@@ -274,8 +275,9 @@ def test_write_comment_and_disabled_rrset():
     rdata = rdata_from_text(A, "192.0.2.1", ORIGIN)
     rrset = make_rrset(from_text("w", ORIGIN), A, 5, [rdata])
     commented = type(rrset)(rrset.name, A, 5, rrset.rdatas, comments="old\nbox", disabled=True)
-    assert "$ORIGIN example.com.\n; qdns-disabled: w 5 IN A 192.0.2.1 ; old box\n" == format_zone_file(
-        [commented], ORIGIN
+    assert (
+        format_zone_file([commented], ORIGIN)
+        == "$ORIGIN example.com.\n; qdns-disabled: w 5 IN A 192.0.2.1 ; old box\n"
     )
 
 
@@ -291,18 +293,18 @@ def test_each_record_keeps_its_comment():
     text = "; about\nw A 192.0.2.1\nw A 192.0.2.2 ; first\nw A 192.0.2.3 ; second\nm MX ( 10 ; no\n m )\nl LOC 1 N 1 E 1m ; slow\n"
     rrsets = parse(text, ORIGIN, 5).rrsets
     comments = [rrset.comment_of(rdata) for rrset in rrsets for rdata in rrset.rdatas]
-    assert ["", "first", "second", "", "slow"] == comments
+    assert comments == ["", "first", "second", "", "slow"]
 
 
 def test_long_comment_is_cut_with_a_warning():
     contents = parse(f"w A 192.0.2.1 ; {'x' * 256}\n", ORIGIN, 5)
-    assert ["x" * 255] == [rrset.comments for rrset in contents.rrsets]
-    assert ["LONG_COMMENT"] == [warning.kind.name for warning in contents.warnings]
+    assert [rrset.comments for rrset in contents.rrsets] == ["x" * 255]
+    assert [warning.kind.name for warning in contents.warnings] == ["LONG_COMMENT"]
 
 
 def test_partly_disabled_rrset():
     text = "$ORIGIN example.com.\nw 5 IN A 192.0.2.1\n; qdns-disabled: w 5 IN A 192.0.2.2\n"
-    assert ["w.example.com. 5 A 192.0.2.1"] == records_of(text)
+    assert records_of(text) == ["w.example.com. 5 A 192.0.2.1"]
     assert text == format_zone_file(parse(text, ORIGIN, 5).rrsets, ORIGIN)
     assert "only one CNAME" in problems_of("w CNAME a\n; qdns-disabled: w CNAME b\n")[0][1]
 
@@ -328,7 +330,7 @@ def test_binary_labels_and_strings_round_trip(pairs):
 
 def test_generate_too_many_records():
     expected = [(2, "$GENERATE 0-1000000 h$ A 192.0.2.1: these are more than 1000000 records: split the range")]
-    assert expected == problems_of("a A 192.0.2.1\n$GENERATE 0-1000000 h$ A 192.0.2.1\n")
+    assert problems_of("a A 192.0.2.1\n$GENERATE 0-1000000 h$ A 192.0.2.1\n") == expected
 
 
 def test_pauses_during_generate():
@@ -345,7 +347,8 @@ def test_pauses_during_long_entries():
 
 def test_unclosed_parenthesis():
     [(line, text)] = problems_of("a A 192.0.2.1\nb TXT (\n" + "c A 192.0.2.1\n" * 50_000)
-    assert (2, True) == (line, text.startswith("b TXT ( c A 192.0.2.1 c A")), text
+    assert line == 2, text
+    assert text.startswith("b TXT ( c A 192.0.2.1 c A"), text
     assert text.endswith("is a parenthesis not closed?")
 
 
@@ -353,18 +356,19 @@ def test_generated_text_is_limited(monkeypatch):
     """A short line must not become more text than a file can have."""
     monkeypatch.setattr("node.zone.files.zone_file.GENERATED_CHARACTERS_MAX", 10_000)
     line = f'$GENERATE 1-30 h$ TXT "{"x" * 200}"\n'
-    assert 30 == len(parse(line, ORIGIN, 5).rrsets)
-    assert [(2, True)] == [(number, "more than 10000" in text) for number, text in problems_of(line * 2)]
+    assert len(parse(line, ORIGIN, 5).rrsets) == 30
+    assert [(number, "more than 10000" in text) for number, text in problems_of(line * 2)] == [(2, True)]
 
 
 def test_invalid_disabled_entry():
-    assert [1] == [line for line, _ in problems_of("; qdns-disabled: ; a\rb\n")]
+    assert [line for line, _ in problems_of("; qdns-disabled: ; a\rb\n")] == [1]
 
 
 @pytest.mark.parametrize("comment", ["see ticket 12", "old A 192.0.2.9", "w A 192.0.2.2", "(for now"])
 def test_comment_of_a_person_is_no_disabled_record(comment):
     (rrset,) = parse(f"; disabled: {comment}\nw A 192.0.2.1\n", ORIGIN, 5).rrsets
-    assert (1, False) == (len(rrset.rdatas), rrset.disabled)
+    assert len(rrset.rdatas) == 1
+    assert rrset.disabled is False
 
 
 @pytest.mark.parametrize(

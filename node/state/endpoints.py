@@ -28,6 +28,7 @@ _REASONS: tuple[Reason, ...] = (
     "unresolved",
 )
 """A host name has the first of these reasons that one of its addresses has."""
+_WITHOUT_VOTES = EndpointState()
 
 
 def has_address_rows(stored: ServiceState) -> bool:
@@ -174,7 +175,7 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
     facts = []
     for endpoint in service.endpoints:
         key = endpoint.key
-        state = states[key]
+        state = states.get(key, _WITHOUT_VOTES)  # a preview may leave rows out
         host = hosts.get(key, "")
         # If the nodes have no IPv6, the AAAA records must not keep a dead host name from failing over.
         is_down_with_host = verdicts.get(host) == "down" and is_uncheckable(state)
@@ -183,7 +184,7 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
                 key=key,
                 priority=endpoint.priority,
                 weight=endpoint.weight,
-                verdict="down" if is_down_with_host else verdicts[key],
+                verdict="down" if is_down_with_host else verdicts.get(key, "undecided"),
                 override=overrides.get(key),
                 hold=holds.get(host) or holds.get(key),
                 is_new=state.is_new,

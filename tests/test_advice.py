@@ -200,7 +200,7 @@ ADVICE = {
             "node/cli/commands/backup.py:backup",
             "node/cli/commands/run.py:restore",
             "node/cluster/restore.py:_START_OVER",
-            "node/cluster/startup.py:waits_for",
+            "node/cluster/startup.py:_describe_restore_wait",
             "node/daemon/start_guards.py:refuse_second_cluster",
             "node/daemon/start_guards.py:refuse_unfinished_restore",
             "node/daemon/start_guards.py:with_backup",

@@ -23,7 +23,9 @@ def test_download(api: Api) -> None:
     assert response.status_code == 200
     assert response.headers["content-type"] == "application/octet-stream"
     reader = BackupReader(io.BytesIO(response.content))
-    assert api.cluster.state == snapshot.load(reader.pieces())
+    loaded = snapshot.load(reader.pieces())
+    assert snapshot.digest(loaded) == snapshot.digest(api.cluster.state)
+    assert [len(zone.history) for zone in loaded.zones.values()] == [0]
     assert (reader.header.cluster, reader.header.node, reader.header.version) == ("prod", "ns1", "1.0.0")
     assert str(reader.header.index) == response.headers["qdns-index"]
     assert response.headers["content-disposition"] == 'attachment; filename="quorumdns-20231114T221320Z.qdns"'

@@ -557,7 +557,7 @@ def test_history_needs_memory() -> None:
         await seed_and_fill(cluster)
         before = cluster.memory_use().needed_bytes
         await cluster.propose(ChangeZone(ZONE, (PutRRset(host("old", "192.0.2.2")),)))
-        assert cluster.memory_use().needed_bytes == before + 1_378
+        assert cluster.memory_use().needed_bytes == before + 1_398
 
     with_cluster(scenario)
 

@@ -56,7 +56,9 @@ class MutedEvents:
     def _note_reported(self, maintenance_end: Event) -> None:
         """The end of a maintenance alerts of the endpoints that are down. A second maintenance must not mute their return."""
         for address in maintenance_end.data.get("down", "").split():
-            self._open.pop(("endpoint.up", f"{maintenance_end.subject} {address}"), None)
+            key = ("endpoint.up", f"{maintenance_end.subject} {address}")
+            if key in self._open:
+                self._open[key] = None
 
     def _follow(self, state: State, number: int, event: Event) -> MuteReason | None:
         """Note the beginning or end of a problem; return why the event is muted."""

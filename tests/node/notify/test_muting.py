@@ -39,6 +39,10 @@ def sent_names(log: Log, receiver: Receiver, muted: MutedEvents, since: int = 0)
         ("down freeze up down up thaw", ["endpoint.down", "endpoint.up"]),
         ("up freeze down thaw up", ["maintenance.ended", "endpoint.up"]),
         ("up freeze down thaw freeze up thaw", ["maintenance.ended", "endpoint.up"]),
+        (
+            "down freeze thaw freeze drain undrain up thaw",
+            ["endpoint.down", "maintenance.ended", "endpoint.up"],
+        ),
         ("up drain freeze down thaw up", []),
     ],
 )

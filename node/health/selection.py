@@ -159,7 +159,11 @@ def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str]) 
         (endpoint.key, excluded.get(endpoint.key) or _find_reason(endpoint, published, fail_open=fail_open))
         for endpoint in endpoints
     )
-    return Selection(_in_order(service, endpoints, published), fail_open, reasons, counted, down)
+
+    # The order is part of the State. Fallbacks keep their own, even if one of them is also an endpoint.
+    has_fallen_back = not chosen and service.when_down == "fallback"
+    in_order = service.fallback_keys if has_fallen_back else _in_order(service, endpoints, published)
+    return Selection(in_order, fail_open, reasons, counted, down)
 
 
 # --- the rules ------------------------------------------------------------------------------------

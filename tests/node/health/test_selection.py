@@ -50,6 +50,7 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "9 standby has taken over": (STANDBY, [down(A), busy(B, priority=2, has_served=True)], [B]),
     "9 share": (HALF, [down(A), busy(B)], [A, B]),
     "10 fallback": (FALLBACK, [down(A), busy(B)], [C]),
+    "10 fallbacks keep their order": (FALLBACK | {"fallback": (C, A)}, [down(A), down(B)], [C, A]),
     "10 nodata": ({"when_down": "nodata"}, [down(A)], []),
     "10 last good": ({"when_down": "last_good"}, [down(A), down(B)], [A]),
     "families": ({"separate_families": True}, [up(A), down(B), down(IPV6)], [A, IPV6]),

@@ -225,10 +225,9 @@ def _shared_addresses(stored: ServiceState, endpoint: Endpoint, selected: Iterab
 
 
 def iter_shared_addresses(stored: ServiceState) -> Iterator[tuple[Endpoint, str]]:
-    """Yield each published host name with those of its addresses that belong to another host name.
+    """Yield each published host name with those of its addresses that belong to another endpoint.
 
-    They have one verdict, but count for the weight and the site of each name. An address that is an endpoint itself
-    has only its own settings.
+    They have one verdict, but count for the weight and the site of each name.
     """
     if not has_address_rows(stored):
         return
@@ -236,7 +235,7 @@ def iter_shared_addresses(stored: ServiceState) -> Iterator[tuple[Endpoint, str]
     for endpoint in stored.service.endpoints:
         if endpoint.key in stored.hosts and endpoint.key in stored.published:
             for address in stored.hosts[endpoint.key].addresses:
-                if address in states and states[address].host not in ("", endpoint.key):
+                if address in states and states[address].host != endpoint.key:
                     yield endpoint, address
 
 

@@ -313,15 +313,6 @@ def test_a_deleted_name_goes_although_it_shares_the_only_address_of_another():
     assert cluster.www == [ONE]
 
 
-def test_an_address_that_is_an_endpoint_gets_no_weight_from_a_host_name():
-    cluster = Site()
-    cluster.register(FRA, ONE, TWO)
-    cluster.do(
-        with_endpoints(Endpoint(IpAddress(ONE)), Endpoint(HostName(FRA), weight=3), selection="weighted")
-    )
-    assert divide_weights(make_rule(cluster.stored, ()).published[A]) == ((ONE, 1), (f"{FRA}/{TWO}", 3))
-
-
 def test_a_deleted_name_does_not_wait_for_its_new_address_of_the_other_family():
     cluster = site([ONE], [TWO], separate_families=True)
     cluster.register(FRA, ONE, SIX)

@@ -343,6 +343,7 @@ def _update_verdict(
         is_push = service.check.kind == "push"
         verdict = evaluate_votes(service.rule, votes, sites, state.verdict, is_push=is_push)
     if verdict == state.verdict:
+        state = _confirm_after_drain(draft, service_state, endpoint.key, state, sites)
         return _confirm_outage(draft, service_state, endpoint.key, state, sites)
 
     after = msgspec.structs.replace(
@@ -367,6 +368,24 @@ def _counts_for_holds(before: EndpointState, after: EndpointState) -> bool:
     """Return whether a changed verdict is a flap or a recovery. A first one is not, nor is a fault of our own network."""
     is_first = before.verdict == "undecided" or before.is_new
     return not is_first and not before.is_blind and not after.is_blind
+
+
+def _confirm_after_drain(
+    draft: Draft, service_state: ServiceState, key: str, state: EndpointState, sites: Mapping[str, str]
+) -> EndpointState:
+    """Report once that an undrained endpoint is still down, as soon as the votes from after its drain say so."""
+    if state.verdict != "down" or state.index >= state.undrained_index:
+        return state
+
+    service = service_state.service
+    votes = {name: vote.up for name, vote in state.votes}
+    verdict, _ = verdict_without_votes(service_state, state.host or key)
+    verdict = verdict or evaluate_votes(service.rule, votes, sites, "up", is_push=service.check.kind == "push")
+    if verdict != "down":
+        return state
+
+    report_verdict(draft, service, key, "down", "down", {"cause": "undrained", "host": state.host})
+    return msgspec.structs.replace(state, index=draft.index)
 
 
 def _confirm_outage(

@@ -139,10 +139,17 @@ def report_deleted_service(draft: Draft, before: ServiceState) -> None:
 
 
 def report_undrained_failures(draft: Draft, before: ServiceState) -> None:
-    """Report the endpoints that are down at the end of their drain, which has kept failures from the receivers."""
+    """Report the endpoints that are down at the end of their drain, which has kept failures from the receivers.
+
+    Those that are probed again are left to ``health_evaluation``: after a deploy, their verdict is usually out of date.
+    """
     after = draft.state.services[before.service.fqdn]
     undrained = drained_keys(before) - drained_keys(after)
     voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(after)}
+    for key, state in after.endpoints:
+        if state.undrained_index == draft.index:
+            undrained -= {key, state.host}
+
     for key, state in after.endpoints:
         if key in undrained and state.verdict == "down" and (key in voted or not state.host):
             report_verdict(

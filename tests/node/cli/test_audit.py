@@ -51,7 +51,7 @@ def test_dropped_entries(run_commands: RunCommands, monkeypatch: pytest.MonkeyPa
         "event audit --actor bob",
         "event audit --until 1970-01-01T00:00:00Z",
     )
-    assert newest.err == ""
+    assert newest.err == "note: there are earlier changes; raise --limit, or use --all\n"
     total, *summaries = exported.err.splitlines()
     assert total.startswith("note: the audit log has dropped ")
     assert any(" of local, " in line and "zone.changed" in line for line in summaries)

@@ -27,6 +27,7 @@ from node.state.model.command import (
     ChangeZone,
     ClearVotes,
     Command,
+    DeleteService,
     HealthVote,
     Member,
     PutService,
@@ -277,6 +278,7 @@ def test_explain_has_the_records_that_each_node_sends_to_each_client(
     cluster = with_classes(
         ChangeZone(ZONE, (PutRRset(rrset("lb", "A", "192.0.2.8", "192.0.2.9")),)),
         ChangeZone(ZONE, (PutRRset(rrset("*.wild", "CNAME", "www")),)),
+        DeleteService(WWW),  # replacing all its IPv4 endpoints would be refused
         pool,
         put_alias(ZONE, ZONE, "www.example.org"),
         unchecked("outer.example.org", "www.example.org"),

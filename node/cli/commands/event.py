@@ -233,8 +233,8 @@ def _audit_time(text: str | None) -> str | None:
 def _read_time(text: str | None, example: str) -> datetime | None:
     try:
         return times.since(text) if text else None
-    except ValueError as error:
-        raise usage(str(error), example) from None
+    except ValueError:
+        raise usage(f"{text!r} is not a time; write it like 10m, 2h or 2026-11-22T14:00:00Z", example) from None
 
 
 def _audit_lines(entry: AuditEntryRow) -> list[str]:

@@ -4,14 +4,15 @@ Records that the client writes itself are in the list of changes. These are the 
 of services and ALIAS records, also for each client class and site, and records with automatic hints.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from node.dns.lookup import lookup
-from node.dns.selection import make_rule
+from node.dns.selection import Candidate, SelectionRule, make_rule
 from node.health.selection import SERVICE_TYPES, address_rrsets
 from node.health.service import HostName
 from node.responses.plans import AnswerChange
+from node.state.endpoints import iter_shared_addresses
 from node.state.state import (
     Changed,
     Publisher,
@@ -78,7 +79,8 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
         answering = answering_publisher(state, publisher)
         if not _is_readable(visible, answering.zone):  # its sites and classes are hidden from this client
             answering = publisher
-        if isinstance(answering, ServiceState) and answering.service.prefer != "none":
+        if isinstance(answering, ServiceState):
+            answers |= _weighted_answers(answering, publisher.ttl)
             answers |= _site_answers(visible, state, answering, publisher.ttl)
         sources += mirrored_names(state, publisher)
     elif zone in state.zones:  # a service replaces these records, or those of a wildcard, or leaves them behind
@@ -119,8 +121,37 @@ def _published_answers(publisher: Publisher) -> _Answers:
     return answers
 
 
+def _weighted_answers(service_state: ServiceState, ttl: int) -> _Answers:
+    """Return the answers that can lack published addresses.
+
+    Example: A and B have weight 0, so both are published. But A also belongs to a host name with a weight, and gets all queries.
+    """
+    if service_state.service.selection == "all" or not any(iter_shared_addresses(service_state)):
+        return {}
+
+    rule = make_rule(service_state, ())
+    return {
+        (type_, _ALL_CLIENTS): _chosen_answer(rule, type_, candidates, ttl)
+        for type_, candidates in rule.published.items()
+    }
+
+
+def _chosen_answer(rule: SelectionRule, type_: int, candidates: Sequence[Candidate], ttl: int) -> _Answer:
+    """Return all records that queries can get from these candidates."""
+    if rule.selection != "all":
+        candidates = [candidate for candidate in candidates if candidate.weight] or candidates
+    elif type_ == CNAME:
+        candidates = candidates[:1]
+
+    rdatas = sorted({rdata for candidate in candidates for rdata in candidate.rdatas})
+    return _Answer(ttl, tuple(rdata_to_text(type_, rdata) for rdata in rdatas))
+
+
 def _site_answers(visible: State, state: State, service_state: ServiceState, ttl: int) -> _Answers:
     """Return the answers of a service with ``prefer`` for each site of nodes, or each class, that gets its own."""
+    if service_state.service.prefer == "none":
+        return {}
+
     preferences: dict[str, tuple[str, ...]]
     if service_state.service.prefer == "site":
         members = (*state.members, *(learner.member for learner in state.learners))
@@ -135,11 +166,7 @@ def _site_answers(visible: State, state: State, service_state: ServiceState, ttl
         for type_ in rule.published:
             site = next((site for site in sites if (type_, site) in rule.healthy), None)
             if site is not None:
-                candidates = rule.healthy[type_, site]
-                if type_ == CNAME and rule.selection == "all":
-                    candidates = candidates[:1]
-                rdatas = sorted({rdata for candidate in candidates for rdata in candidate.rdatas})
-                answers[type_, clients] = _Answer(ttl, tuple(rdata_to_text(type_, rdata) for rdata in rdatas))
+                answers[type_, clients] = _chosen_answer(rule, type_, rule.healthy[type_, site], ttl)
     return answers
 
 

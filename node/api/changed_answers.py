@@ -103,9 +103,10 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
 
 def _published_answers(publisher: Publisher) -> _Answers:
     definition = publisher.definition
-    if definition.answer == "cname":
+    if isinstance(publisher, ServiceState) and definition.answer == "cname":
         # With a selection by weight, each published name can be the answer.
-        names = tuple(f"{HostName(key).text}." for key in publisher.published)
+        keys = publisher.published[:1] if publisher.service.selection == "all" else publisher.published
+        names = tuple(f"{HostName(key).text}." for key in keys)
         return {(CNAME, _ALL_CLIENTS): _Answer(publisher.ttl, names)} if names else {}
     rrsets = address_rrsets(definition, record_values(publisher), publisher.ttl)
     answers = {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets}

@@ -218,7 +218,19 @@ def signatures_end(incident: Incident) -> None:
 
 @scenario("a push target is down")
 def push_target_down(incident: Incident) -> None:
-    target = ("rfc2136", "--server", Lab.extra(9), "--tsig", "push", "--zone", "example.org")
+    # Other scenarios let endpoints of example.org fail meanwhile, which would make this problem critical.
+    incident.qdns("zone", "create", "pushed.test", "--ns", "ns1.example.org", by=1)
+    target = (
+        "rfc2136",
+        "--server",
+        Lab.extra(9),
+        "--tsig",
+        "push",
+        "--zone",
+        "pushed.test",
+        "--records",
+        "all",
+    )
     incident.qdns("push", "add", "closed-port", *target, by=1)
     incident.confirm("closed-port", by=1)
     incident.write("not-pushed")

@@ -139,18 +139,20 @@ class Oracle:
                         conditions[key] = Condition.NEW
         return conditions
 
-    def _condition(self, pool: Pool, key: str, endpoints: list[str]) -> Condition:
+    def _with_keeper(self, pool: Pool, key: str, endpoints: list[str]) -> list[str]:
+        """Add the host name that keeps an address: a replaced one, or one that it had when it was deleted."""
         host = pool.targets[key].host if key in pool.targets else key
-        if not endpoints or not (is_address(host) or self.resolve(host)):
-            endpoints = [
-                *endpoints,
-                host,
-            ]  # a name keeps replaced addresses, and those that it had when it was deleted
+        is_deleted = not is_address(host) and not self.resolve(host)
+        return [*endpoints, host] if is_deleted or not endpoints else endpoints
+
+    def _condition(self, pool: Pool, key: str, endpoints: list[str]) -> Condition:
+        endpoints = self._with_keeper(pool, key, endpoints)
         in_use = [endpoint for endpoint in endpoints if not pool.is_withdrawn(endpoint)]
         if pool.is_withdrawn(key) or not in_use:
             return Condition.DRAINED
         # Of several host names with the same address, only one can force it up. An empty service is always skipped.
-        is_empty_service = self._world.is_publisher(self._world.follow(key)) and not self.resolve(key)
+        inner = self._world.follow(key)
+        is_empty_service = self._world.is_publisher(inner) and not self._in_zone(inner)
         if not is_empty_service and any(
             map(pool.is_forced_up, (key, pool.targets[key].host) if key in pool.targets else (key, *in_use))
         ):
@@ -264,6 +266,8 @@ class Oracle:
         if record.ttl > pool.service.ttl:
             raise BrokenPromise("outlives its service", f"{where} has {record}")
         hosts = [key for key in self.members(record.name).get(record.value, ()) if key != record.value]
+        if self._with_keeper(pool, record.value, hosts) != hosts:
+            return  # a kept address has the TTL that its name had last
         if hosts and record.ttl > max(self.resolve(host)[record.value] for host in hosts):
             raise BrokenPromise("outlives its host name", f"{where} has {record} from {hosts}")
 
@@ -312,8 +316,9 @@ class Oracle:
             ):
                 yield target, record
             elif record.name in self._world.pools:
-                endpoints = self.members(record.name).get(record.value, ())
-                if len(endpoints) == 1:
+                endpoints = self.members(record.name).get(record.value, [])
+                holders = self._with_keeper(self._world.pools[record.name], record.value, endpoints)
+                if endpoints and len(set(holders)) == 1:
                     yield endpoints[0], record
 
 

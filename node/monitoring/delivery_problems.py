@@ -57,12 +57,14 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
     show, since_at = ("qdns push show", name), format_time(since_ms)
     if row["state"] in ("partial", "failing"):
         is_failing, delivery = row["state"] == "failing", state.deliveries[name]
-        text = f"push target {name}{' is failing' if is_failing else ''}: {row['detail']}"
+        title = f"push target {name}{' is failing' if is_failing else ''}"
         if delivery.applied_index >= row["desired_index"]:  # nothing was due
             since_at = format_time(max(attempt.at_ms for _, attempt in delivery.attempts))
         severity: FaultSeverity = "warning"
         if dead := format_some(sorted(_iter_dead_addresses(state, name))):
-            severity, text = "critical", f"{text}. It still publishes {dead}, which failed"
+            severity = "critical"
+            title += f" (it still publishes {dead}, which failed)"
+        text = f"{title}: {row['detail']}"
         yield problem_row(f"push_{row['state']}", severity, text, *show, since_at=since_at)
     elif row["state"] == "behind" and (now_ms - since_ms > PUSH_DELAY_MS_MAX or is_in_future(since_ms, now_ms)):
         text = f"push target {name} is behind: it has not received the latest changes"

@@ -154,7 +154,7 @@ def describe_withdrawn(session: Session, use: ServerUse) -> str:
     if use.cached.left_s:
         return f"{use.server} is cached until {clock(use.cached.until_at)}: {describe_record(use.cached.records[0])}."
     if use.unchecked:
-        return f"{use.server} is out of the cluster's records and out of caches. {use.unchecked}"
+        return f"{use.server} is out of DNS and caches under the names that were checked. {use.unchecked}"
     return f"{use.server} is out of DNS and caches: safe to switch off."
 
 

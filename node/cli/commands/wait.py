@@ -46,7 +46,7 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
         out.result(use, cache_wait.describe_wait(use.cached, "it"))
         return ExitCode.DIFFERENT
     if use.unchecked:
-        out.result(use, f"Caches have forgotten it under the names that the cluster manages. {use.unchecked}")
+        out.result(use, f"Caches have forgotten it under the names that were checked. {use.unchecked}")
     else:
         out.result(use, "Caches have forgotten it: it is safe to switch off.")
     return ExitCode.DONE

@@ -51,11 +51,12 @@ def find_exposure(state: State, server: str) -> Exposure:
     own = _find_addresses(state, host) if host else {}
     twins = {} if host else _find_twins(state, str(parsed))
     others = own | twins
+    followed = _find_followed_addresses(state, str(parsed))
 
     def counts(name: Name, data: bytes) -> bool:
-        return data == wanted or (data in others and name != host)
+        return data == wanted or (data in others and name != host) or name in followed.get(data, ())
 
-    publications = find_publications(state, {wanted, *others})
+    publications = find_publications(state, {wanted, *others, *followed})
     published = {row for data, rows in publications.items() for row in rows if counts(row.name, data)}
     named = [(apex, row) for apex, row in iter_former_records(state) if counts(row.name, row.server)]
     former = [row for _, row in named]
@@ -70,6 +71,20 @@ def find_exposure(state: State, server: str) -> Exposure:
 
     former.sort(key=lambda row: (-row.until_ms, row.name, row.type))
     return Exposure(sorted(published), former, zones, services, list(own.values()), sorted(twins.values()))
+
+
+def _find_followed_addresses(state: State, host: str) -> dict[bytes, set[Name]]:
+    """Return the packed addresses that services have for a host name, each with the names of those services.
+
+    Example: www has the endpoints web1.example.net and pool.example.net, which both have 192.0.2.1. After a drain of
+    web1, www still sends clients to that server.
+    """
+    followed: dict[bytes, set[Name]] = {}
+    for fqdn, stored in until_cancelled(state.services.items()):
+        if host in stored.hosts:
+            for address in stored.hosts[host].addresses:
+                followed.setdefault(server_bytes(address), set()).add(fqdn)
+    return followed
 
 
 def _find_services(state: State, servers: set[str], former: list[FormerRecord]) -> dict[Name, set[str]]:

@@ -18,6 +18,7 @@ from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.changes.plan import DesiredState, make_plan
 from node.state.endpoints import current_selection, iter_endpoints
+from node.state.exposure import find_exposure
 from node.state.model.command import (
     BatchCommand,
     CastVotes,
@@ -575,3 +576,20 @@ def test_snapshots_and_backups_have_the_addresses():
     assert (cluster.www, cluster.reason(TWO)) == ([ONE, THREE], "drained")
     cluster.votes(FOUR, up=True)
     assert cluster.www == [THREE, FOUR]
+
+
+def test_drained_name_is_in_use_while_another_name_publishes_its_address():
+    cluster = Site()
+    cluster.register(FRA, ONE, TWO)
+    cluster.do(pool(WWW, FRA, LB))
+    cluster.agree(WWW, ONE)
+    cluster.votes(ONE, TWO, up=True)
+
+    cluster.do(SetOverrides(keys(LB), "drain"))
+    assert cluster.www == [ONE, TWO]
+    assert [(row.name, row.type) for row in find_exposure(cluster.state, LB).published] == [(FQDN, A)]
+
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    exposure = find_exposure(cluster.state, LB)
+    assert exposure.published == []
+    assert (A, cluster.state.index) in [(row.type, row.index) for row in exposure.former]

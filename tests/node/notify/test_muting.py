@@ -6,8 +6,16 @@ from node.health.fail_open import FailOpen
 from node.notify.muting import MutedEvents
 from node.notify.schedule import matching_events
 from node.notify.settings import Receiver, Subscription
+from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
-from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
+from node.state.model.command_types import (
+    ClearOverrides,
+    EndpointKey,
+    ReportPush,
+    SetMaintenance,
+    SetOverrides,
+    Target,
+)
 from node.state.notification import event_name
 from tests.node.notify.world import HOOK, MAIL
 from tests.node.push.memory_target import WWW, Log, service
@@ -81,3 +89,11 @@ def test_people_hear_of_fail_open_only_if_it_is_news(events: str, threshold: int
     sent = sent_names(log, Receiver("team", MAIL.channel, Subscription((events,))), MutedEvents())
 
     assert [name.removeprefix("service.") for name in sent] == expected.split()
+
+
+def test_one_failed_push_alerts_nobody() -> None:
+    log = Log(TARGET.put(Target("bind", "rfc2136", server="192.0.2.53")))
+    log.do(ReportPush(target="bind", node="ns1", index=1, ok=False, detail="timeout"))
+
+    assert "push.failed" in [event.kind for event in log.state.events.values()]
+    assert sent_names(log, HOOK, MutedEvents()) == []

@@ -269,12 +269,12 @@ def find_change(state: State, key: EtcdKey, searched_index: int, *, recursive: b
         if event.kind == "zone.deleted" and _can_have(from_text(event.subject), key, recursive):
             raise EtcdProblem(keys.CLEARED, f"the zone {event.subject} was deleted; read the key again")
 
-    zones = sorted(name for name in state.zones if _can_have(name, key, recursive))
-    if not zones and has_gap(state, searched_index):  # the event of a deletion may be forgotten
+    if has_gap(state, searched_index):  # the event of a deletion may be forgotten
         raise EtcdProblem(
             keys.CLEARED, f"the events do not reach back to {searched_index + 1}; read the key again"
         )
 
+    zones = sorted(name for name in state.zones if _can_have(name, key, recursive))
     earliest: tuple[int, Change] | None = None
     for name in zones:
         change = _in_zone(state.zones[name], key, searched_index, recursive)

@@ -490,6 +490,6 @@ def test_watch_of_a_zone_that_was_deleted_long_ago(
     for number in range(12):
         set_(api, "/net/other/foo/A", f"192.0.2.{number}")
 
-    assert api.get(f"{KEYS}/net/other/foo/A?wait=true&waitIndex={index}").json()["node"]["value"] == "192.0.2.0"
+    assert error(api.get(f"{KEYS}/?wait=true&recursive=true&waitIndex={index}")) == (400, 401)
     assert api.get(f"{FOO}?wait=true").status_code == 200
     assert error(api.get(f"{FOO}?wait=true&waitIndex={index}")) == (400, 401)

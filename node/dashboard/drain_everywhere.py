@@ -7,6 +7,7 @@ from node.api.http.http_types import Identity, Proposal, Request
 from node.api.http.problem_details import Problem
 from node.api.v1.overrides import without_covered
 from node.dashboard.layout import redirect_with_message
+from node.health.selection import WITHDRAWN
 from node.state.endpoints import effective_overrides
 from node.state.event_values import format_some
 from node.state.model.command_types import EndpointKey, SetOverrides
@@ -22,7 +23,7 @@ class DrainOffer(NamedTuple):
 
     address: str
     remaining: list[EndpointKey]
-    """Where it is not drained."""
+    """Where it is neither drained nor forced down. A drain would replace the latter, and return the server at its end."""
     permitted: tuple[EndpointKey, ...]
     """Where the client may change that."""
 
@@ -43,7 +44,7 @@ def find_drain_offer(state: State, identity: Identity, stored: ServiceState, add
         if any(key == address and health.presence != "gone" for key, health in other.endpoints)
     ]
     remaining = [
-        key for key in without_covered(state, keys) if not _is_drained(state.services[key.fqdn], address)
+        key for key in without_covered(state, keys) if not _is_withdrawn(state.services[key.fqdn], address)
     ]
     return DrainOffer(address, remaining, tuple(key for key in remaining if _may_drain(state, identity, key)))
 
@@ -51,6 +52,11 @@ def find_drain_offer(state: State, identity: Identity, stored: ServiceState, add
 def _is_drained(stored: ServiceState, address: str) -> bool:
     override = effective_overrides(stored).get(address)
     return override is not None and override.kind == "drain"
+
+
+def _is_withdrawn(stored: ServiceState, address: str) -> bool:
+    override = effective_overrides(stored).get(address)
+    return override is not None and override.kind in WITHDRAWN
 
 
 def _may_drain(state: State, identity: Identity, key: EndpointKey) -> bool:

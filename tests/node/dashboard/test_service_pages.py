@@ -10,6 +10,7 @@ from node.cluster.peers import PeerAnswer, Peers
 from node.health.check import Check
 from node.health.flap_damping import FlapLimit
 from node.health.service import Endpoint, IpAddress, Service
+from node.health.terms import OverrideKind
 from node.health.verdict import Rule
 from node.probe.history import History
 from node.state.apply.push_targets import TARGET
@@ -381,11 +382,12 @@ def test_safe_to_switch_off_says_no_and_not_yet(api: Api) -> None:
     assert "Not yet: some servers may still answer with 192.0.2.10. Not confirmed by the leader." in answer()
 
 
-def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api) -> None:
+@pytest.mark.parametrize("kind", ["drain", "down"])
+def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api, kind: OverrideKind) -> None:
     address, old = "192.0.2.10", from_text("old.example.org")
     for fqdn in (NEW, old):
         api.cluster.do(PutService(replace(stored(api), fqdn=fqdn)))
-    api.cluster.do(SetOverrides((EndpointKey(old, address),), "drain"))
+    api.cluster.do(SetOverrides((EndpointKey(old, address),), kind))
 
     drained = send(api, SERVICE, action="drain", endpoint=address, reason="CHG-7", **{"for": "1m"})
     offer = api.get(drained.headers["location"]).text

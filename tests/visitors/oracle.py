@@ -248,9 +248,9 @@ class Oracle:
             if not self._has_addresses(pool, host):
                 if self._world.follow(host) in FOREIGN_HOSTS:
                     return  # only a name in our zones loses its addresses before an hour has passed
-                if all(
-                    conditions[key] is not Condition.HEALTHY for key in _in_family_of(pool, [value], members)
-                ):
+                undrained = [key for key, hosts in members.items() if not all(map(pool.is_withdrawn, hosts))]
+                successors = _in_family_of(pool, [value], undrained)
+                if all(conditions[key] is not Condition.HEALTHY for key in successors):
                     return
             elif pool.is_checked and not any(
                 target.is_up and target.host == host and key in members and type_of(key) == type_of(value)

@@ -145,6 +145,9 @@ def report_undrained_failures(draft: Draft, before: ServiceState) -> None:
     """
     after = draft.state.services[before.service.fqdn]
     undrained = drained_keys(before) - drained_keys(after)
+    if not undrained:
+        return
+
     voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(after)}
     for key, state in after.endpoints:
         if state.undrained_index == draft.index:

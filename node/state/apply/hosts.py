@@ -41,7 +41,7 @@ from node.health.hosts import (
 )
 from node.health.service import Alias, Service, canonical_address, host_names, mirrored_host
 from node.state.apply.health_evaluation import evaluate_service, store_service, with_retired, write_rrsets
-from node.state.apply.health_events import endpoint_event, report_published
+from node.state.apply.health_events import endpoint_event, report_published, report_undrained_failures
 from node.state.apply.quotas import update_usage
 from node.state.auto_hints import count_followers, key_weight
 from node.state.draft import Draft
@@ -275,7 +275,9 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
     after = with_retired(draft, before, with_hosts(before, hosts))
     store_publisher(draft, after)
     if isinstance(after, ServiceState):
+        assert isinstance(before, ServiceState)
         evaluate_service(draft, after.service.fqdn, record_values(before), before.ttl)
+        report_undrained_failures(draft, before)  # an address may have left a drained host name
         return
 
     charge(_ALIAS_STEPS)

@@ -21,6 +21,7 @@ from node.state.apply.health_events import (
     report_deleted_service,
     report_left_endpoints,
     report_published,
+    report_undrained_failures,
 )
 from node.state.apply.host_addresses import with_address_rows
 from node.state.apply.leases import describe_lease, subtree_above
@@ -119,6 +120,7 @@ def _redefine_service(draft: Draft, command: PutService, old: ServiceState) -> N
     draft.add_event("service.changed", text, service=text, **service_change_values(old.service, service))
     report_left_endpoints(draft, old, after.endpoints)
     health_evaluation.evaluate_service(draft, service.fqdn, record_values(old))
+    report_undrained_failures(draft, old)  # an address may have left a drained host name
     health_evaluation.write_rrsets(draft, draft.state.services[service.fqdn])  # the zone may be another one
 
 

@@ -11,6 +11,8 @@ from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
 from node.health.service import ENDPOINTS_MAX, Endpoint, HostName, IpAddress
 from node.monitoring.host_problems import find_host_problems
+from node.notify.muting import MutedEvents
+from node.notify.schedule import matching_events
 from node.probe.voter import _EntryLimit
 from node.state import backup, snapshot
 from node.state.apply.quotas import QUOTA, zone_usage
@@ -38,13 +40,14 @@ from node.state.model.command_types import (
     WithdrawVotes,
 )
 from node.state.model.quota_types import Quota
-from node.state.notification import Notification
+from node.state.notification import Notification, event_name
 from node.state.state import ServiceState, State, answering_publisher, newest_events
 from node.state.texts.sentences import describe_event
 from node.state.write_caches import find_scope, find_write_records
 from node.zone.budget import LIMITED_STEPS_MAX
 from node.zone.name import from_text, plain
 from node.zone.rrset import A
+from tests.node.notify.world import HOOK
 from tests.support.state.hosts import LB, NODES, ORG, HostCluster, pool, record, unchecked
 
 WWW, FRA, NYC = "www.example.org", "in.fra.example.org", "in.nyc.example.org"
@@ -77,6 +80,10 @@ class Site(HostCluster):
 
     def reason(self, key: str) -> str:
         return dict(current_selection(self.stored).reasons)[key]
+
+    def alerts(self) -> list[tuple[str, str]]:
+        events = matching_events(self.state, HOOK, 0, MutedEvents())
+        return [(event_name(event), event.data["endpoint"]) for _, event in events]
 
     def problems(self) -> list[str]:
         return [problem.text for problem in find_host_problems(self.state, self.now_ms)]
@@ -593,3 +600,18 @@ def test_drained_name_is_in_use_while_another_name_publishes_its_address():
     exposure = find_exposure(cluster.state, LB)
     assert exposure.published == []
     assert (A, cluster.state.index) in [(row.type, row.index) for row in exposure.former]
+
+
+@pytest.mark.parametrize("is_edit", [True, False])
+def test_dead_address_alerts_when_it_leaves_a_drained_name(is_edit: bool):
+    cluster = site([ONE], [THREE])
+    cluster.do(SetOverrides(keys(FRA), "drain"))
+    cluster.votes(ONE, up=False)
+
+    if is_edit:
+        cluster.do(with_endpoints(Endpoint(IpAddress(ONE)), Endpoint(HostName(NYC))))
+    else:
+        cluster.register(NYC, ONE, THREE)
+    cluster.votes(ONE, up=True)
+
+    assert cluster.alerts() == [("endpoint.down", ONE), ("endpoint.up", ONE)]

@@ -129,8 +129,14 @@ def effective_overrides(stored: ServiceState) -> dict[str, Override]:
 
 
 def drained_keys(stored: ServiceState) -> set[str]:
-    """Return the rows that are drained, by themselves or through their host name."""
-    return {key for key, override in effective_overrides(stored).items() if override.kind == "drain"}
+    """Return the rows that are drained, by themselves, through their host name, or through all their addresses."""
+    drained = {key for key, override in effective_overrides(stored).items() if override.kind == "drain"}
+    if not drained:
+        return drained
+
+    hosts = {key: state.host for key, state in stored.endpoints if state.host}
+    in_use = {host for key, host in hosts.items() if key not in drained}
+    return drained | (set(hosts.values()) - in_use)
 
 
 def count_endpoints(stored: ServiceState) -> int:

@@ -615,3 +615,15 @@ def test_dead_address_alerts_when_it_leaves_a_drained_name(is_edit: bool):
     cluster.votes(ONE, up=True)
 
     assert cluster.alerts() == [("endpoint.down", ONE), ("endpoint.up", ONE)]
+
+
+def test_name_opens_no_alert_while_all_its_addresses_are_drained():
+    cluster = site([ONE], [THREE])
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    cluster.votes(ONE, up=False)
+    cluster.do(ClearOverrides(keys(ONE)))
+    assert cluster.alerts() == []
+
+    cluster.votes(ONE, up=False)
+    cluster.votes(ONE, up=True)
+    assert cluster.alerts() == [("endpoint.down", ONE), ("endpoint.up", ONE)]

@@ -92,7 +92,11 @@ def _find_services(state: State, servers: set[str], former: list[FormerRecord]) 
     former_names = {row.name for row in former}
     services = {}
     for fqdn, stored in until_cancelled(state.services.items()):
-        if (keys := keys_of_server(stored, servers)) or fqdn in former_names:
+        # Another endpoint, such as a standby, may have an address of the host name.
+        followed = {
+            address for host in servers & stored.hosts.keys() for address in stored.hosts[host].addresses
+        }
+        if (keys := keys_of_server(stored, servers | followed)) or fqdn in former_names:
             services[fqdn] = keys
     return services
 

@@ -19,7 +19,7 @@ from node.state.apply.quotas import QUOTA, zone_usage
 from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.changes.plan import DesiredState, make_plan
-from node.state.endpoints import current_selection, iter_endpoints
+from node.state.endpoints import current_selection, iter_endpoints, why_needed
 from node.state.exposure import find_exposure
 from node.state.model.command import (
     BatchCommand,
@@ -627,3 +627,18 @@ def test_name_opens_no_alert_while_all_its_addresses_are_drained():
     cluster.votes(ONE, up=False)
     cluster.votes(ONE, up=True)
     assert cluster.alerts() == [("endpoint.down", ONE), ("endpoint.up", ONE)]
+
+
+def test_drained_name_is_needed_while_a_standby_has_its_address():
+    cluster = site([TWO], [ONE])
+    cluster.do(pool(WWW, LB, FRA, NYC, mode="active-standby"))
+    cluster.agree(WWW, ONE)
+
+    def reason() -> str:
+        return why_needed(cluster.stored, find_exposure(cluster.state, LB).services[FQDN])
+
+    cluster.do(SetOverrides(keys(LB), "drain"))
+    assert (cluster.www, reason()) == ([TWO], "it is not drained, so it can return to DNS at any time")
+
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    assert reason() == ""

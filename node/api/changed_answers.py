@@ -82,6 +82,7 @@ def _answers(visible: State, state: State, zone: Name, name: Name) -> _Answers:
         if isinstance(answering, ServiceState):
             answers |= _weighted_answers(answering, publisher.ttl)
             answers |= _site_answers(visible, state, answering, publisher.ttl)
+        _add_unknown_addresses(answers, publisher)
         sources += mirrored_names(state, publisher)
     elif zone in state.zones:  # a service replaces these records, or those of a wildcard, or leaves them behind
         zones = {zone: state.zones[zone]}
@@ -109,17 +110,19 @@ def _published_answers(publisher: Publisher) -> _Answers:
         names = tuple(f"{HostName(key).text}." for key in keys)
         return {(CNAME, _ALL_CLIENTS): _Answer(publisher.ttl, names)} if names else {}
     rrsets = address_rrsets(definition, record_values(publisher), publisher.ttl)
-    answers = {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets}
-    # A dry run looks nothing up, so the addresses of a new foreign host name are not known.
+    return {(rrset.type, _ALL_CLIENTS): _answer_of(rrset) for rrset in rrsets}
+
+
+def _add_unknown_addresses(answers: _Answers, publisher: Publisher) -> None:
+    """Mention new foreign host names. A dry run looks nothing up, so their addresses are not known."""
     unknown = tuple(
         f"the addresses of {key}"
         for key, host in publisher.hosts.items()
         if host.lookup and not host.reports and not host.addresses and not host.unresolved_ms
     )
-    if unknown:
+    if unknown and publisher.definition.answer != "cname":
         known = answers.get((A, _ALL_CLIENTS), _Answer()).records
         answers[A, _ALL_CLIENTS] = _Answer(publisher.ttl, (*known, *unknown))
-    return answers
 
 
 def _weighted_answers(service_state: ServiceState, ttl: int) -> _Answers:

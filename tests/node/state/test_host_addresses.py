@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from node.api.changed_answers import _answers
 from node.dns.selection import divide_weights, make_rule
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import Failback
@@ -642,3 +643,11 @@ def test_drained_name_is_needed_while_a_standby_has_its_address():
 
     cluster.do(SetOverrides(keys(ONE), "drain"))
     assert reason() == ""
+
+
+def test_dry_run_mentions_a_new_foreign_name_beside_shared_addresses():
+    cluster = site([ONE, TWO], [ONE], selection="weighted")
+    cluster.do(pool(WWW, FRA, NYC, LB, selection="weighted"))
+
+    answers = _answers(cluster.state, cluster.state, cluster.stored.zone, FQDN)
+    assert answers[A, ""].records == (ONE, TWO, f"the addresses of {LB}")

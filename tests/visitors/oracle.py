@@ -141,7 +141,7 @@ class Oracle:
 
     def _with_keeper(self, pool: Pool, key: str, endpoints: list[str]) -> list[str]:
         """Add the host name that keeps an address: a replaced one, or one that it had when it was deleted."""
-        host = pool.targets[key].host if key in pool.targets else key
+        host = pool.hosts.get(key, key)
         is_deleted = not is_address(host) and not self.resolve(host)
         return [*endpoints, host] if is_deleted or not endpoints else endpoints
 
@@ -159,7 +159,8 @@ class Oracle:
             return Condition.HEALTHY
         if all(not is_address(endpoint) and self._is_down(endpoint) for endpoint in in_use):
             return Condition.DOWN
-        if not is_address(key) and not self.resolve(key):
+        # Only probes can tell that the CNAME of an inner service leads nowhere.
+        if is_empty_service or not (is_address(key) or self._world.is_publisher(inner) or self.resolve(key)):
             return Condition.EMPTY
         is_up = pool.targets[key].is_up if key in pool.targets else not pool.is_checked or None
         return {True: Condition.HEALTHY, False: Condition.DOWN, None: Condition.UNDECIDED}[is_up]

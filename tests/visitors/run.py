@@ -126,10 +126,10 @@ class Run:
             pool.proven = (pool.proven | proven).intersection(pool.keys)
             pool.targets, pool.is_created = targets, False
             pool.is_frozen_down = stored.is_down
-            hosts = {key: row.host or key for key, row in stored.endpoints}
+            pool.hosts = {key: row.host or key for key, row in stored.endpoints}
             for key, override in list(pool.overrides.items()):
-                if key in hosts:
-                    override.endpoints.add(hosts[key])
+                if key in pool.hosts:
+                    override.endpoints.add(pool.hosts[key])
                 elif not override.endpoints.issubset(pool.keys):
                     del pool.overrides[key]  # it goes with its endpoint
 

@@ -16,6 +16,7 @@ QUICK_SHARE = 0.06
 RULE_TESTS = (
     "tests/node/health/",
     "tests/node/state/test_health_evaluation.py::",
+    "tests/node/state/test_host_addresses.py::test_a_large_pool_leaves_room",
     "tests/node/state/test_overrides.py::",
     "tests/node/state/test_tokens.py::",
     "tests/node/state/test_users.py::",

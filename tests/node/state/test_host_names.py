@@ -693,3 +693,15 @@ def test_a_backup_whose_service_has_a_host_name_for_an_address_is_refused(cluste
     row = replace(services[put.service.fqdn], **{field: (CDN_A,)})
     with pytest.raises(AssertionError, match="cannot be restored"):
         restored(replace(cluster.state, services=services.set(put.service.fqdn, row)))
+
+
+def test_inner_services_follow_first_so_that_outer_ones_change_once():
+    cluster = HostCluster()
+    cluster.do(record("host.example.org", "A", "192.0.2.1"))
+    cluster.do(unchecked("inner.example.org", "host.example.org"))
+    cluster.do(unchecked("app.example.org", "host.example.org", "inner.example.org"))
+
+    events = cluster.do(record("host.example.org", "A", "192.0.2.2")).changed.events
+
+    changed = [event.subject for event in events if event.kind == "service.records_changed"]
+    assert changed == ["inner.example.org.", "app.example.org."]

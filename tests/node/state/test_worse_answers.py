@@ -82,6 +82,13 @@ def test_last_healthy_endpoint_stays(command: Command) -> None:
     assert cluster.published == (TWO,)
 
 
+def test_answer_without_a_working_endpoint_may_gain_one_that_is_down() -> None:
+    cluster = make_cluster((), (ONE, TWO), max_answers=1)
+    assert cluster.published == (ONE,)
+    cluster.do(drain(ONE))
+    assert cluster.published == (TWO,)
+
+
 def test_write_does_not_start_fail_open() -> None:
     cluster = make_cluster((ONE, TWO), (THREE, FOUR))
     assert f"publish {THREE}, {FOUR}, which are down" in cluster.do_refused(drain(ONE)).detail

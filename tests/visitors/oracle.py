@@ -249,8 +249,12 @@ class Oracle:
             if not self._has_addresses(pool, host):
                 if self._world.follow(host) in FOREIGN_HOSTS:
                     return  # only a name in our zones loses its addresses before an hour has passed
-                undrained = [key for key, hosts in members.items() if not all(map(pool.is_withdrawn, hosts))]
-                successors = _in_family_of(pool, [value], undrained)
+                usable = [
+                    key
+                    for key, hosts in members.items()
+                    if any(self._is_usable(pool, other) for other in hosts)
+                ]
+                successors = _in_family_of(pool, [value], usable)
                 if all(conditions[key] is not Condition.HEALTHY for key in successors):
                     return
             elif pool.is_checked and not any(
@@ -259,6 +263,10 @@ class Oracle:
             ):
                 return
         raise BrokenPromise("gives a former address", f"{where} has {value}")
+
+    def _is_usable(self, pool: Pool, endpoint: str) -> bool:
+        is_down = not is_address(endpoint) and self._is_down(endpoint) and not pool.is_forced_up(endpoint)
+        return not is_down and not pool.is_withdrawn(endpoint)
 
     def _has_addresses(self, pool: Pool, host: str) -> bool:
         return any(pool.service.family == "both" or ":" not in address for address in self.resolve(host))

@@ -83,10 +83,11 @@ def test_last_healthy_endpoint_stays(command: Command) -> None:
 
 
 def test_answer_without_a_working_endpoint_may_gain_one_that_is_down() -> None:
-    cluster = make_cluster((), (ONE, TWO), max_answers=1)
-    assert cluster.published == (ONE,)
-    cluster.do(drain(ONE))
-    assert cluster.published == (TWO,)
+    cluster = make_cluster((), (ONE, TWO, THREE))
+    cluster.do(drain(TWO))
+    assert cluster.published == (ONE, THREE)
+    cluster.do(SetOverrides(endpoint_keys(THREE), "up", cleared=endpoint_keys(TWO)))
+    assert cluster.published == (ONE, TWO, THREE)
 
 
 def test_write_does_not_start_fail_open() -> None:

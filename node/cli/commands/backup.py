@@ -304,9 +304,21 @@ def show(out: Printer, name: str, header: "BackupHeader", survey: "SnapshotSumma
     out.line(f"{header.cluster}   {', '.join(counts)}   {size(size_bytes)}")
     out.line(f"created {backup_time(header)} by {header.node}, version {header.version}")
     out.line("verified: the backup is complete and undamaged")
-    if survey.state.signing:
-        count = _count(len(survey.state.signing), "signed zone")
-        out.line(f"also keep the [encryption] secret: {count} cannot be restored without it")
+    if encrypted := _list_encrypted(survey.state):
+        out.line(f"also keep the [encryption] secret: {', '.join(encrypted)} cannot be restored without it")
+
+
+def _list_encrypted(state: "State") -> list[str]:
+    """Return what a backup has only in encrypted form, such as ``2 TSIG keys``."""
+    counts = {
+        "signed zone": len(state.signing),
+        "TSIG key": len(state.tsig_keys),
+        "push token": len(state.push_tokens),
+        "receiver": len(state.sealed_receivers),
+        "single sign-on secret": len(state.oidc_secret),
+        "two-factor secret": sum(user.totp is not None for user in state.users.values()),
+    }
+    return [_count(count, noun) for noun, count in counts.items() if count]
 
 
 def row(name: str, header: "BackupHeader", survey: "SnapshotSummary", size_bytes: int) -> dict[str, object]:

@@ -10,10 +10,13 @@ from unittest.mock import AsyncMock
 import pytest
 
 from node.responses.status import ClusterStatus
+from node.state.apply.sealed_tables import RECEIVER
+from node.state.model.command_types import SealedTable
 from tests.node.cli.conftest import Qdns, RunCommands, Serve, require_golden
 from tests.node.cli.fake import complete
+from tests.node.state.conftest import seeded
 from tests.support.cli.backups import backup
-from tests.support.state.backups import small_backup
+from tests.support.state.backups import backup_of, small_backup
 
 
 def normalized(text: str) -> str:
@@ -46,6 +49,13 @@ def test_only_a_current_backup_replaces_another(qdns: Qdns, serve: Serve, tmp_pa
     path.write_bytes(b"the old one")
     assert (qdns("backup", "create", "--stale", "prod.qdns").code, path.read_bytes()) == (7, b"the old one")
     assert (0, small_backup()) == (qdns("backup", "create", "prod.qdns").code, path.read_bytes())
+
+
+def test_secret_is_mentioned_without_signed_zones(qdns: Qdns, tmp_path: Path) -> None:
+    cluster = seeded()
+    cluster.do(RECEIVER.put(SealedTable("receiver", "team", bytes(64))))
+    (tmp_path / "prod.qdns").write_bytes(backup_of(cluster.state))
+    assert "secret: 1 receiver cannot be restored without it" in qdns("backup", "verify", "prod.qdns").out
 
 
 def test_check(qdns: Qdns, tmp_path: Path) -> None:

@@ -49,10 +49,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
-def pytest_xdist_auto_num_workers():
-    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones longer."""
+def pytest_xdist_auto_num_workers(config: pytest.Config):
+    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones two thirds."""
     cores = yield
-    return cores + 2
+    is_live = config.getoption("markexpr").startswith("live")
+    return cores + 4 if is_live else cores + 2
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Start with the tests of the package. They run one after the other, and would end long after all others."""
+    items.sort(
+        key=lambda item: item.get_closest_marker("xdist_group") != pytest.mark.xdist_group("package").mark
+    )
 
 
 @pytest.hookimpl(wrapper=True)

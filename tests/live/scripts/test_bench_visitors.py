@@ -27,7 +27,7 @@ def test_only_failures_of_servers_cost_requests() -> None:
 
 
 @pytest.mark.live
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(800)
 @pytest.mark.skipif(
     not all(map(shutil.which, ("unbound", "curl", "nginx", "named"))),
     reason="needs Unbound, curl, nginx and BIND",
@@ -36,7 +36,7 @@ def test_checks_do_no_harm_to_working_servers() -> None:
     if problem := why_not():
         pytest.skip(problem)
     words = [sys.executable, "-m", "scripts.bench", "visitors", "--tables", "harm", "--seconds", "18"]
-    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=380, check=False)
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=780, check=False)
     assert done.returncode == 0, done.stderr[-3000:]
 
     harmed = dict(re.findall(r"\| (.+) \| (\d+) of \d+ endpoints", done.stdout))

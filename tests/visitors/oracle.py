@@ -115,9 +115,8 @@ class Oracle:
         world, pool = self._world, self._world.pools[name]
         if any(record.value not in pool.service.fallback_keys for record in self._in_zone(name)):
             return False  # a deleted name has kept its addresses
-        kept = {target.host for key, target in pool.targets.items() if is_address(key)}
         return any(
-            self._is_down(key) if world.is_publisher(world.follow(key)) else key not in kept
+            self._is_down(key) if world.is_publisher(world.follow(key)) else key not in pool.keepers
             for key in pool.keys
             if not (is_address(key) or pool.is_withdrawn(key) or self._has_addresses(pool, key))
         )

@@ -126,6 +126,7 @@ class Run:
             pool.proven = (pool.proven | proven).intersection(pool.keys)
             pool.targets, pool.is_created = targets, False
             pool.is_frozen_down = stored.is_down
+            pool.keepers = {key for key, host in stored.hosts.items() if host.addresses}
             pool.hosts = {key: row.host or key for key, row in stored.endpoints}
             for key, override in list(pool.overrides.items()):
                 if key in pool.hosts:

@@ -67,6 +67,8 @@ class Pool:
     overrides: dict[str, Override] = field(default_factory=dict)
     hosts: dict[str, str] = field(default_factory=dict)
     """The endpoint to which each address belongs."""
+    keepers: set[str] = field(default_factory=set)
+    """The host names that have or keep an address, even if it belongs to another endpoint."""
     targets: dict[str, Target] = field(default_factory=dict)
     proven: set[str] = field(default_factory=set)
     """The endpoints that it was created with, and those that have had an address that was up."""

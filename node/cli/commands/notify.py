@@ -54,6 +54,7 @@ notify = command_group(
     shape=NotifyStatus,
     about="Manage notification receivers.",
     example="ops",
+    notes={"list": "The counts and times leave out alerts about problems, nodes and the quorum."},
     verbs=(
         "list",
         "show",

@@ -36,6 +36,7 @@ from node.state.preference import describe_idle_preference
 from node.state.probe_load import describe_probe_load
 from node.state.service_explanation import describe_families
 from node.state.state import (
+    Delivery,
     EndpointState,
     ServiceState,
     State,
@@ -44,6 +45,7 @@ from node.state.state import (
     iter_publishers,
 )
 from node.state.texts.events import event_text
+from node.state.texts.problems import describe_delivery
 from node.state.wildcard_fallthrough import (
     HasSecondaries,
     can_lose_family,
@@ -148,6 +150,22 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
         yield f"{format_some(list(dict.fromkeys(unchecked)))}: {PUBLISHED_UNCHECKED}"
     if drained:
         yield f"{format_some(drained)}: drained, because the site is drained"
+
+
+def iter_push_warnings(state: State, command: Command, index: int) -> Iterator[str]:
+    """Warn if a command has changed the answer of a service, and a push target is not likely to get that soon.
+
+    ``state`` is what the client may read, and ``index`` is the command's log index.
+    """
+    services = [state.services[fqdn] for fqdn in named_services(command) if fqdn in state.services]
+    zones = {stored.zone for stored in services if stored.published_index == index}
+    if not zones:
+        return
+
+    for name, target in sorted(state.targets.items()):
+        word, _ = describe_delivery(state.deliveries.get(name, Delivery()), index)
+        if word in ("paused", "failing") and any(target.spec.covers(zone) for zone in zones):
+            yield f"push target {name} is {word}, so it may still give the old answer: qdns push show {name}"
 
 
 def iter_load_warnings(state: State, command: Command) -> Iterator[str]:

@@ -11,7 +11,7 @@ from node.health.fail_open import FailOpen
 from node.health.service import Endpoint
 from node.monitoring.context import Token
 from node.state.model.command import PutService
-from node.state.model.command_types import ApplySchedule, EndpointKey, SetMaintenance, SetOverrides
+from node.state.model.command_types import ApplySchedule, EndpointKey, ReportPush, SetMaintenance, SetOverrides
 from tests.node.api.conftest import NOW_MS, Api, service
 from tests.node.api.conftest import WWW as NAME
 
@@ -299,3 +299,11 @@ def test_other_override_stays(api: Api) -> None:
     api.cluster.do(SetOverrides((place,), "drain"))
     api.cluster.before = lambda: api.cluster.do(SetOverrides((place,), "down")) and None
     assert api.call("DELETE", f"{WWW}/endpoints/{ONE}/drain").status_code == 409
+
+
+@pytest.mark.parametrize("is_failing", [False, True])
+def test_drain_warns_of_a_failing_push_target(api: Api, is_failing: bool) -> None:
+    api.cluster.do(ReportPush(target="knot", node="ns1", index=api.cluster.state.index, ok=not is_failing))
+    response = api.put(f"{WWW}/endpoints/{ONE}/drain", json={})
+    assert ONE not in in_dns(api)
+    assert ("push target knot is failing" in response.headers.get("qdns-warning", "")) == is_failing

@@ -74,14 +74,14 @@ def find_exposure(state: State, server: str) -> Exposure:
 
 
 def _find_followed_addresses(state: State, host: str) -> dict[bytes, set[Name]]:
-    """Return the packed addresses that services have for a host name, each with the names of those services.
+    """Return the packed addresses that services have for an unpublished host name, each with the services.
 
     Example: www has the endpoints web1.example.net and pool.example.net, which both have 192.0.2.1. After a drain of
     web1, www still sends clients to that server.
     """
     followed: dict[bytes, set[Name]] = {}
     for fqdn, stored in until_cancelled(state.services.items()):
-        if host in stored.hosts:
+        if host in stored.hosts and host not in stored.published:
             for address in stored.hosts[host].addresses:
                 followed.setdefault(server_bytes(address), set()).add(fqdn)
     return followed

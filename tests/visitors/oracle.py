@@ -158,8 +158,9 @@ class Oracle:
             return Condition.HEALTHY
         if all(not is_address(endpoint) and self._is_down(endpoint) for endpoint in in_use):
             return Condition.DOWN
-        # Only probes can tell that the CNAME of an inner service leads nowhere.
-        if is_empty_service or not (is_address(key) or self._world.is_publisher(inner) or self.resolve(key)):
+        # If an inner service is forced up to a CNAME that leads nowhere, only probes can tell.
+        is_inner_up = inner in self._world.pools and Condition.HEALTHY in self.conditions(inner).values()
+        if is_empty_service or not (is_address(key) or is_inner_up or self.resolve(key)):
             return Condition.EMPTY
         is_up = pool.targets[key].is_up if key in pool.targets else not pool.is_checked or None
         return {True: Condition.HEALTHY, False: Condition.DOWN, None: Condition.UNDECIDED}[is_up]

@@ -16,7 +16,7 @@ QUICK_SHARE = 0.06
 RULE_TESTS = (
     "tests/node/health/",
     "tests/node/state/test_health_evaluation.py::",
-    "tests/node/state/test_host_addresses.py::test_a_large_pool_leaves_room",
+    "tests/node/state/test_host_addresses.py::test_a_large_pool_leaves_room_for_its_standby_and_the_rest_is_a_problem",
     "tests/node/state/test_overrides.py::",
     "tests/node/state/test_tokens.py::",
     "tests/node/state/test_users.py::",

@@ -49,11 +49,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True, optionalhook=True)
-def pytest_xdist_auto_num_workers(config: pytest.Config):
-    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones two thirds."""
+def pytest_xdist_auto_num_workers():
+    """Start more processes than there are cores: tests wait for timers a third of their time, and live ones longer."""
     cores = yield
-    is_live = config.getoption("markexpr").startswith("live")
-    return cores + 4 if is_live else cores + 2
+    return cores + 2  # with cores + 4, live tests time out on a slow machine
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

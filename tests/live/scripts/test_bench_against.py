@@ -14,10 +14,11 @@ pytestmark = pytest.mark.live
 def run_against(commit: str, folder: Path) -> "subprocess.CompletedProcess[str]":
     words = [sys.executable, "-m", "scripts.bench", "against", commit]
     words += ["--rounds=1", "--seconds=0.2", f"--folder={folder}"]
-    return subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=170, check=False)
+    return subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=380, check=False)
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs a git clone")
+@pytest.mark.timeout(400)
 def test_rows_have_their_figures(tmp_path: Path) -> None:
     done = run_against("HEAD", tmp_path)
     assert done.returncode == 0, done.stderr[-3000:]

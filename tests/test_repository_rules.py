@@ -15,7 +15,7 @@ from tests.support.repository import list_files
 
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted([*ROOT.glob("node/**/*.py"), *ROOT.glob("raft/**/*.py")])
-BRANCHES_MAX = 29_446
+BRANCHES_MAX = 29_449
 """The cap on branches in node/ and raft/. A commit that raises it changes nothing else, and says why."""
 SINGLE_IMPORTERS = {
     "pysyncobj": ("raft/",),

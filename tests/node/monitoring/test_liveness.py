@@ -228,16 +228,16 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
 
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.bind(str(tmp_path / "notify"))
-            manager.setblocking(False)
+            manager.settimeout(30)
             environ = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "30000"}
-            watching = asyncio.create_task(SystemdNotifier(environ).watch(problem))
+            notifier = SystemdNotifier(environ)
+            watching = asyncio.create_task(notifier.watch(problem))
             await until(lambda: not problems, "all checks were made", 30)
             watching.cancel()
-            messages = []
-            with contextlib.suppress(BlockingIOError):
-                while True:
-                    messages.append(manager.recv(100))
-            return messages
+
+            # A thread sends the messages in order, so this one comes last.
+            notifier.stopping()
+            return list(iter(lambda: manager.recv(100), b"STOPPING=1\nSTATUS=stopping"))
 
     assert asyncio.run(main()) == [b"WATCHDOG=1"] * 2
     other = {"NOTIFY_SOCKET": "/nowhere", "WATCHDOG_USEC": "30000", "WATCHDOG_PID": "1"}

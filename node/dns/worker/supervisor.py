@@ -43,7 +43,7 @@ from node.util.timers import next_period
 logger = structlog.get_logger()
 
 _ADOPT_S = 2.0
-"""Maximum time to wait for the workers of the previous main process."""
+"""Time to wait for the workers of the previous main process; longer if this process is held up."""
 _RELEASE_S = 8.0
 """Maximum time to wait for workers that cannot be adopted to release an address."""
 _TEMPORARY_LIFE_S = 3.0
@@ -378,8 +378,8 @@ class Supervisor:
 
     async def _wait_for_orphans(self) -> None:
         """Wait for the workers of the previous main process to connect."""
-        deadline = time.monotonic() + _ADOPT_S
-        while time.monotonic() < deadline:
+        # Not a deadline: if this process stalls beyond it, it would kill workers that it has had no chance to accept.
+        for _ in range(round(_ADOPT_S / _POLL_INTERVAL_S)):
             missing = set(process.still_running(self._expected)) - {slot.pid for slot in self.slots}
             if not missing:
                 return
@@ -390,6 +390,7 @@ class Supervisor:
                     "udp_worker.ended", pid=pid, reason="left by an earlier process, cannot be adopted"
                 )
                 process.send_signal(pid, born, signal.SIGKILL)
+        self._expected = {}  # the first message of a killed worker may still arrive
 
     async def _wait_for_addresses(
         self, addresses: list[ListenAddress], given: Mapping[str, socket.socket]

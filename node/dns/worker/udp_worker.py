@@ -22,7 +22,7 @@ from typing import Any
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter
 from node.dns.table.shared_memory import BadTable, MappedTable
 from node.dns.worker import expiry, ipc, sandbox, stats
-from node.dns.worker.backlog import NO_TICKET, Backlog, limited_shed_response
+from node.dns.worker.backlog import NO_TICKET, WAIT_S_MAX, Backlog, limited_shed_response
 from node.dns.worker.batch import Sender, SocketBatch, send_one
 from node.dns.worker.native import BATCH, BATCHES, NativeReader, rejection_reason
 from node.dns.worker.policy import Policy, from_row
@@ -83,7 +83,7 @@ class UdpWorker:
         """The datagram with which the leader says that this node is behind."""
 
     def end(self) -> None:
-        """End after the current batch."""
+        """Take no queries after the current batch, and end when the forwarded ones are answered."""
         self._is_ending = True
 
     def run(self) -> None:
@@ -97,6 +97,16 @@ class UdpWorker:
                     self._read_messages()
                     continue
                 self._serve(served[1])
+        self._finish_forwarded()
+
+    def _finish_forwarded(self) -> None:
+        """Pass on the responses that the main process still owes. New queries wait in the sockets for the successor."""
+        deadline = time.monotonic() + WAIT_S_MAX
+        while self._link is not None and any(self._backlog.by_kind) and time.monotonic() < deadline:
+            link_only = select.poll()
+            link_only.register(self._link, select.POLLIN)
+            link_only.poll(_CONNECT_INTERVAL_S * 1000)
+            self._read_messages()
 
     def _serve(self, batch: SocketBatch) -> None:
         if self._reader is None or self._has_expired():

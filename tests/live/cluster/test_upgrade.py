@@ -92,7 +92,7 @@ class SignedQueries:
                 soa, signatures = answer
                 dns.dnssec.validate(soa, signatures, self._keys)
             except (OSError, ValueError, dns.exception.DNSException) as error:
-                self.failures.append(f"ns{number}: {error!r}")
+                self.failures.append(f"ns{number} at {time.strftime('%T')}: {error!r}")
             else:
                 self.answered[number] += 1
 

@@ -315,6 +315,41 @@ def test_adopted_workers_have_the_former_table_until_the_new_one_is_written(tmp_
     asyncio.run(scenario())
 
 
+def test_ending_worker_passes_on_the_response_to_a_forwarded_query(tmp_path: Path) -> None:
+    """In an upgrade, the old worker gets SIGTERM as soon as its successor is there."""
+    chaos = struct.pack("!6H", 9, 0, 1, 0, 0, 0) + from_text("id.server.") + struct.pack("!HH", 16, 3)
+
+    class SlowMainProcess(MainProcess):
+        def answer(self, query: bytes, address: str) -> bytes | None:
+            if query == chaos:
+                worker = self.workers.slots[0].process
+                worker.terminate()
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    worker.wait(0.3)
+            return super().answer(query, address)
+
+    async def scenario() -> None:
+        main = SlowMainProcess(tmp_path)
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            worker = main.workers.slots[0].process
+            assert await ask(client, chaos) == expected(main, chaos)
+            assert worker.wait(30) == 0
+
+    asyncio.run(scenario())
+
+
+def test_main_process_that_stalls_still_adopts_the_workers(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        former, main, address = MainProcess(tmp_path), MainProcess(tmp_path), free_address()
+        await leave_workers(former, address)
+        asyncio.get_running_loop().call_soon(time.sleep, supervisor._ADOPT_S + 0.1)
+        async with running(main, address):
+            assert main.workers.slots[0].pid == former.workers.slots[0].pid
+
+    asyncio.run(scenario())
+
+
 def test_workers_of_deleted_directory_get_no_queries_after_start(tmp_path: Path) -> None:
     """They would answer with old data, and lose the queries that are waiting when they end."""
     directory, address, query = tmp_path / "run", free_address(), packet(WWW, 1)

@@ -11,6 +11,7 @@ from tests.support.netns import why_not
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 

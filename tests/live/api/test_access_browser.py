@@ -14,6 +14,7 @@ from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(CHROMIUM is None, reason="chromium-headless-shell is missing"),
 ]
 

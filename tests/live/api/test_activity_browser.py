@@ -19,6 +19,7 @@ def _cluster() -> FakeCluster:
     return cluster
 
 
+@pytest.mark.safety
 def test_copied_values_form_the_ds_of_the_copied_key(cluster: FakeCluster) -> None:
     copied: dict[str, str] = {}
     errors: list[str] = []

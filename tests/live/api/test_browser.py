@@ -132,6 +132,7 @@ def test_undo_takes_one_click(cluster: FakeCluster) -> None:
     assert errors == []
 
 
+@pytest.mark.safety
 def test_login_and_logout(cluster: FakeCluster) -> None:
     secret = "qdns_operator_of_the_pages"
     tokens = (Token("ops", hashlib.sha256(secret.encode()).hexdigest(), ("endpoints:operate",)),)
@@ -271,6 +272,7 @@ def test_page_switches_to_another_node(cluster: FakeCluster) -> None:
         assert not [fault for fault in errors if "net::ERR_" not in fault and "503" not in fault]
 
 
+@pytest.mark.safety
 def test_page_with_login_offers_other_nodes(cluster: FakeCluster) -> None:
     secret = "qdns_operator_of_the_pages"
     tokens = (Token("ops", hashlib.sha256(secret.encode()).hexdigest(), ("endpoints:operate",)),)

@@ -2,13 +2,15 @@
 
 import hashlib
 
+import pytest
+
 from node.api.server import ApiServer
 from node.monitoring.context import FileSettings, Token
 from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread
 
 CODE = "secret_4000000000"
-pytestmark = BROWSER_MARKS
+pytestmark = [*BROWSER_MARKS, pytest.mark.safety]
 
 
 def test_secret_is_only_in_body_of_form() -> None:

@@ -20,6 +20,7 @@ FOLDER = Path(__file__).parent.parent.parent.parent / ".ci" / "oidc"
 NODE = shutil.which("node")
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(CHROMIUM is None, reason="chromium-headless-shell is missing"),
     pytest.mark.skipif(
         NODE is None or not (FOLDER / "node_modules").exists(), reason="oidc-provider is missing"

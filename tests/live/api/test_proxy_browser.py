@@ -17,7 +17,11 @@ from tests.support.browser import BROWSER_MARKS, page_of, run_in_thread
 from tests.support.ports import free_port
 from tests.support.wait import wait_until
 
-pytestmark = [*BROWSER_MARKS, pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is missing")]
+pytestmark = [
+    *BROWSER_MARKS,
+    pytest.mark.safety,
+    pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is missing"),
+]
 
 
 def write_config(folder: Path, port: int, node_address: str) -> Path:

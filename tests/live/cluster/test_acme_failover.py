@@ -22,6 +22,7 @@ from tests.support.wait import wait_until
 CHALLENGE = "_acme-challenge.example.org"
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=why_not() or ""),
     pytest.mark.skipif(
         not (shutil.which("lego") and shutil.which("pebble")), reason="lego or pebble is missing"

@@ -22,7 +22,7 @@ from tests.support.repository import ROOT
 from tests.support.single_node import Node
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.xdist_group("fixed ports")
+pytestmark = [pytest.mark.xdist_group("fixed ports"), pytest.mark.safety]
 """The demo's web servers listen where they always do."""
 
 CONFIG = """

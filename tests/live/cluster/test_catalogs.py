@@ -36,6 +36,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.xdist_group("catalogs"),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
     pytest.mark.skipif(not ARE_INSTALLED, reason="named, knotd, nsd, pdns_server and sqlite3 are needed"),

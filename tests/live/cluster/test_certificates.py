@@ -18,7 +18,7 @@ from node.certificates.issuing import create_ca, issue
 from raft.identity import NodeIdentity
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 ROOT = Path(__file__).parent.parent.parent.parent
 NUMBERS = itertools.count()

@@ -10,7 +10,7 @@ from tests.live.cluster.local_cluster import LocalCluster
 from tests.live.processes import program_with_bug
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 NAMES = ("ns1", "ns2", "ns3")
 PATIENCE_S = 60

@@ -18,7 +18,7 @@ from tests.live.cluster.in_process import InProcessCluster, Node, until
 from tests.node.state.conftest import SETTINGS, ZONE, rrset
 from tests.raft.nodes import NAMES
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 WRITERS = 4
 WRITES_EACH = 50
 

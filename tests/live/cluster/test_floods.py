@@ -20,6 +20,7 @@ from tests.support.writers import Writers, threads
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 

@@ -104,6 +104,7 @@ def test_wrong_certificate(cluster: HealthCluster) -> None:
         impostor.tls = right
 
 
+@pytest.mark.safety
 def test_one_down_vote_is_not_enough(cluster: HealthCluster) -> None:
     """All nodes give the same explanation."""
     before = cluster.index()
@@ -181,6 +182,7 @@ def test_fail_open(cluster: HealthCluster) -> None:
     assert ("service.fail_open_started", f"{DARK}.") not in events
 
 
+@pytest.mark.safety
 def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
     nodes, dying = cluster.nodes, cluster.endpoint(WWW, 3)
     before = cluster.index()
@@ -228,6 +230,7 @@ def test_partitioned_node_votes_by_new_probes(cluster: HealthCluster) -> None:
     assert changes == ["down", "up"]
 
 
+@pytest.mark.safety
 def test_event_follower_survives_restarts(cluster: HealthCluster) -> None:
     nodes, flipping = cluster.nodes, cluster.endpoint(CALM, 0)
     with (

@@ -21,6 +21,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 

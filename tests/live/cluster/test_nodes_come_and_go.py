@@ -15,7 +15,7 @@ from raft.storage.journal import WalJournal
 from tests.live.cluster.local_cluster import ANY_HEALTH, LocalCluster
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 RECORDS = 2
 

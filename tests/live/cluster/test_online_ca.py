@@ -15,7 +15,7 @@ from raft.network.certificates import is_issued_by
 from tests.live.cluster.ca_machines import ROLES, ROOT, Machines, days_ago
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 
 @pytest.fixture(name="machines")

@@ -163,6 +163,7 @@ def finish_upgrade(cluster: LocalCluster) -> str:
     return cluster.qdns("upgrade", "finish", "--yes", by=VOTER)
 
 
+@pytest.mark.safety
 def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     start_with_record(cluster, REPLICA)
     restart(cluster, VOTER, NEXT_VERSION)
@@ -185,6 +186,7 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     assert_caught_up(cluster)
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("reason", ["upgrade this node", "this node cannot sign"])
 def test_replica_keeps_its_data_if_snapshot_is_unusable(cluster: LocalCluster, reason: str) -> None:
     configure(cluster, REPLICA, "")
@@ -210,6 +212,7 @@ def test_replica_keeps_its_data_if_snapshot_is_unusable(cluster: LocalCluster, r
     wait_until(lambda: "snapshot.received" in (cluster.folder / f"{REPLICA}.log").read_text(), "a snapshot")
 
 
+@pytest.mark.safety
 def test_replica_without_secret(cluster: LocalCluster) -> None:
     configure(cluster, REPLICA, "")
     start_with_record(cluster, REPLICA)
@@ -275,6 +278,7 @@ def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
     assert "is a replica and cannot restore a backup" in output
 
 
+@pytest.mark.safety
 def test_voters_are_restored_while_the_replica_answers(cluster: LocalCluster) -> None:
     """The steps of "Restore from a replica" in docs/reference/backups.md, if one file lists all nodes."""
     voters = (VOTER, "ns3")
@@ -303,6 +307,7 @@ def test_voters_are_restored_while_the_replica_answers(cluster: LocalCluster) ->
     wait_answer(cluster, REPLICA, "after")
 
 
+@pytest.mark.safety
 def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     cluster.configure(VOTER, VOTER, more=ENCRYPTION)
     cluster.configure(REPLICA, VOTER, REPLICA, replicas=(REPLICA,), more=ENCRYPTION)

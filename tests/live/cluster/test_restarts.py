@@ -104,6 +104,7 @@ def damage_journal(cluster: LocalCluster, name: str) -> str:
     return (cluster.folder / f"{name}.log").read_text()
 
 
+@pytest.mark.safety
 def test_nodes_without_a_leader_answer_with_their_last_write(cluster: LocalCluster) -> None:
     start(cluster, *NAMES, "ns4", replicas=("ns4",))
     cut_power(cluster, *NAMES, "ns4")
@@ -175,6 +176,7 @@ def test_stopped_worker_is_reported_and_replaced(cluster: LocalCluster, module: 
     assert f"{module}.hung" in (cluster.folder / "ns1.log").read_text()
 
 
+@pytest.mark.safety
 def test_advice_for_a_damaged_single_node_works(cluster: LocalCluster) -> None:
     start(cluster, "ns1")
     cluster.qdns("record", "set", "last.example.org", "A", ADDRESS, by="ns1")

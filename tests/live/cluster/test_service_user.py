@@ -7,7 +7,11 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.safety,
+    pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
+]
 
 SCRIPT = """
 ip link set lo up

@@ -12,6 +12,7 @@ from tests.support.nodes import Nodes, three_nodes
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 ZONES = 20

@@ -48,6 +48,7 @@ from tests.support.writers import Writers, threads
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.timeout(1500),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
     pytest.mark.skipif(bool(validators.missing()), reason=f"not installed: {validators.missing()}"),

@@ -14,6 +14,7 @@ from tests.support.writers import Client, Writers, create_text
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 

@@ -24,6 +24,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.xdist_group("dnssec"),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),

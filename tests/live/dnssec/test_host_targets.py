@@ -32,6 +32,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(
         any(kind.missing() for kind in (Knot, NamedSecondary, Unbound)),
         reason="knotd, named and unbound are needed",

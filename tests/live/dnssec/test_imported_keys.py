@@ -17,6 +17,7 @@ from tests.node.api.conftest import ZONE, Api, FakeCluster
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
 ]
 PATH = "/v1/zones/example.org"

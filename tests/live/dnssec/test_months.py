@@ -24,6 +24,7 @@ OUTAGE_DAYS = 9
 DAY_S = 86_400
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.timeout(600 + 10 * DAYS),
     pytest.mark.xdist_group("dnssec"),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),

@@ -12,6 +12,7 @@ from tests.live.dnssec.validators import delv, missing, write_anchor
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.xdist_group("fixed ports"),
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
 ]

@@ -49,6 +49,7 @@ BATCH = 20 if CHANGES < 1_000 else 100
 SNAPSHOT_ENTRIES = 100
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.timeout(600 + CHANGES + 60 * MINUTES),
     pytest.mark.xdist_group("dnssec"),
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),

@@ -16,6 +16,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(shutil.which("unbound") is None, reason="unbound is not installed"),
 ]
 

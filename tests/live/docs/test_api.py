@@ -5,7 +5,7 @@ import pytest
 from tests.docs.commands import ROOT, blocks
 from tests.live.conftest import Shell
 
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
+pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("fixed ports")]
 
 PAGE = ROOT / "docs" / "reference" / "api.md"
 

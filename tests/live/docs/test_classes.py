@@ -14,7 +14,7 @@ from tests.live.dnssec.validators import Unbound
 from tests.support.ports import free_port
 from tests.support.process import Process
 
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
+pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("fixed ports")]
 
 PAGE = ROOT / "docs" / "reference" / "classes.md"
 CLIENTS = {"127.1.0.1": "10.0.0.5", "127.2.0.1": "192.0.2.53", "127.1.9.1": "10.0.0.5"}

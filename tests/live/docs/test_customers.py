@@ -20,7 +20,7 @@ from tests.support.nodes import ask
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("customers")]
+pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("customers")]
 
 PAGE = ROOT / "docs" / "guides" / "customers.md"
 ADMIN = "a1" * 20

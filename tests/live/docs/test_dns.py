@@ -145,6 +145,7 @@ remote-control:
     return ["unbound", "-d", "-p", "-c", f"{folder}/unbound.conf"]
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("program", "title"),
     [

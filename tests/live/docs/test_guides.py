@@ -19,6 +19,35 @@ pytestmark = [
 
 REPEAT_S = 60
 PAGES = [page for page in GUIDES if "```console\n" in page.read_text()]
+SAFETY_PAGES = {
+    "api-tokens",
+    "backup",
+    "customers",
+    "dashboard",
+    "dynamic-updates",
+    "forgotten-password",
+    "home-router",
+    "lets-encrypt",
+    "lost-majority",
+    "move-signed-zone",
+    "octodns",
+    "push",
+    "replace-dnssec-key",
+    "replace-node",
+    "restore-cluster",
+    "restore-zone",
+    "secondaries",
+    "secondary-zone",
+    "sign-zone",
+    "single-sign-on",
+    "split-horizon",
+    "test-restore",
+    "two-factor",
+    "upgrade",
+    "users",
+}
+"""These guides check access, upgrades, the recovery of data, or signatures."""
+assert SAFETY_PAGES.issubset(page.stem for page in PAGES), "update SAFETY_PAGES after renaming a guide"
 
 
 class GuideReader:
@@ -69,7 +98,11 @@ class GuideReader:
         return re.sub(r"(?<![\w.$])\w+(?![\w.])", lambda word: self._values.get(word[0], word[0]), text)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.stem))
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=pytest.mark.safety if page.stem in SAFETY_PAGES else ()) for page in PAGES],
+    ids=lambda page: str(page.stem),
+)
 def test_guide(page: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     text = page.read_text()
     if "/.ci/tofu/" in text and not (ROOT / ".ci" / "tofu").exists():

@@ -194,6 +194,7 @@ def test_lego(lego_certificate: Path) -> None:
     assert names_of(lego_certificate.read_text()) == WILDCARD
 
 
+@pytest.mark.safety
 @needs("lego", "pebble")
 @pytest.mark.usefixtures("tokens")
 def test_lego_with_cnames(shell: Shell, authority: str) -> None:
@@ -237,6 +238,7 @@ def test_traefik(folder: Path, authority: str) -> None:
     expect_wildcard_certificate(folder, script, port)
 
 
+@pytest.mark.safety
 @needs("nsupdate")
 @pytest.mark.usefixtures("tokens")
 def test_key_for_acme_sh(shell: Shell) -> None:
@@ -247,6 +249,7 @@ def test_key_for_acme_sh(shell: Shell) -> None:
         assert '"proof"' in shell(f"dig +short {name} TXT @127.0.0.1")
 
 
+@pytest.mark.safety
 @pytest.mark.usefixtures("tokens")
 def test_updates_of_cert_manager(shell: Shell) -> None:
     """cert-manager adds and removes one TXT record with TTL 60, over UDP and without prerequisites."""

@@ -28,6 +28,7 @@ def test_events(shell: Shell) -> None:
     assert "verdict.changed" in shell(f"qdns event show {index}")
 
 
+@pytest.mark.safety
 def test_notifications(tmp_path: Path) -> None:
     """The webhook gets a signed test notification with the keys of the page's example."""
     requests: list[tuple[str, bytes]] = []

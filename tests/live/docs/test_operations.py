@@ -13,6 +13,7 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 FOLDER = "/var/backups/quorumdns"
 
 
+@pytest.mark.safety
 def test_backup_of_the_systemd_unit(shell: Shell, tmp_path: Path) -> None:
     unit = (ROOT / "deploy" / "quorumdns-backup.service").read_text()
     (start,) = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)
@@ -21,6 +22,7 @@ def test_backup_of_the_systemd_unit(shell: Shell, tmp_path: Path) -> None:
     assert "verified" in shell(f"qdns backup verify {backup}")
 
 
+@pytest.mark.safety
 def test_restore_of_one_zone(shell: Shell, tmp_path: Path) -> None:
     """A record that draws a warning comes back, and later writes still get their warnings."""
     restore = f"qdns restore {tmp_path}/today.qdns --zone lost.above.test"

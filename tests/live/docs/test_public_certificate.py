@@ -53,6 +53,7 @@ def configure(machines: Machines, directory: str) -> None:
         path.write_text(re.sub("public_tls.*", setting, path.read_text()) + tables)
 
 
+@pytest.mark.safety
 def test_voters_get_and_renew_certificates(machines: Machines, tmp_path: Path) -> None:
     def wait_for_new(old: dict[str, object]) -> None:
         wait_until(

@@ -37,6 +37,7 @@ def wait_for_output(shell: Shell, command: GuideCommand) -> None:
     wait_until(lambda: shows_output(shown_lines, shell(command.text)), f"{command.text} prints {shown_lines}")
 
 
+@pytest.mark.safety
 def test_three_nodes_on_one_machine(trial: Shell, tmp_path: Path) -> None:
     """Two of three nodes withdraw a failed web server, and publish it again."""
     for command in read_commands(README.read_text()):
@@ -63,6 +64,7 @@ def test_three_nodes_on_one_machine(trial: Shell, tmp_path: Path) -> None:
     assert re.search(r"stopped .*ns1\.log.*exit 4", status(), re.DOTALL)
 
 
+@pytest.mark.safety
 def test_three_nodes_have_a_secret_and_add_the_demo_to_existing_data(trial: Shell, tmp_path: Path) -> None:
     trial("qdns cluster up --detach")
     trial(

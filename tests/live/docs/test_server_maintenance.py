@@ -250,6 +250,7 @@ class ExternalDns:
         return True
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("guide", [("kubernetes", 3)], indirect=True)
 def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
     guide.run("\n".join(re.findall(r"qdns token create .*", guide.page.read_text())))

@@ -27,6 +27,14 @@ CLUSTERS = {
     for _, name, _ in pkgutil.iter_modules(clusters.__path__)
 }
 CLUSTERS_AT_ONCE = 6
+REPEATABLE_ROWS = {
+    "an endpoint is down",
+    "too few endpoints are up for `fail_open`",
+    "all endpoints are down, with a fallback",
+    "too few nodes can check an endpoint",
+    "a node restarts while it sends a notification",
+}
+"""All other rows test safety: they check DNSSEC, or that nodes have a confirmed write, as ``Incident.write`` does."""
 Outcomes = dict[Scenario, Future[None]]
 
 
@@ -91,7 +99,10 @@ def test_every_row_has_a_scenario_that_runs() -> None:
 @pytest.mark.live
 @pytest.mark.timeout(1500)
 @pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
-@pytest.mark.parametrize("failure", FAILURES)
+@pytest.mark.parametrize(
+    "failure",
+    [pytest.param(row, marks=() if row in REPEATABLE_ROWS else pytest.mark.safety) for row in FAILURES],
+)
 def test_dns_status_and_notification(outcomes: Outcomes, failure: str) -> None:
     assert SCENARIOS[failure] in outcomes, "not tried, because an earlier scenario of its cluster has failed"
     outcomes[SCENARIOS[failure]].result()

@@ -19,7 +19,7 @@ from tests.live.imports.old_servers import (
 from tests.support.ports import free_port
 from tests.support.process import Process
 
-pytestmark = [pytest.mark.live, pytest.mark.xdist_group("imports of configurations")]
+pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("imports of configurations")]
 APEX = "@ 900 SOA ns.example.net. host 1 3600 600 604800 60\n@ NS ns.example.net.\n"
 ZONE = f"{APEX}www 300 A 192.0.2.1\nb A 192.0.2.2\n$TTL 7\nc A 192.0.2.3\n"
 """Each server has its own rule for records without a TTL."""

@@ -152,6 +152,7 @@ def test_all_kinds_of_rows(node: Process, tmp_path: Path, way: str) -> None:
         assert find_differences(old.address, node, questions + questions_for(zones, "@", "SOA")) == []
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("way", ["database", "api"])
 def test_generated_zones(node: Process, tmp_path: Path, way: str) -> None:
     """Without the rows of a rectified zone, wildcards also cover empty non-terminals."""

@@ -78,6 +78,7 @@ def is_exception(ask: Query, item: str) -> bool:
     return any(str(ask).startswith(question) and item == each for question, each in EXCEPTIONS)
 
 
+@pytest.mark.safety
 def test_same_response_where_all_references_agree(
     responses: list[tuple[Query, dict[str, Response], Response]],
 ) -> None:
@@ -91,6 +92,7 @@ def test_same_response_where_all_references_agree(
     assert not different, "\n".join(different[:20])
 
 
+@pytest.mark.safety
 def test_same_response_as_one_reference_where_they_differ(
     responses: list[tuple[Query, dict[str, Response], Response]],
 ) -> None:

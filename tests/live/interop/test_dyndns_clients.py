@@ -41,6 +41,7 @@ scopes = ["records:write zone=example.com name=home.example.com type=A,AAAA"]
 """
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(
         not (shutil.which("ddclient") and shutil.which("inadyn")), reason="ddclient or inadyn is missing"
     ),

@@ -20,6 +20,7 @@ from tests.node.dns.zones import query
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(shutil.which("kdig") is None, reason="kdig is not installed"),
 ]
 

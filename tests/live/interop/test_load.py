@@ -12,7 +12,7 @@ from node.dns.server.tcp import StreamSettings
 from tests.live.interop.quorumdns_server import ServerThread
 from tests.node.dns.zones import query, zones
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 CLIENTS = 2_000

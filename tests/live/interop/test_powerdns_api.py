@@ -26,6 +26,7 @@ from tests.support.wait import wait_until
 SCHEMA = Path("/usr/share/pdns-backend-sqlite3/schema/schema.sqlite3.sql")
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     needs("pdns_server"),
     pytest.mark.skipif(not SCHEMA.exists(), reason="needs PowerDNS with SQLite"),
 ]

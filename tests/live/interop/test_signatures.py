@@ -13,7 +13,7 @@ from node.zone.rrset import NS, SOA, RRset
 from tests.live.interop.references import missing_programs
 from tests.live.interop.signing import signed
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 UNSIGNED = Path(__file__).parent / "zones" / "unsigned.zone"
 ORIGIN = from_text("signed.test")
 

@@ -78,6 +78,7 @@ def script(tool: str, port: int, *commands: str) -> str:
     return "\n".join((f"server 127.0.0.1 {port}", "zone example.", *commands, "send", ""))
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("tool", ["nsupdate", "knsupdate"])
 @pytest.mark.parametrize("transport", [(), ("-v",)])
 def test_update(tool: str, transport: tuple[str, ...], world: tuple[Log, ServerThread]) -> None:
@@ -101,6 +102,7 @@ def test_update(tool: str, transport: tuple[str, ...], world: tuple[Log, ServerT
     ]
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("tool", ["nsupdate", "knsupdate"])
 @pytest.mark.parametrize(
     ("key", "command", "expected"),
@@ -120,6 +122,7 @@ def test_refused_update(
     assert serial == log.state.zones[ZONE].serial
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize("tool", ["nsupdate", "knsupdate"])
 def test_wrong_tsig_secret(tool: str, world: tuple[Log, ServerThread]) -> None:
     """RFC 8945 section 5.3.2"""

@@ -48,6 +48,7 @@ nameservers = ["ns.example.net"]
 """
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(
         not (shutil.which("kea-dhcp-ddns") and shutil.which("dnsdist")), reason="Kea or dnsdist is missing"
     ),

@@ -54,6 +54,7 @@ def client_of(process: Process, *urls: str, token: str | None = None) -> Client:
     return Client(urls, token=token, timeout_s=5, environ={}, ca=str(process.folder / "ca.pem"))
 
 
+@pytest.mark.safety
 def test_tls(node: tuple[Process, trustme.CA]) -> None:
     process, _ = node
     url = f"https://127.0.0.1:{process.api}"
@@ -75,6 +76,7 @@ def test_tls(node: tuple[Process, trustme.CA]) -> None:
     assert "; Secure" in form.headers["Set-Cookie"]
 
 
+@pytest.mark.safety
 def test_untrusted_certificate_is_an_error(node: tuple[Process, trustme.CA], tmp_path: Path) -> None:
     process, _ = node
     url = f"https://127.0.0.1:{process.api}"
@@ -99,6 +101,7 @@ def test_untrusted_certificate_is_an_error(node: tuple[Process, trustme.CA], tmp
     assert "invalid certificate: " in failed.value.facts[0]
 
 
+@pytest.mark.safety
 def test_unix_socket_needs_no_token(node: tuple[Process, trustme.CA]) -> None:
     """The actor of its changes is the local user."""
     process, _ = node
@@ -120,6 +123,7 @@ def test_missing_unix_socket(node: tuple[Process, trustme.CA], tmp_path: Path) -
     assert f"unix:{tmp_path}/gone.sock  no such file or directory" in failed.value.render()
 
 
+@pytest.mark.safety
 def test_reload_of_tokens_and_certificate(node: tuple[Process, trustme.CA]) -> None:
     process, authority = node
     url = f"https://127.0.0.1:{process.api}"

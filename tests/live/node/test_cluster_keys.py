@@ -11,7 +11,7 @@ import requests
 
 from tests.support.process import Process
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 FIRST, SECOND, OF_FILE = (base64.b64encode(letter * 32).decode() for letter in (b"a", b"b", b"c"))
 CONFIG = """

@@ -89,6 +89,7 @@ def update(node: Process, name: str, key: str = "certbot", value: str = "x") -> 
     return dns.query.udp(message, "127.0.0.1", timeout=10, port=node.port)
 
 
+@pytest.mark.safety
 def test_update_outside_the_grant_is_refused(node: tuple[Process, trustme.CA]) -> None:
     process, _ = node
     assert update(process, "_acme-challenge", value="token").rcode() == dns.rcode.NOERROR
@@ -99,6 +100,7 @@ def test_update_outside_the_grant_is_refused(node: tuple[Process, trustme.CA]) -
     wait_until(lambda: sentence in [row["reason"] for row in process.events("request.refused")], "it is logged")
 
 
+@pytest.mark.safety
 def test_zone_transfer_needs_the_listed_key(node: tuple[Process, trustme.CA]) -> None:
     process, _ = node
     zone = dns.zone.Zone("example.org.")
@@ -145,6 +147,7 @@ def test_renewed_certificate_is_used_without_a_reload(node: tuple[Process, trust
     wait_until(lambda: answers("two.example"), "the new certificate is shown", timeout_s=20, every_s=0.2)
 
 
+@pytest.mark.safety
 def test_reload(node: tuple[Process, trustme.CA]) -> None:
     """An invalid file changes nothing; listening addresses need a restart."""
     process, _ = node
@@ -245,6 +248,7 @@ def test_exception_in_the_quorum_check_is_logged(capsys: pytest.CaptureFixture[s
     assert "dns.failed" in "".join(capsys.readouterr())
 
 
+@pytest.mark.safety
 def test_no_transfers_after_a_reload_with_an_unreadable_ca(tmp_path: Path) -> None:
     """The listener goes on as before, without client certificates."""
     files, authority = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem"), trustme.CA()

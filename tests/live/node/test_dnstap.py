@@ -120,6 +120,7 @@ def test_each_query_and_response_is_read(tmp_path: Path, workers: int) -> None:
     assert "IN A 192.0.2.1" in details
 
 
+@pytest.mark.safety
 def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
     output, address = tmp_path / "output", ("-u", str(tmp_path / "tap"))
     with Process(tmp_path, CONFIG.format(workers=1, dnstap=BY_SOCKET)) as node:
@@ -154,6 +155,7 @@ def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
     assert not Path(f"/proc/{last}").exists()
 
 
+@pytest.mark.safety
 def test_collector_saves_at_a_stop_and_ends_after_a_crash(tmp_path: Path) -> None:
     with Process(tmp_path, CONFIG.format(workers=0, dnstap="")) as node:
         wait_until(lambda: any((tmp_path / "data/stats").glob("*")), "the collector has started")
@@ -169,6 +171,7 @@ def test_collector_saves_at_a_stop_and_ends_after_a_crash(tmp_path: Path) -> Non
         wait_until(lambda: not start_ticks(collector), "the collector has ended")
 
 
+@pytest.mark.safety
 def test_idle_node_has_only_its_udp_worker(tmp_path: Path) -> None:
     """The test queries of ``/healthz`` and the watchdog must not keep the collector running."""
     with Process(tmp_path, CONFIG.format(workers=1, dnstap="")) as node:

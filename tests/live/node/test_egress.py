@@ -9,7 +9,7 @@ import requests
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 
 TOKENS = {"admin": "a1" * 20, "tenant": "b2" * 20}
 CONFIG = """

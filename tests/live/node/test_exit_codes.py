@@ -18,6 +18,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [
     pytest.mark.live,
+    pytest.mark.safety,
     pytest.mark.skipif(not is_supported(), reason="the fast path wants Linux on x86-64 or aarch64"),
 ]
 

@@ -165,6 +165,7 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
         run_cluster_command("down")
 
 
+@pytest.mark.safety
 def test_version_with_another_rule_leaves_the_node_running(node: Process) -> None:
     def run_next_version(*arguments: str, rule: str = "pass") -> subprocess.CompletedProcess[str]:
         script = f"import node.util.version as v; v.version = lambda: '9.0'; {rule}; {RUN_MAIN}"
@@ -254,6 +255,7 @@ def test_killed_udp_worker_is_replaced(node: Process) -> None:
     assert response_counters(node)["rcodes"]["NXDOMAIN"] > 0
 
 
+@pytest.mark.safety
 def test_sigusr1_keeps_the_udp_workers_running(node: Process) -> None:
     before = worker_pids(node)
     stream = QueryStream(node.port)

@@ -16,7 +16,7 @@ from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.wait import wait_until
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 ROOT = Path(__file__).parent.parent.parent.parent
 
 CONFIG = """level = "debug"

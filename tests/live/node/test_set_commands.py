@@ -9,6 +9,7 @@ from tests.live.conftest import Shell
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
 
+@pytest.mark.safety
 def test_tsig_key(shell: Shell) -> None:
     shell("qdns tsig create xfr --transfer --algorithm hmac-sha512")
     shell("qdns tsig set xfr --no-transfer --grant 'a.example.com TXT'")
@@ -20,6 +21,7 @@ def test_tsig_key(shell: Shell) -> None:
     assert "unchanged" in shell("qdns tsig set xfr --no-transfer")
 
 
+@pytest.mark.safety
 def test_password_stays_with_its_mail_server(shell: Shell) -> None:
     addresses = "--sender a@example.net --recipient b@example.net"
     shell(
@@ -29,6 +31,7 @@ def test_password_stays_with_its_mail_server(shell: Shell) -> None:
     assert "enter the password again" in shell("! qdns notify set night --server 127.0.0.1:2 2>&1")
 
 
+@pytest.mark.safety
 def test_push_target_keeps_its_token(shell: Shell) -> None:
     shell("echo t | qdns push create dns desec --url http://127.0.0.1:1 --zone example.com --secret-file -")
     shell("qdns push set dns --min-interval 9s")

@@ -15,7 +15,11 @@ from tests.support.process import Process
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 
-pytestmark = [pytest.mark.live, pytest.mark.skipif(not shutil.which("dnsperf"), reason="dnsperf is missing")]
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.safety,
+    pytest.mark.skipif(not shutil.which("dnsperf"), reason="dnsperf is missing"),
+]
 
 CONFIG = """
 [dns]

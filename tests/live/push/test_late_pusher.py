@@ -11,7 +11,7 @@ import pytest
 from tests.node.push.servers import NameServer
 from tests.support.push.rfc2136_client import client, desired, push
 
-pytestmark = pytest.mark.live
+pytestmark = [pytest.mark.live, pytest.mark.safety]
 ROOT = Path(__file__).parent.parent.parent.parent
 
 

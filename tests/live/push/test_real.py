@@ -88,6 +88,7 @@ def test_change_reaches_the_server(server: NameServer) -> None:
     assert len(took) == 20
 
 
+@pytest.mark.safety
 def test_restarted_server_gets_missed_changes(server: NameServer) -> None:
     async def main() -> None:
         log = with_target("192.0.2.1", "192.0.2.2", server=server.address, tsig=KEY_NAME)
@@ -107,6 +108,7 @@ def test_restarted_server_gets_missed_changes(server: NameServer) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.safety
 def test_server_restored_from_a_backup_is_repaired(server: NameServer) -> None:
     async def main() -> None:
         log = with_target("192.0.2.1", "192.0.2.2", server=server.address, tsig=KEY_NAME)
@@ -125,6 +127,7 @@ def test_server_restored_from_a_backup_is_repaired(server: NameServer) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.safety
 def test_wrong_tsig_secret_is_reported(knot: NameServer) -> None:
     async def main() -> None:
         log = with_target("192.0.2.1", server=knot.address, tsig=KEY_NAME)
@@ -221,6 +224,7 @@ def test_powerdns_api_raises_the_serial_and_notifies(tmp_path: Path, soa_edit_ap
             server.stop()
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("soa_edit", "soa_edit_api"),
     [("INCEPTION-INCREMENT", ""), ("INCEPTION-EPOCH", "INCREASE"), ("INCEPTION-INCREMENT", "DEFAULT")],

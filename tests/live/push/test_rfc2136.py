@@ -53,6 +53,7 @@ def put(server: NameServer, given: RRset, before: RRset | None = None) -> None:
     asyncio.run(client(server).replace(ZONE, [change]))
 
 
+@pytest.mark.safety
 def test_repeated_push_sends_nothing(server: NameServer) -> None:
     assert len(push(client(server), desired("192.0.2.1", "192.0.2.2"))) == 1
     assert server.ask("www.example.org") == ["192.0.2.1", "192.0.2.2"]
@@ -65,6 +66,7 @@ def test_repeated_push_sends_nothing(server: NameServer) -> None:
     assert server.ask("www.example.org") == []
 
 
+@pytest.mark.safety
 def test_foreign_record_is_kept_unless_the_name_is_ours(server: NameServer) -> None:
     put(server, rrset("www", "A", "198.51.100.7"))
     push(client(server), desired("192.0.2.1"))
@@ -87,6 +89,7 @@ def test_large_update_is_sent_by_tcp(server: NameServer) -> None:
     assert push(client(server), desired(*texts)) == ()
 
 
+@pytest.mark.safety
 def test_concurrent_change_is_read_again(server: NameServer) -> None:
     """RFC 2136 section 2.4.2"""
     put(server, rrset("www", "A", "198.51.100.7"))
@@ -181,6 +184,7 @@ def test_contended_name_does_not_block_others() -> None:
     assert {from_text("a", ZONE), from_text("c", ZONE)} == {name for name, _ in server.rrsets}
 
 
+@pytest.mark.safety
 def test_foreign_cname_is_kept_unless_the_name_is_ours(server: NameServer) -> None:
     put(server, rrset("www", "CNAME", "elsewhere.test."))
     with pytest.raises(PushError, match="CNAME") as caught:
@@ -282,6 +286,7 @@ def test_too_large_rrset_does_not_block_others(knot: NameServer) -> None:
     assert len(delivered.replaced) == 4
 
 
+@pytest.mark.safety
 def test_rrset_is_never_empty_during_a_replacement(server: NameServer) -> None:
     push(client(server), desired("192.0.2.1", "192.0.2.2"))
     answers: set[tuple[str, ...]] = set()
@@ -304,6 +309,7 @@ def test_rrset_is_never_empty_during_a_replacement(server: NameServer) -> None:
     assert () not in answers
 
 
+@pytest.mark.safety
 @pytest.mark.parametrize(
     ("secret", "name", "code"),
     [(WRONG_SECRET, KEY_NAME, "bad-signature"), (SECRET, "nobody", "bad-key")],
@@ -317,6 +323,7 @@ def test_wrong_tsig_key_is_a_permanent_error(server: NameServer, secret: str, na
     assert secret not in str(caught.value)
 
 
+@pytest.mark.safety
 def test_missing_tsig_key(server: NameServer) -> None:
     with pytest.raises(PushError) as caught:
         push(Rfc2136(server.address), desired("192.0.2.1"))
@@ -330,6 +337,7 @@ def test_unknown_zone(server: NameServer) -> None:
     assert caught.value.kind == "permanent"
 
 
+@pytest.mark.safety
 def test_sentinel_stops_an_older_push(server: NameServer) -> None:
     push(client(server), desired("192.0.2.1"), plan=7, fence=True)
     assert server.ask("_quorumdns.example.org", "TXT") == ['"plan=7"']

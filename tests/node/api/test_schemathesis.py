@@ -33,6 +33,7 @@ RUN = "import sys; from schemathesis.cli import schemathesis; sys.argv[0] = 'sch
 
 
 @pytest.mark.live
+@pytest.mark.safety
 @pytest.mark.timeout(LIMIT_S + 60)
 def test_schemathesis(tmp_path: Path) -> None:
     """No request makes the node fail, every answer is as described, and what breaks its schema is refused."""

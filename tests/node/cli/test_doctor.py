@@ -78,6 +78,7 @@ def test_doctor(node: Process, qdns: Qdns) -> None:
 
 
 @pytest.mark.live
+@pytest.mark.safety
 def test_bugreport_has_no_secrets(node: Process, qdns: Qdns, tmp_path: Path) -> None:
     path = tmp_path / "report.tar.gz"
     check = {"url": "tcp://{}:9", "send": "AUTH sent-hunter2"}

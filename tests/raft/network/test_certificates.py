@@ -42,6 +42,7 @@ def test_certificate_without_node_identity_is_refused() -> None:
 
 
 @pytest.mark.live
+@pytest.mark.safety
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is not installed")
 def test_openssl_verifies_the_chain(tmp_path: Path) -> None:
     """RFC 5280"""

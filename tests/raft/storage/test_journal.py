@@ -598,6 +598,7 @@ def small_disk(tmp_path: Path) -> Any:
 
 
 @pytest.mark.live
+@pytest.mark.safety
 def test_full_disk_keeps_synced_entries(small_disk: Path) -> None:
     journal = open_journal(small_disk)
     confirmed = 0

@@ -558,6 +558,7 @@ def test_no_query_is_lost_when_main_process_restarts(tmp_path: Path) -> None:
 
 
 @pytest.mark.live
+@pytest.mark.safety
 @pytest.mark.parametrize("has_other_table", [False, True])
 def test_workers_of_other_version_are_replaced(tmp_path: Path, *, has_other_table: bool) -> None:
     """The new main process takes over their sockets, and no query is lost."""
@@ -616,6 +617,7 @@ def test_workers_of_other_version_are_replaced(tmp_path: Path, *, has_other_tabl
 
 
 @pytest.mark.live
+@pytest.mark.safety
 def test_worker_without_main_process(tmp_path: Path) -> None:
     """It answers common queries, gives SERVFAIL for others, and stops when its directory is deleted."""
     address = free_address()

@@ -1,5 +1,11 @@
 # Common tasks for contributors. CI runs the same targets.
-PYTHON ?= python3
+
+# The script installs the lock file that a target needs into .venv. To install nothing: make test PYTHON=python3
+PYTHON = sh scripts/python.sh $(LOCK)
+LOCK = test
+run: LOCK = runtime
+dist lock native: LOCK = build
+
 SEEDS ?= 200
 MINUTES ?= 120
 WORKERS ?= auto
@@ -49,9 +55,10 @@ check-readme:  ## run the README's commands for the demo and the tests like a ne
 LIVE = tests
 FAILURES = tests/live/failures/test_table.py
 
+# If a test process crashes, xdist would run the same test again in a new one.
 check-live:  ## test with real nodes, name servers and a browser (clusters need root): make check-live PYTEST_ARGS='-k knot'
 	$(PYTHON) -m pytest -q -m 'live and not release and not machines' -n $(WORKERS) --dist loadgroup --no-loadscope-reorder \
-		--ignore $(FAILURES) $(PYTEST_ARGS) $(LIVE)
+		--max-worker-restart 0 --ignore $(FAILURES) $(PYTEST_ARGS) $(LIVE)
 
 # These tests run six clusters at once. With other tests beside them, nodes are starved and do not become ready.
 check-failures:  ## cause each failure of docs/reference/failures.md in a real cluster (as root)

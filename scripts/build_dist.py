@@ -1,7 +1,6 @@
 """Build the files of a release: the source archive, the wheel, the Debian package and their checksums.
 
-    pip install -r requirements/build.txt
-    python -m scripts.build_dist --output dist
+    make dist
 
 For each other machine whose cross compiler is installed, there is a further wheel and package.
 Each file is built from the one before, so a file that the archive or the wheel lacks cannot go unnoticed.

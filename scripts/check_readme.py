@@ -1,7 +1,7 @@
 """Run the README's commands for the demo and for the tests word for word: ``python -m scripts.check_readme PYTHON...``.
 
-For each interpreter, the user ``nobody`` gets a copy of the source tree without its Git history, and a new virtual
-environment. Only the basic programs of Debian and the README's prerequisites are on the PATH. It needs root.
+For each interpreter, the user ``nobody`` gets a copy of the source tree without its Git history. Only that Python,
+the basic programs of Debian and the compiler are on the PATH. The tests run while the demo does. It needs root.
 """
 
 import os
@@ -12,7 +12,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.docs.commands import README, blocks
@@ -39,28 +40,28 @@ _INSTALL_S = 900
 
 
 class NewUser:
-    """An ordinary user with a source tree, a virtual environment, and little else."""
+    """An ordinary user with a source tree, a Python, and little else."""
 
     def __init__(self, home: Path, python: str) -> None:
         self._python = python
         self._account = pwd.getpwnam("nobody")
         self._tree = home / "quorumdns"
         self._log = home / "output"
+        self._demo_log = home / "demo-output"
         for name in list_files():
             (self._tree / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self._tree / name)
         _link_programs(home / "bin")
+        (home / "bin/python3").symlink_to(_find_interpreter(python))
         (home / "tmp").mkdir()
         subprocess.run(["chown", "-hR", "nobody:", home], check=True)
 
         self._environ = {name: value for name, value in os.environ.items() if _KEPT_VARIABLES.fullmatch(name)}
         self._environ |= {"HOME": str(home), "TMPDIR": str(home / "tmp"), "LANG": "C.UTF-8"}
-        self._environ["PATH"] = f"{self._tree}/.venv/bin:{home}/bin"
-        create_environment, self._demo_command = blocks(README, "")[0].splitlines()
-        self._run(create_environment.replace("python3", python))
+        self._environ["PATH"] = str(home / "bin")
 
-    def _start(self, command: str, **variables: str) -> "subprocess.Popen[bytes]":
-        with self._log.open("wb") as log:
+    def _start(self, command: str, log_path: Path, **variables: str) -> "subprocess.Popen[bytes]":
+        with log_path.open("wb") as log:
             return subprocess.Popen(
                 ["/bin/bash", "-c", command],
                 cwd=self._tree,
@@ -74,38 +75,72 @@ class NewUser:
                 stderr=log,
             )
 
-    def _require(self, holds: bool, command: str) -> None:
+    def _require(self, holds: bool, claim: str, log_path: Path) -> None:
         if not holds:
-            sys.exit(f"{self._log.read_text()[-20_000:]}\nWith {self._python}, this failed: {command}")
+            sys.exit(f"{log_path.read_text()[-20_000:]}\nWith {self._python}, this is not true: {claim}")
 
     def _run(self, command: str) -> None:
-        self._require(self._start(command).wait() == 0, command)
+        process = self._start(command, self._log)
+        try:
+            self._require(process.wait() == 0, f"{command.strip()} succeeds", self._log)
+        finally:
+            _press_ctrl_c(process)
 
-    def run_demo(self) -> None:
-        """Require that the demo answers, stops at Ctrl-C, and prints no warning about our code."""
-        command = self._demo_command
-        process = self._start(command, PYTHONWARNINGS="default")
+    @contextmanager
+    def running_demo(self) -> Iterator[None]:
+        """Require that the demo answers before and after the block, and then stops cleanly at Ctrl-C."""
+        log = self._demo_log
+        process = self._start(blocks(README, "")[0], log, PYTHONWARNINGS="default")
 
         def has_started_or_ended() -> bool:
-            return process.poll() is not None or "Ctrl-C stops everything" in self._log.read_text()
+            return process.poll() is not None or "Ctrl-C stops everything" in log.read_text()
 
         try:
             wait_until(has_started_or_ended, "the demo starts", _INSTALL_S)
-            self._require(process.poll() is None, command)
-            wait_until(lambda: len(ask("127.0.0.1", 9000, "www.demo.test") or ()) == 3, "the demo answers")
+            self._require(process.poll() is None, "the demo starts", log)
+            self._require(not (self._tree / ".venv/bin/pytest").exists(), "the demo needs no test tools", log)
+            self._query_demo()
+            print(f"{self._python}: the demo runs", flush=True)
+            yield
+            self._query_demo()
         finally:
-            if process.poll() is None:
-                os.killpg(process.pid, signal.SIGINT)
-        self._require(process.wait(60) == 0, command)
-        our_warning = re.compile(rf"{re.escape(str(self._tree))}/(node|raft)/\S+ \w*Warning")
-        self._require(not our_warning.search(self._log.read_text()), command)
-        print(f"{self._python}: the demo runs", flush=True)
+            _press_ctrl_c(process)
+        wait_until(lambda: not self._has_processes(), "Ctrl-C leaves no process")
+        # make itself ends by the signal. It prints a line with three stars if the node has not exited with 0.
+        complaint = re.compile(
+            rf"Traceback|make: \*\*\*|{re.escape(str(self._tree))}/(node|raft)/\S+ \w*Warning"
+        )
+        self._require(not complaint.search(log.read_text()), "the demo prints no error or warning", log)
+
+    def _query_demo(self) -> None:
+        wait_until(lambda: len(ask("127.0.0.1", 9000, "www.demo.test") or ()) == 3, "the demo answers")
+        self._run(". .venv/bin/activate && qdns zone list")
+
+    def _has_processes(self) -> bool:
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                if (process / "cmdline").read_bytes().startswith(bytes(self._tree)):
+                    return True
+        return False
 
     def run_tests(self) -> None:
         """Require that the tests pass; pyproject.toml turns warnings about our code into failures."""
         (command,) = blocks(README, "", heading="Tests")
         self._run(command)
         print(f"{self._python}: {self._log.read_text().splitlines()[-1]}", flush=True)
+
+
+def _press_ctrl_c(process: "subprocess.Popen[bytes]") -> None:
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGINT)
+        process.wait(60)
+
+
+def _find_interpreter(python: str) -> Path:
+    path = shutil.which(python)
+    if path is None:
+        sys.exit(f"{python} was not found; name an installed Python in NEW_PYTHON")
+    return Path(path).resolve()
 
 
 def _link_programs(folder: Path) -> None:
@@ -122,15 +157,10 @@ def main(pythons: list[str]) -> None:
         sys.exit(__doc__)
     with tempfile.TemporaryDirectory(prefix="readme-") as folder:
         Path(folder).chmod(0o755)
-        users = [NewUser(Path(folder) / str(number), python) for number, python in enumerate(pythons)]
-        # The demos need the same ports, so they take turns. Tests run meanwhile, as pip uses only one core.
-        with ThreadPoolExecutor() as pool:
-            results = []
-            for user in users:
-                user.run_demo()
-                results.append(pool.submit(user.run_tests))
-            for result in results:
-                result.result()
+        for number, python in enumerate(pythons):
+            user = NewUser(Path(folder) / str(number), python)
+            with user.running_demo():
+                user.run_tests()
 
 
 if __name__ == "__main__":

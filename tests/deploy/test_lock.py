@@ -41,8 +41,7 @@ def test_releases_have_the_tested_versions(lock: str) -> None:
     assert set(PIN.findall(read_lock(lock))) <= set(PIN.findall(read_lock("test")))
 
 
-@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md", ".ci/install.sh"])
-def test_developers_and_ci_install_the_lock(name: str) -> None:
-    text = (ROOT / name).read_text().replace("pip install -q", "pip install")
+def test_ci_installs_the_lock() -> None:
+    text = (ROOT / ".ci/install.sh").read_text().replace("pip install -q", "pip install")
     assert "pip install -r requirements/test.txt" in text
     assert "pip install --no-build-isolation -e ." in text

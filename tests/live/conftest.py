@@ -1,7 +1,6 @@
 """A node for the commands of the documentation."""
 
 import os
-import shlex
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
@@ -9,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import QDNS, README, blocks
+from tests.docs.commands import QDNS
 from tests.support.wait import wait_until
 
 Shell = Callable[[str], str]
@@ -47,10 +46,8 @@ def _shell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
     """Start the node of the README's quick start; return a shell beside it."""
     folder = tmp_path_factory.mktemp("documentation")
     folder.chmod(0o755)
-    (start, *_) = blocks(README, "")
-    (_, command) = start.splitlines()[-1].split(" && ")
     with (folder / "node.log").open("wb") as log:
-        process = subprocess.Popen([QDNS, *shlex.split(command)[1:]], stdout=log, stderr=log, cwd=folder)
+        process = subprocess.Popen([QDNS, "dev", "--with-demo"], stdout=log, stderr=log, cwd=folder)
     shell = user_shell(folder)
     try:
         wait_until(lambda: "● up" in _services(process, folder, shell), "the demo's endpoints are up")

@@ -284,10 +284,12 @@ def service(*addresses: str, fqdn: Name = WWW, **fields: Any) -> Service:
     return Service(fqdn=fqdn, zone=ZONE, check=Check("http", 80), endpoints=endpoints, **fields)
 
 
+CLOSED_PORT = 380
+"""The API really connects to the other members. On the default port, the user's running demo would answer."""
 SITES = (("ns1", "fra"), ("ns2", "ams"), ("ns3", "lhr"))
 SEED = Seed(
     tuple(
-        Member(name, f"127.0.0.{number}:7300", f"http://127.0.0.{number}:7380", site)
+        Member(name, f"127.0.0.{number}:7300", f"http://127.0.0.{number}:{CLOSED_PORT}", site)
         for number, (name, site) in enumerate(SITES, 1)
     ),
     (PutZone(ZONE, SETTINGS),),

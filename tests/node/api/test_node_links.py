@@ -9,7 +9,7 @@ from node.api.http.http_types import Request
 from node.api.http.routes import find_route
 from node.api.node_links import linked_origins, node_links, origin_of
 from node.monitoring.context import Token
-from tests.node.api.conftest import Api, FakeCluster
+from tests.node.api.conftest import CLOSED_PORT, Api, FakeCluster
 from tests.support.api.tokens import SECRET, digest_of
 
 
@@ -81,12 +81,12 @@ def test_content_security_policy(cluster: FakeCluster) -> None:
 
 def test_cors_of_readyz(cluster: FakeCluster) -> None:
     """A page of another node may, from where the nodes say they are; any other page may not."""
-    api = Api(cluster, peer_urls={"ns2": "HTTP://127.0.0.2:7380/", "ns3": "http://ns3:80"})
+    api = Api(cluster, peer_urls={"ns2": f"HTTP://127.0.0.2:{CLOSED_PORT}/", "ns3": "http://ns3:80"})
     for origin, is_shared in (
-        ("http://127.0.0.2:7380", True),
+        (f"http://127.0.0.2:{CLOSED_PORT}", True),
         ("http://ns3", True),
         ("http://127.0.0.2:7381", False),
-        ("https://127.0.0.2:7380", False),
+        (f"https://127.0.0.2:{CLOSED_PORT}", False),
         ("http://evil.example", False),
         ("null", False),
         ("", False),

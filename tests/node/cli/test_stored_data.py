@@ -16,6 +16,7 @@ from raft.storage.journal_records import decode_header, replay
 from raft.storage.set_aside import data_names, list_copies
 from tests.node.cli.conftest import Qdns
 from tests.node.cluster.stored_node import CONFIG, PUT_ZONE, SEED, run_node, wait_for_compaction
+from tests.support.ports import free_port
 
 DATA = Path("data")
 BACKUP = ("backup", "create", os.devnull, "-c", "cluster.toml", "--data")
@@ -45,7 +46,8 @@ def test_data_that_was_set_aside_can_be_found_and_read(qdns: Qdns, settings: Raf
     assert result.code == 0
     assert f"--data {copy.path}" in result.out
     assert data_names(DATA) == []
-    assert copy.path.name in qdns("doctor", "-c", "cluster.toml", "-o", "json").out
+    closed_url = f"http://127.0.0.1:{free_port()}"  # on the default port, a running demo would answer
+    assert copy.path.name in qdns("doctor", "-c", "cluster.toml", "--api", closed_url, "-o", "json").out
     backup = qdns(*BACKUP, str(copy.path))
     assert backup.code == 0, backup.err
     assert "test   1 zone," in backup.out, backup.err

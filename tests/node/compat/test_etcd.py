@@ -30,7 +30,7 @@ from node.zone.files.helix import key_text
 from node.zone.name import from_labels, from_text, to_text
 from node.zone.rrset import A, make_rrset, type_from_text
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import ZONE, Api, FakeCluster
+from tests.node.api.conftest import CLOSED_PORT, ZONE, Api, FakeCluster
 from tests.support.api.etcd import FOO, KEYS, error, set_
 from tests.support.api.server import serve, until
 
@@ -472,7 +472,7 @@ def test_value_does_not_replace_directory(api: Api) -> None:
 def test_members(api: Api) -> None:
     """/v2/machines, /v2/members/leader and /v2/stats/self answer as python-etcd and etcdctl read them."""
     machines = api.get("/v2/machines").text
-    assert machines == "http://127.0.0.1:7380, http://127.0.0.2:7380, http://127.0.0.3:7380"
+    assert machines == ", ".join(f"http://127.0.0.{number}:{CLOSED_PORT}" for number in (1, 2, 3))
     leader = api.get("/v2/stats/self").json()["leaderInfo"]["leader"]
     assert (leader, leader) == ("ns1", api.get("/v2/members/leader").json()["id"])
     api.cluster.replica = replace(api.cluster.replica, leader=None)

@@ -249,8 +249,10 @@ def test_seed(complete):
     ) == ("ns1", "10.0.0.1:7300", "https://10.0.0.1:7380", "fra")
 
 
-def test_example_file():
-    configs = [load(ROOT / "cluster.toml", {}, name) for name in ("ns1", "ns2", "ns3")]
+def test_example_file(tmp_path):
+    path = tmp_path / "cluster.toml"  # beside the original, a demo may have left its secret
+    path.write_text((ROOT / "cluster.toml").read_text())
+    configs = [load(path, {}, name) for name in ("ns1", "ns2", "ns3")]
     assert [host_of(each.node.dns[0]) for each in configs] == ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
     assert len({tuple(each.shared_hashes.items()) for each in configs}) == 1
     assert [each.warnings for each in configs] == [()] * 3

@@ -13,7 +13,7 @@ from node.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.monitoring.context import Token
 from node.state.model.command import PutEndpoint
-from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster
+from tests.node.api.conftest import CLOSED_PORT, NOW_MS, WWW, Api, FakeCluster
 from tests.support.api.forms import fields, send
 from tests.support.api.pages import text
 
@@ -28,7 +28,7 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     shown = text(page.text)
     for expected in (
         "2001:db8::12 is down. www.example.org now points to 2 other endpoints. HTTP 503 from ns1, ns2",
-        "ns2 is connected; its status is unknown: connection refused 127.0.0.2:7380",
+        f"ns2 is connected; its status is unknown: connection refused 127.0.0.2:{CLOSED_PORT}",
         "Services 1 1 degraded",
         "www.example.org 1 of 3 up",
     ):

@@ -41,6 +41,7 @@ RULE_TESTS = (
     "tests/node/api/test_users.py::",
     "tests/node/dashboard/test_oidc.py::",
     "tests/raft/storage/test_journal_power_loss.py::test_power_loss_keeps_what_a_start_has_read",
+    "tests/sim/test_heartbeats.py::",
     "tests/node/dns/test_access.py::",
     "tests/node/dns/test_tsig.py::",
     "tests/node/dns/test_update.py::",

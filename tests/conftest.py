@@ -18,6 +18,7 @@ from scripts.build_native import build
 
 pytest.register_assert_rewrite("tests.support")
 pytest_plugins = [
+    "tests.support.environment",
     "tests.support.forbidden_skips",
     "tests.support.memory_files",
     "tests.support.slow_tests",
@@ -102,14 +103,6 @@ def _stop_udp_workers(tmp_path_factory: pytest.TempPathFactory):
                 word.startswith(ours) for word in words
             ):
                 os.kill(int(process.name), signal.SIGTERM)
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _hide_configuration_of_user(tmp_path_factory: pytest.TempPathFactory):
-    """After ``qdns login``, the commands of tests would go to the developer's real cluster."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
-        yield
 
 
 @pytest.fixture(autouse=True)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.environment import allow_downloads
 from tests.support.repository import ROOT
 
 PYTHON_3_14 = ROOT / ".ci/image-python/bin/python3.14"
@@ -24,6 +25,12 @@ def run(*words: object) -> str:
     )
     assert done.returncode == 0, f"{words}\n{done.stdout}{done.stderr}"
     return done.stdout
+
+
+def download(*words: object) -> str:
+    """Like ``run``, for a program that needs the user's proxy and CAs."""
+    with allow_downloads():
+        return run(*words)
 
 
 def _make_once(factory: pytest.TempPathFactory, name: str, make: Callable[[Path], object]) -> Path:
@@ -49,7 +56,7 @@ def _dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
     def make(folder: Path) -> None:
         path = f"PATH={os.environ['PATH']}:{PYTHON_3_14.parent}"
-        run("env", path, "make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
+        download("env", path, "make", "-C", ROOT, "dist", f"PYTHON={sys.executable}", f"DIST={folder}")
 
     return _make_once(tmp_path_factory, "dist", make)
 
@@ -70,9 +77,9 @@ def _debian(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     packages = "python3,adduser,systemd" if is_booted else "python3,adduser"
 
     def make(root: Path) -> None:
-        run("debootstrap", "--variant=minbase", f"--include={packages}", "bookworm", root, MIRROR)
-        for download in root.glob("var/cache/apt/archives/*.deb"):
-            download.unlink()
+        download("debootstrap", "--variant=minbase", f"--include={packages}", "bookworm", root, MIRROR)
+        for archive in root.glob("var/cache/apt/archives/*.deb"):
+            archive.unlink()
 
     return _make_once(tmp_path_factory, "debian", make)
 
@@ -82,7 +89,7 @@ def _debian_13(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The root of a minimal Debian 13. It has the keys of Ubuntu's archive, which Debian 12 lacks."""
 
     def make(root: Path) -> None:
-        run(
+        download(
             "debootstrap",
             "--variant=minbase",
             "--include=python3,adduser,ubuntu-keyring",
@@ -112,6 +119,6 @@ def _make_ubuntu(debian_13: Path, factory: pytest.TempPathFactory, suite: str) -
     def make(root: Path) -> None:
         options = ("--variant=minbase", "--include=python3,adduser", f"--keyring={keyring}")
         # The script "gutsy" is for all versions of Ubuntu, also those that debootstrap does not know.
-        run("debootstrap", *options, suite, root, UBUNTU_MIRROR, "gutsy")
+        download("debootstrap", *options, suite, root, UBUNTU_MIRROR, "gutsy")
 
     return _make_once(factory, suite, make)

@@ -7,6 +7,7 @@ from pathlib import Path
 from tests.docs.commands import titled
 from tests.live.release import run
 from tests.support.deploy_files import DEPLOY
+from tests.support.environment import allow_downloads
 from tests.support.repository import ROOT
 
 CONTAINERS_GUIDE = ROOT / "docs/guides/containers.md"
@@ -68,4 +69,5 @@ def build_image(storage: Path, debian: Path) -> None:
     run(*buildah, "commit", "--rm", base, BASE_IMAGE)
     # A chroot needs no control groups, and a single build has no use for cached layers.
     prefix = [*in_storage(storage), "BUILDAH_ISOLATION=chroot", "BUILDAH_LAYERS=false"]
-    run_script(prefix, ROOT, titled(CONTAINERS_GUIDE, "build"))
+    with allow_downloads():
+        run_script(prefix, ROOT, titled(CONTAINERS_GUIDE, "build"))

@@ -21,7 +21,7 @@ import requests
 from node.dns.worker import sandbox
 from scripts.build_dist import build_archive, build_wheel
 from tests.live.deploy.conftest import needs
-from tests.live.release import run
+from tests.live.release import download, run
 from tests.support.netns import Lab
 from tests.support.process import Process
 from tests.support.repository import ROOT
@@ -63,8 +63,8 @@ def unpack_python(root: Path, downloads: Path) -> None:
         *(f"Dir::State::Lists={downloads}/lists", "Dir::State::status=/dev/null", f"Dir::Cache={downloads}"),
     )
     apt = ("apt-get", "-qq", *(f"-o{setting}" for setting in settings))
-    run(*apt, "update")
-    run(*apt, "install", "--download-only", "--no-install-recommends", "python3", "libstdc++6")
+    download(*apt, "update")
+    download(*apt, "install", "--download-only", "--no-install-recommends", "python3", "libstdc++6")
     for package in downloads.glob("archives/*.deb"):
         run("dpkg", "-x", package, root)
     uv = (
@@ -77,7 +77,7 @@ def unpack_python(root: Path, downloads: Path) -> None:
         f"--target={root / LIBRARIES}",
     )
     locks = ("-r", ROOT / "requirements/runtime.txt", "-c", ROOT / "requirements/test.txt")
-    run(
+    download(
         *uv,
         "--python-platform=aarch64-manylinux_2_36",
         *locks,

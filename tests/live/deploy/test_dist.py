@@ -14,7 +14,7 @@ import pytest
 from node.util.version import version
 from scripts.build_native import cross_compiler
 from tests.live.deploy.conftest import CHECK_READER, check_demo
-from tests.live.release import run
+from tests.live.release import download, run
 from tests.support.repository import ROOT, list_files
 
 pytestmark = [
@@ -54,9 +54,9 @@ def test_installation_in_a_new_environment_answers(dist: Path, tmp_path: Path, p
     python = tmp_path / "venv/bin/python"
     run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv")
     uv = (sys.executable, "-m", "uv", "pip")
-    run(*uv, "install", "--python", python, "--require-hashes", "-r", ROOT / "requirements/runtime.txt")
+    download(*uv, "install", "--python", python, "--require-hashes", "-r", ROOT / "requirements/runtime.txt")
     pip = ("env", "-u", "PYTHONPATH", sys.executable, "-m", "pip", "--python", python)
-    run(*pip, "install", "--no-deps", "--no-compile", "--no-cache-dir", artefact)
+    download(*pip, "install", "--no-deps", "--no-compile", "--no-cache-dir", artefact)
     run(*uv, "check", "--python", python)
     run(python, "-I", "-c", CHECK_READER)
     check_demo([str(python.with_name("qdns"))], tmp_path)

@@ -40,17 +40,8 @@ RunCommands = Callable[..., list[Result]]
 
 @pytest.fixture(name="still", autouse=True)
 def fixture_still(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
-    """Use an empty directory, a fixed time and an empty environment."""
-    for name in [*os.environ]:
-        if name.startswith("QDNS_") or name in (
-            "CONF",
-            "LOCAL_NODE",
-            "FORCE_COLOR",
-            "NO_COLOR",
-            "TERM",
-            "LANG",
-        ):
-            monkeypatch.delenv(name)
+    """Use an empty directory, a fixed time and no locale."""
+    monkeypatch.delenv("LANG", raising=False)
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     monkeypatch.setattr("node.cli.times.time", lambda: NOW_S)

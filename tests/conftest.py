@@ -25,6 +25,9 @@ pytest_plugins = [
     "tests.live.release",
 ]
 
+WORKERS_MAX = 8
+"""Each test process needs about 300 MB."""
+
 ALWAYS = settings(deadline=None, suppress_health_check=list(HealthCheck), print_blob=True)
 settings.register_profile("check", ALWAYS, max_examples=30, derandomize=True)
 settings.register_profile("fuzz", ALWAYS, max_examples=3_000)
@@ -53,7 +56,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_xdist_auto_num_workers():
     """Start more processes than there are cores: tests wait for timers a third of their time, and live ones longer."""
     cores = yield
-    return cores + 2  # with cores + 4, live tests time out on a slow machine
+    return min(cores + 2, WORKERS_MAX)  # with cores + 4, live tests time out on a slow machine
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

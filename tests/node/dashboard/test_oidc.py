@@ -137,6 +137,7 @@ def test_wrong_claims(api: Api, provider: Provider, claims: Mapping[str, Any]) -
     assert not api.cluster.state.users
 
 
+@pytest.mark.filterwarnings('ignore:JWS algorithm "none" is deprecated')  # the fake provider uses it on purpose
 @pytest.mark.parametrize("algorithm", ["ES256", "HS256", "none"])
 def test_wrong_signatures(api: Api, provider: Provider, algorithm: str) -> None:
     """Another key, a shared secret, and no signature."""

@@ -21,6 +21,7 @@ from typing import Any
 import pytest
 import requests
 import trustme
+from urllib3.exceptions import InsecureRequestWarning
 
 from node.dns.worker.process import start_ticks
 from node.notify import chat, mail, program, webhook
@@ -450,7 +451,8 @@ def test_only_chat_gains_the_cas_of_the_system(monkeypatch: pytest.MonkeyPatch, 
     chat_url, url = ntfy_url("ntfys", receiver), receiver.url.replace("http:", "https:")
 
     with serving(receiver.server):
-        asyncio.run(send_chat(Chat(f"{chat_url}&verify=no"), NOTIFICATION))
+        with pytest.warns(InsecureRequestWarning):
+            asyncio.run(send_chat(Chat(f"{chat_url}&verify=no"), NOTIFICATION))
         with pytest.raises(NotificationError, match="Connection error"):
             asyncio.run(send_chat(Chat(chat_url), NOTIFICATION))
         authority.cert_pem.write_to_path(path)

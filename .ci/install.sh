@@ -11,12 +11,6 @@ command -v apt-get >/dev/null || fail "it needs Debian; elsewhere, run make chec
 command -v micromamba >/dev/null || fail "install micromamba: OpenTofu comes from conda-forge"
 
 export DEBIAN_FRONTEND=noninteractive PATH="$PATH:/usr/sbin:/sbin"
-# Debian starts daemons on installation; the tests start their own on loopback high ports.
-if [ ! -e /usr/sbin/policy-rc.d ]; then
-    printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
-    chmod 755 /usr/sbin/policy-rc.d
-    trap 'rm -f /usr/sbin/policy-rc.d' EXIT
-fi
 packages=(
     bind9 bind9-dnsutils bind9-utils knot knot-dnsutils knot-dnssecutils nsd ldnsutils unbound dnsperf fstrm-bin
     pdns-server pdns-backend-bind pdns-backend-sqlite3 sqlite3 gdnsd zonemaster-cli dnsviz
@@ -31,8 +25,16 @@ packages=(
 for program_and_package in npm:npm git:git curl:curl openssl:openssl pgrep:procps systemd-analyze:systemd; do
     command -v "${program_and_package%:*}" >/dev/null || packages+=("${program_and_package#*:}")
 done
-apt-get update -qq
-apt-get install -qq -y --no-install-recommends "${packages[@]}" >/dev/null
+(
+    # Debian starts daemons on installation; the tests start their own on loopback high ports.
+    if [ ! -e /usr/sbin/policy-rc.d ]; then
+        printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+        chmod 755 /usr/sbin/policy-rc.d
+        trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+    fi
+    apt-get update -qq
+    apt-get install -qq -y --no-install-recommends "${packages[@]}" >/dev/null
+)
 
 # The newest supported Python; pyproject.toml has it among its classifiers.
 NEWEST_PYTHON=3.15
@@ -87,12 +89,9 @@ installation=$!
 # The package runs on Debian's Python. It is also faster than one that was built without optimization, as pyenv does.
 PYTHON="${PYTHON:-/usr/bin/python3}"
 "$PYTHON" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || fail "Python 3.11 or later is needed"
-[ -n "${VIRTUAL_ENV:-}" ] || {
-    "$PYTHON" -m venv --clear .ci/venv
-    . .ci/venv/bin/activate
-}
-
-# These two lines and make test are the README's test command.
+# A new environment of its own, so that the result does not depend on what a developer has installed in .venv.
+"$PYTHON" -m venv --clear .ci/venv
+. .ci/venv/bin/activate
 pip install -q -r requirements/test.txt
 pip install -q --no-build-isolation -e .
 # Compile the tests once, or each process of pytest would do it. An error shows again there.

@@ -1,10 +1,7 @@
 """Settings for all tests."""
 
 import asyncio
-import contextlib
 import gc
-import os
-import signal
 from pathlib import Path
 
 import pytest
@@ -20,8 +17,11 @@ pytest.register_assert_rewrite("tests.support")
 pytest_plugins = [
     "tests.support.environment",
     "tests.support.forbidden_skips",
+    "tests.support.leftover_processes",
     "tests.support.memory_files",
+    "tests.support.repeatable_failures",
     "tests.support.slow_tests",
+    "tests.support.time_limit",
     "tests.live.release",
 ]
 
@@ -94,20 +94,6 @@ def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
 def _short_tmp_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The path of a Unix socket has about 100 bytes, which pytest's own folders exceed with a long user name."""
     return tmp_path_factory.mktemp(request.node.originalname.removeprefix("test_")[:8])
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _stop_udp_workers(tmp_path_factory: pytest.TempPathFactory):
-    """UDP workers survive killed nodes: stop those of these tests."""
-    yield
-    ours = f"{tmp_path_factory.getbasetemp()}/".encode()  # without the slash, pytest-1 would match pytest-12
-    for process in Path("/proc").iterdir():
-        with contextlib.suppress(OSError):
-            words = (process / "cmdline").read_bytes().split(b"\0")
-            if any(b"node.dns.worker.udp_worker" in word for word in words) and any(
-                word.startswith(ours) for word in words
-            ):
-                os.kill(int(process.name), signal.SIGTERM)
 
 
 @pytest.fixture(autouse=True)

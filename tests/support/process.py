@@ -5,7 +5,9 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
@@ -64,6 +66,9 @@ class Process:
     def __enter__(self) -> Self:
         words = [sys.executable, *self.program, "run", "-c", str(self.folder / "cluster.toml")]
         environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
+        # A crash in an earlier start must stay visible, but ``events`` is only about the last one.
+        with suppress(FileNotFoundError):
+            (self.folder / "log").rename(self.folder / f"log{time.monotonic_ns()}")
         with (self.folder / "log").open("wb") as log:
             self.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=self.folder, env=environ)
         try:

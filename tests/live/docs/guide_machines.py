@@ -7,6 +7,7 @@ machine, but what it writes to /etc, /var and /run is its own. ``web`` has all a
 
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -61,6 +62,7 @@ class GuideMachine:
             "HOME": str(home),
             "LANG": "C.UTF-8",
             "NO_COLOR": "1",
+            "PYTHONFAULTHANDLER": "1",
             "SHARED": str(folder),
             "SOURCE": str(ROOT),
         }
@@ -72,6 +74,12 @@ class GuideMachine:
         stack.callback(self._shell.kill)
         self.pid = self._shell.pid
         self.prepare(f"hostname {name}\n{_PRIVATE_FILES}")
+        stack.callback(self._save_logs)
+
+    def _save_logs(self) -> None:
+        """The machine's /var ends with it, but after a failure the logs must show whether a node has crashed."""
+        for log in Path(f"/proc/{self.pid}/root/var/lib/quorumdns").glob("*.log"):
+            shutil.copy(log, self._folder)
 
     def prepare(self, script: str) -> str:
         """Run a script in which every command must succeed; return its output."""

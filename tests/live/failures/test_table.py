@@ -8,6 +8,7 @@ import importlib
 import pkgutil
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import ModuleType
 
@@ -35,7 +36,14 @@ REPEATABLE_ROWS = {
     "a node restarts while it sends a notification",
 }
 """All other rows test safety: they check DNSSEC, or that nodes have a confirmed write, as ``Incident.write`` does."""
-Outcomes = dict[Scenario, Future[None]]
+
+
+@dataclass
+class Outcomes:
+    """They are kept apart, so that a cluster that fails to start or stop hides no failure of a scenario."""
+
+    of_scenario: dict[Scenario, Future[None]] = field(default_factory=dict)
+    of_its_cluster: dict[Scenario, Future[None]] = field(default_factory=dict)
 
 
 def run_scenario(cluster: LoadedCluster, scenario: Scenario) -> None:
@@ -56,22 +64,21 @@ def start_cluster(folder: Path, module: ModuleType) -> AbstractContextManager[Lo
     return loaded_cluster(folder, has_clocks=True, more=tables)
 
 
-def run_cluster(folder: Path, module: ModuleType, selected: set[Scenario]) -> Outcomes:
+def run_cluster(folder: Path, module: ModuleType, selected: set[Scenario], outcomes: Outcomes) -> None:
     """Run the steps of a cluster, up to the first that fails or the last that has a selected scenario."""
     steps: Steps = list(module.STEPS)
     while steps and selected.isdisjoint(steps[-1]):
         steps.pop()
-    outcomes: Outcomes = {}
     if not steps:
-        return outcomes
+        return
     # The pool's threads inherit the network namespace of the cluster from this one.
     with start_cluster(folder, module) as cluster, ThreadPoolExecutor(16) as pool:
         for step in steps:
-            outcomes |= {scenario: pool.submit(run_scenario, cluster, scenario) for scenario in step}
-            wait(outcomes.values())
-            if any(outcome.exception() for outcome in outcomes.values()):
+            runs = {scenario: pool.submit(run_scenario, cluster, scenario) for scenario in step}
+            outcomes.of_scenario.update(runs)
+            wait(runs.values())
+            if any(run.exception() for run in runs.values()):
                 break
-    return outcomes
 
 
 @pytest.fixture(name="outcomes", scope="module")
@@ -82,12 +89,12 @@ def _outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
         if getattr(item, "function", None) is test_dns_status_and_notification
     }
     longest_first = sorted(CLUSTERS.items(), key=lambda item: len(item[1].STEPS), reverse=True)
+    outcomes = Outcomes()
     with ThreadPoolExecutor(CLUSTERS_AT_ONCE) as pool:
-        runs = [
-            pool.submit(run_cluster, tmp_path_factory.mktemp(name), module, selected)
-            for name, module in longest_first
-        ]
-    return {scenario: outcome for run in runs for scenario, outcome in run.result().items()}
+        for name, module in longest_first:
+            run = pool.submit(run_cluster, tmp_path_factory.mktemp(name), module, selected, outcomes)
+            outcomes.of_its_cluster.update({scenario: run for step in module.STEPS for scenario in step})
+    return outcomes
 
 
 def test_every_row_has_a_scenario_that_runs() -> None:
@@ -99,10 +106,14 @@ def test_every_row_has_a_scenario_that_runs() -> None:
 @pytest.mark.live
 @pytest.mark.timeout(1500)
 @pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")
-@pytest.mark.parametrize(
-    "failure",
-    [pytest.param(row, marks=() if row in REPEATABLE_ROWS else pytest.mark.safety) for row in FAILURES],
-)
-def test_dns_status_and_notification(outcomes: Outcomes, failure: str) -> None:
-    assert SCENARIOS[failure] in outcomes, "not tried, because an earlier scenario of its cluster has failed"
-    outcomes[SCENARIOS[failure]].result()
+@pytest.mark.parametrize("failure", FAILURES)
+def test_dns_status_and_notification(outcomes: Outcomes, failure: str, request: pytest.FixtureRequest) -> None:
+    scenario = SCENARIOS[failure]
+    was_tried = scenario in outcomes.of_scenario
+    if was_tried:
+        # The marker is set only here, because a row that was not tried must not prevent a second run.
+        if failure not in REPEATABLE_ROWS:
+            request.applymarker(pytest.mark.safety)
+        outcomes.of_scenario[scenario].result()
+    outcomes.of_its_cluster[scenario].result()
+    assert was_tried, "an earlier scenario of its cluster has failed"

@@ -3,6 +3,7 @@
 from tests.live.failures.incident import ADDRESS, Incident
 from tests.live.failures.scenario import Steps, scenario
 from tests.live.processes import program_with_bug
+from tests.support.repeatable_failures import excuse_crashes
 
 
 @scenario("a node is cut off")
@@ -79,6 +80,8 @@ def data_differs(incident: Incident) -> None:
     incident.expect_answer("poison", "NXDOMAIN", 3)
     hold.unlink()
     incident.expect_answer("poison", ADDRESS, 3)
+    for node in incident.nodes.numbers:
+        excuse_crashes(incident.nodes.folder / f"ns{node}.log")
     incident.confirm("ns3", by=1)
 
 

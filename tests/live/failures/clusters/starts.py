@@ -24,6 +24,7 @@ from tests.live.failures.scenario import Steps, common_tables, scenario
 from tests.live.loaded_cluster import DISK_BYTES, Clocks, LoadedCluster
 from tests.support.netns import Lab, run_ip
 from tests.support.nodes import DNS_PORT, ENDPOINT, Nodes, ask
+from tests.support.repeatable_failures import excuse_crashes
 
 DAY_S = 86_400
 ANYCAST = "2001:db8::53"
@@ -159,6 +160,7 @@ def out_of_memory(incident: Incident) -> None:
     wait_for(write_until_exit, "ns2 runs out of memory")
     # A library written in C may crash instead. systemd starts the node again after both.
     assert nodes.wait_ended(2) in (EXIT_TRY_AGAIN, -signal.SIGABRT, -signal.SIGSEGV)
+    excuse_crashes(nodes.folder / "ns2.log")
     incident.write("without-memory", 1, 3)
     incident.confirm("ns2", by=1)
     incident.expect_answer("first", "SERVFAIL", 2)

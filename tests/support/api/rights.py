@@ -130,7 +130,8 @@ def read_table(file_name: str) -> dict[str, dict[str, str]]:
 
 def secret_of(client: str) -> str:
     """Return the token or session of a column."""
-    return _OTHER_SECRETS.get(client) or f"qdns_{_token_name(client)}_1"
+    # The end is not hexadecimal, so the random secret of a session cannot begin with the secret of its token.
+    return _OTHER_SECRETS.get(client) or f"qdns_{_token_name(client)}_secret"
 
 
 def _token_name(client: str) -> str:

@@ -48,8 +48,6 @@ def pytest_configure(config: pytest.Config) -> None:
         # Hypothesis mixes the constants of all imported modules into its examples. They would depend on the
         # tests that ran earlier in the same process, and a failure could not be repeated.
         providers._get_local_constants = lambda: providers._local_constants
-    # Apprise imports imghdr if Python still has it. The warning comes in whichever test loads Apprise first.
-    config.addinivalue_line("filterwarnings", "ignore:'imghdr' is deprecated:DeprecationWarning:apprise")
     if not hasattr(config, "workerinput"):
         build(only_if_changed=True)
 

@@ -38,7 +38,7 @@ imports:  ## check that no package imports one of a higher level
 docs:  ## build the documentation in build/site; a broken link or a page that is missing in mkdocs.yml is an error
 	NO_MKDOCS_2_WARNING=1 $(PYTHON) -m scripts.build_site
 
-PYTEST = $(PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live
+PYTEST = $(PYTHON) -m scripts.run_module pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live
 
 test:  ## run the quick tests: about three minutes on two cores
 	$(PYTEST) -m 'not live and not slow and not release' $(PYTEST_ARGS)
@@ -93,7 +93,7 @@ bench:
 	$(PYTHON) -m scripts.bench
 
 run:  ## start one node with the demo
-	$(PYTHON) -m node dev --with-demo
+	$(PYTHON) -m scripts.run_module node dev --with-demo
 
 COMPILE = $(PYTHON) -m uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
 

@@ -47,7 +47,7 @@ class SmallProject:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.venv = folder / ".venv"
-        for name in ("Makefile", "scripts/python.sh", "scripts/is_installed.py"):
+        for name in ("Makefile", "scripts/python.sh", "scripts/is_installed.py", "scripts/run_module.py"):
             self.write(name, (ROOT / name).read_text())
         self.write("pyproject.toml", PYPROJECT)
         self.write("requirements/build.txt", "builder==1\n")
@@ -135,7 +135,7 @@ def test_parallel_targets_install_once(project: SmallProject) -> None:
 
 def test_clean_and_a_named_python_install_nothing(project: SmallProject) -> None:
     project.run("make", "clean")
-    assert "named -m pytest" in project.run("make", "-s", "test", "PYTHON=echo named")
+    assert "named -m" in project.run("make", "-s", "test", "PYTHON=echo named")
     assert not project.venv.exists()
 
 
@@ -173,6 +173,13 @@ def test_interrupted_installation_ends_quietly_and_is_resumed(project: SmallProj
     assert "error:" not in output
     assert "ran in" not in output
     assert project.make("run") == ["."]
+
+
+def test_ctrl_c_during_the_first_imports_prints_no_traceback(project: SmallProject) -> None:
+    project.write("node/__init__.py", "import signal; signal.raise_signal(signal.SIGINT)")
+    output = project.run("make", "run", f"PYTHON={sys.executable}", exit_code=2)
+    assert "Error 130" in output
+    assert "Traceback" not in output
 
 
 def test_half_unpacked_library_is_installed_again(project: SmallProject) -> None:

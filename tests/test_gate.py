@@ -43,6 +43,10 @@ import structlog, node.util.logs
 node.util.logs.configure_logging()
 structlog.get_logger().error("task.failed", exc_info=KeyError())
 """
+QUOTED_BUG = """
+import json, subprocess, sys
+print(json.dumps({"event": "collector.failed", "detail": subprocess.getoutput(sys.executable + " -c 1/0")}))
+"""
 NOT_REPEATED = {
     "safety": (f"@pytest.mark.safety\n{FAILS_ONCE}", "a test of safety"),
     "generated": (
@@ -68,6 +72,7 @@ NOT_REPEATED = {
     "interruption": (FAILS_ONCE + "def test_end(): raise KeyboardInterrupt", "pytest has not finished"),
     "traceback": (NODE_CRASHES.format(BUG), "ns1.log shows a crash"),
     "logged exception": (NODE_CRASHES.format(LOGGED_BUG), "ns1.log shows a crash"),
+    "collector": (NODE_CRASHES.format(QUOTED_BUG), "ns1.log shows a crash"),
     "signal": (NODE_CRASHES.format("import os; os.abort()"), "ns1.log shows a crash"),
     "command": (
         f"def test_it(): pytest.fail(subprocess.getoutput(sys.executable + ' -c \"{BUG}\"'))",

@@ -19,10 +19,11 @@ _SIGNS_OF_CRASH = re.compile(
     r"""
       Traceback\ \(most\ recent\ call\ last\):\s+(File\ .*\n(\ {4}.*\n)*\s+)*?File\ "[^"]*/(node|raft)/
     | "exc_type":                       # the same in a JSON log
+    | most\ recent\ call\ last\):\\n    # the same from a worker or the collector, quoted in a JSON log
     | Fatal\ Python\ error              # such as a segmentation fault
     | error:\ internal\ error:          # a command of qdns
     | ended\ by\ signal\ (4|6|7|8|11|31)\b  # a worker, but not one that a test has killed
-    | ended\ with\ exit\ code\ 70 | udp_worker\.failed | tcp_worker\.stderr | collector\.failed
+    | ended\ with\ exit\ code\ 70 | udp_worker\.failed | tcp_worker\.stderr
     | "detail":\ "ended"                # an adopted worker, whose exit code the node cannot know
     | state\.diverged                   # no crash, but as serious
     """,

@@ -55,6 +55,7 @@ def client_of(process: Process, *urls: str, token: str | None = None) -> Client:
 
 
 @pytest.mark.safety
+@pytest.mark.filterwarnings("ignore:Unverified HTTPS")  # Process asks for /readyz without the CA
 def test_tls(node: tuple[Process, trustme.CA]) -> None:
     process, _ = node
     url = f"https://127.0.0.1:{process.api}"
@@ -113,6 +114,7 @@ def test_unix_socket_needs_no_token(node: tuple[Process, trustme.CA]) -> None:
     assert socket.stat().st_mode & 0o777 == 0o660
 
 
+@pytest.mark.filterwarnings("ignore:Unverified HTTPS")  # Process asks for /readyz without the CA
 def test_missing_unix_socket(node: tuple[Process, trustme.CA], tmp_path: Path) -> None:
     process, _ = node
     gone = f"http+unix://{str(tmp_path / 'gone.sock').replace('/', '%2F')}"

@@ -17,7 +17,7 @@ Shell = Callable[[str], str]
 def user_shell(folder: Path) -> Shell:
     """Return a function that runs a script in a folder, requires success, and returns the output."""
     environment = {
-        **{name: value for name, value in os.environ.items() if name != "VISUAL"},
+        **os.environ,
         "PATH": f"{QDNS.parent}:{os.environ['PATH']}",
         "QDNS_API": "http://127.0.0.1:7380",
         "NO_COLOR": "1",

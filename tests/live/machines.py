@@ -37,13 +37,12 @@ class Machines:
         own = ["--out", self.home(number)] if words[0] in ("init", "join") else ["-c", self.config(number)]
         if words[0] == "cert":
             own = ["--directory", self.home(number)]
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         return subprocess.Popen(
             self.lab.command(number, sys.executable, *program, *words, *map(str, own)),
             stdout=stdout,
             stderr=subprocess.STDOUT,
             text=True,
-            env=kept | {"PYTHONPATH": str(ROOT)},
+            env=os.environ | {"PYTHONPATH": str(ROOT)},
         )
 
     def run(self, number: int, command: str, code: int | None = 0) -> str:

@@ -71,15 +71,11 @@ def _hide_folders_of_user(tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         yield
 
 
-def read_download_variables() -> dict[str, str]:
-    """Return the user's proxy and CA variables."""
-    return json.loads(os.environ.get(_SAVED_VARIABLE, "{}"))
-
-
 @contextmanager
 def allow_downloads() -> Iterator[None]:
     """Give the user's proxy and CA variables to the programs that the block starts."""
+    saved = json.loads(os.environ.get(_SAVED_VARIABLE, "{}"))
     with pytest.MonkeyPatch.context() as patch:
-        for name, value in read_download_variables().items():
+        for name, value in saved.items():
             patch.setenv(name, value)
         yield

@@ -129,8 +129,7 @@ class Machines:
         return (self.folder / f"{name}.log").read_text()
 
     def qdns(self, name: str, line: str, code: int = 0) -> str:
-        environ = {key: value for key, value in os.environ.items() if not key.startswith(("QDNS_", "CONF"))}
-        environ |= {
+        environ = os.environ | {
             "PYTHONPATH": str(ROOT),
             "QDNS_API": self.url(name),
             "QDNS_CA": "tls/ca.pem",

@@ -115,14 +115,13 @@ class LocalCluster:
 
     def qdns(self, *words: str, by: str = "", code: int | tuple[int, ...] = 0) -> str:
         """Run a command that must end with this exit code, or one of these; return its output."""
-        environ = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         done = subprocess.run(
             [sys.executable, "-m", "node", *words, *(("--api", self.url(by)) if by else ())],
             check=False,
             capture_output=True,
             text=True,
             cwd=self.folder,
-            env=environ | {"PYTHONPATH": str(ROOT)},
+            env=os.environ | {"PYTHONPATH": str(ROOT)},
             timeout=30,
         )
         assert done.returncode in (code if isinstance(code, tuple) else (code,)), done.stdout + done.stderr

@@ -35,14 +35,13 @@ class TlsCluster:
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def run(self, *words: str, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
-        environ = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         return subprocess.run(
             [sys.executable, "-m", "node", *words],
             check=False,
             capture_output=True,
             text=True,
             cwd=folder or self.folder,
-            env=environ | {"PYTHONPATH": str(ROOT)},
+            env=os.environ | {"PYTHONPATH": str(ROOT)},
             timeout=30,
         )
 

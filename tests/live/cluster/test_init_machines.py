@@ -38,10 +38,7 @@ class Machines:
         return [sys.executable, "-m", "node", *words]
 
     def environment(self, number: int) -> dict[str, str]:
-        kept = {
-            name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF", "LOCAL"))
-        }
-        return kept | {"PYTHONPATH": str(ROOT), "STATE_DIRECTORY": str(self.home(number) / "state")}
+        return os.environ | {"PYTHONPATH": str(ROOT), "STATE_DIRECTORY": str(self.home(number) / "state")}
 
     def run(self, number: int, *words: str, **environment: str) -> str:
         done = subprocess.run(

@@ -52,8 +52,7 @@ class Machines:
         return self.folder / f"machine{OLD_MACHINE if machine == NEW_MACHINE else machine}"
 
     def _environment(self, machine: int) -> dict[str, str]:
-        kept = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
-        return kept | {
+        return os.environ | {
             "PYTHONPATH": str(ROOT),
             "STATE_DIRECTORY": str(self.home(machine) / "state"),
             "QDNS_TOKEN_FILE": str(self.desk / "admin-token"),

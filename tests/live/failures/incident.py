@@ -147,14 +147,13 @@ class Incident:
     def qdns(self, *words: str, by: int | None = None) -> None:
         """Run a command that must succeed; without ``by``, it asks no node."""
         api = () if by is None else ("--api", f"http://{Lab.address(by)}:{API_PORT}")
-        environ = {name: value for name, value in os.environ.items() if not name.startswith(("QDNS_", "CONF"))}
         done = subprocess.run(
             [sys.executable, "-m", "node", *words, *api],
             check=False,
             capture_output=True,
             text=True,
             cwd=self.folder,
-            env=environ | {"PYTHONPATH": str(ROOT), "QDNS_TOKEN": API_TOKEN},
+            env=os.environ | {"PYTHONPATH": str(ROOT), "QDNS_TOKEN": API_TOKEN},
             timeout=PATIENCE_S,
         )
         assert done.returncode == 0, done.stdout + done.stderr

@@ -6,7 +6,7 @@ from operator import is_
 from node.cluster.address_rights import AddressRights, find_apex
 from node.cluster.cluster import Cluster
 from node.cluster.cluster_tables import decrypt_tables
-from node.monitoring.context import FileSettings
+from node.monitoring.context import FileSettings, list_client_scopes
 from node.state.state import State
 from node.zone.grant import Grant, grant_from_text
 from node.zone.name import Name
@@ -45,10 +45,7 @@ class AddressWriters:
 
     def _read_rights(self, state: State) -> AddressRights:
         clients = (
-            *(token.spec.scopes for token in state.tokens.values()),
-            *(user.scopes for user in state.users.values()),
-            *(token.spec.scopes for user in state.users.values() for token in user.tokens),
-            *(token.scopes for token in self._file.tokens),
+            *list_client_scopes(state, self._file.tokens),
             *(role.scopes for row in state.oidc.values() for role in row.spec.roles),
         )
         # The DNS server gets the keys of the cluster only when all components have started.

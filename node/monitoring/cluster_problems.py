@@ -143,7 +143,7 @@ def find_problems(
         *find_config_problems(context, state, nodes),
         *zone_problems,
         # Without a quorum, a node cannot take its vote back.
-        *(find_dissent_problems(state, now_ms) if replica.has_quorum else ()),
+        *(find_dissent_problems(state, context.file.tokens, now_ms) if replica.has_quorum else ()),
         *find_name_server_problems(context.delegations, state, nodes),
         *find_class_problems(state),
         *push_problems,

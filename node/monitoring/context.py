@@ -57,6 +57,16 @@ class Token:
     scopes: tuple[str, ...]
 
 
+def list_client_scopes(state: State, file_tokens: Sequence[Token]) -> list[tuple[str, ...]]:
+    """Return the scopes of each token and user, including the tokens of users and of this node's file."""
+    return [
+        *(token.spec.scopes for token in state.tokens.values()),
+        *(user.scopes for user in state.users.values()),
+        *(token.spec.scopes for user in state.users.values() for token in user.tokens),
+        *(token.scopes for token in file_tokens),
+    ]
+
+
 @dataclass(slots=True)
 class FileSettings:
     """The settings from the file of this node that a reload replaces."""

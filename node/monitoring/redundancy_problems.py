@@ -5,23 +5,26 @@ nearly all services fail.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
 from node.health.service import Endpoint
 from node.health.terms import HealthVerdict
 from node.health.verdict import Rule, evaluate_votes
+from node.monitoring.context import Token, list_client_scopes
 from node.monitoring.problem_rows import problem_row
 from node.responses.node_status import NodeStatus
 from node.responses.problems import StatusProblem
 from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_voted_endpoints
+from node.state.model.token_scopes import zones_of
 from node.state.state import EndpointState, ServiceState, State
 from node.util.cancellation import until_cancelled
+from node.util.faults import FaultSeverity
 from node.util.text import and_more, pluralize
-from node.zone.name import plain
+from node.zone.name import Name, plain
 from node.zone.zone import sort_names
 
 DISSENT_MS = 30_000
@@ -43,6 +46,8 @@ class _Dissent(NamedTuple):
     evidence: str
     other_voters: int
     """Number of the endpoint's voters that do not vote down."""
+    is_limited: bool
+    """Whether a limited client defined the endpoint or its check."""
 
 
 def _iter_probed(state: State, stored: ServiceState) -> Iterator[tuple[str, EndpointState, Voters]]:
@@ -76,15 +81,31 @@ def _can_change(rule: Rule, voters: Voters, missing: frozenset[str], verdict: He
 # --- a node that always votes down ----------------------------------------------------------------
 
 
-def find_dissent_problems(state: State, now_ms: int) -> Iterator[StatusProblem]:
-    """Yield one warning for each node that keeps voting down on endpoints that other nodes reach."""
-    by_node: dict[str, list[_Dissent]] = defaultdict(list)
+def find_dissent_problems(state: State, file_tokens: Sequence[Token], now_ms: int) -> Iterator[StatusProblem]:
+    """Yield one warning for each node that keeps voting down on endpoints that other nodes reach.
+
+    The endpoints of customers get a separate note, because the operator cannot change their firewalls.
+    """
+    customer_zones = _find_customer_zones(state, file_tokens)
+    groups: dict[tuple[str, FaultSeverity], list[_Dissent]] = defaultdict(list)
     for stored in until_cancelled(state.services.values()):
         if _has_down_vote(stored):
             for node, dissent in _iter_dissents(state, stored, now_ms):
-                by_node[node].append(dissent)
-    for node, dissents in sorted(by_node.items()):
-        yield _dissent_problem(node, dissents)
+                is_of_customer = dissent.is_limited and stored.zone in customer_zones
+                groups[node, "note" if is_of_customer else "warning"].append(dissent)
+    for (node, severity), dissents in sorted(groups.items()):
+        yield _dissent_problem(node, severity, dissents)
+
+
+def _find_customer_zones(state: State, file_tokens: Sequence[Token]) -> set[Name]:
+    """Return the zones in which a token or user that is limited to zones may define services.
+
+    Lesser rights do not count: the operator's own zones often have such tokens, for example for ACME.
+    """
+    zones: set[Name] = set()
+    for scopes in until_cancelled(list_client_scopes(state, file_tokens)):
+        zones.update(zones_of(scopes, "services:write") or ())
+    return zones
 
 
 def _has_down_vote(stored: ServiceState) -> bool:
@@ -106,10 +127,12 @@ def _iter_dissents(state: State, stored: ServiceState, now_ms: int) -> Iterator[
             since_ms = max(vote.at_ms, min(up_times_ms))
             if now_ms - since_ms >= patience_ms:
                 endpoint = f"{plain(service.fqdn)} {key}"
-                yield node, _Dissent(since_ms, endpoint, vote.evidence, len(voters) - len(down_votes))
+                other_voters = len(voters) - len(down_votes)
+                is_limited = (health.host or key) in stored.limited
+                yield node, _Dissent(since_ms, endpoint, vote.evidence, other_voters, is_limited)
 
 
-def _dissent_problem(node: str, dissents: list[_Dissent]) -> StatusProblem:
+def _dissent_problem(node: str, severity: FaultSeverity, dissents: list[_Dissent]) -> StatusProblem:
     oldest = min(dissents)
     text = (
         f"{node} keeps voting down on {oldest.endpoint}{and_more(len(dissents) - 1)}, which other nodes reach "
@@ -120,7 +143,7 @@ def _dissent_problem(node: str, dissents: list[_Dissent]) -> StatusProblem:
         text += ", or leave it out with probe_from"
     fqdn = oldest.endpoint.partition(" ")[0]
     command = ["qdns", "service", "show", fqdn]
-    return StatusProblem("node_votes_down", node, "warning", text, format_time(oldest.since_ms), command)
+    return StatusProblem("node_votes_down", node, severity, text, format_time(oldest.since_ms), command)
 
 
 # --- failover that has stopped --------------------------------------------------------------------

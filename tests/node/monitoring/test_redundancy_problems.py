@@ -7,14 +7,19 @@ import msgspec
 import pytest
 
 from node.health.verdict import Rule
+from node.monitoring.context import Token
 from node.monitoring.redundancy_problems import DISSENT_MS
-from node.state.model.command import ClearVotes, Member
+from node.state.model.command import ClearVotes, Member, PutService
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted
+from node.util.passwords import hash_password
+from node.zone.name import from_text
 from tests.node.api.conftest import SEED, WWW, Api, FakeCluster, Peer, service
 from tests.support.api.status import peers, read_status
+from tests.support.api.tokens import bearer, body, digest_of
 
 FIRST, SECOND = "192.0.2.10", "192.0.2.11"
+SHOP = from_text("shop.example.org")
 
 
 def make_cluster(
@@ -60,6 +65,54 @@ def test_one_warning_for_a_node_that_keeps_voting_down(voters: int, advises_prob
     assert (warning["subject"], warning["severity"]) == ("ns3", "warning")
     assert f"www.example.org {FIRST} and 1 more, which other nodes reach (timed out)" in warning["text"]
     assert ("probe_from" in warning["text"]) == advises_probe_from
+
+
+def block_node_in_limited_service(cluster: FakeCluster) -> None:
+    """Let ns3 keep voting down on an endpoint that a limited client defined."""
+    assert isinstance(cluster.do(PutService(service(FIRST, fqdn=SHOP), is_limited=True)), Accepted)
+    cluster.vote(FIRST, True, "ns1", "ns2", fqdn=SHOP)
+    cluster.vote(FIRST, False, "ns3", fqdn=SHOP)
+    cluster.now_ms += DISSENT_MS
+
+
+@pytest.mark.parametrize(
+    ("scope", "severity"),
+    [
+        ("write zone=example.org", "note"),
+        ("services:write zone=example.org", "note"),
+        ("write", "warning"),
+        ("write zone=example.net", "warning"),
+        ("acme zone=example.org", "warning"),
+    ],
+)
+def test_firewall_of_a_customer_is_only_a_note(scope: str, severity: str) -> None:
+    cluster = make_cluster()
+    block_node_in_limited_service(cluster)
+    context = cluster.context(tokens=(Token("client", digest_of("secret"), (scope,)),))
+    problems = read_status(context, peers(cluster))["problems"]
+    assert [row["severity"] for row in problems if row["code"] == "node_votes_down"] == [severity]
+
+
+@pytest.mark.parametrize(
+    ("path", "client"),
+    [
+        ("/v1/tokens/customer", body("write zone=example.org")),
+        (
+            "/v1/users/customer",
+            {"scopes": ["write zone=example.org"], "password_hash": hash_password("secret")},
+        ),
+    ],
+)
+def test_firewall_of_a_customer_does_not_hide_that_of_the_operator(path: str, client: dict[str, Any]) -> None:
+    cluster = make_cluster()
+    api = Api(cluster, tokens=(Token("admin", digest_of("qdns_admin"), ("admin",)),))
+    api.put(path, json=client, headers=bearer("qdns_admin")).raise_for_status()
+    block_node_in_limited_service(cluster)
+    cluster.vote(SECOND, False, "ns3")
+    cluster.now_ms += DISSENT_MS
+    texts = {row["severity"]: row["text"] for row in found(cluster, "node_votes_down")}
+    assert f"www.example.org {SECOND}, which" in texts["warning"]
+    assert f"shop.example.org {FIRST}, which" in texts["note"]
 
 
 def test_node_has_three_turns_to_notice_a_recovery() -> None:

@@ -42,23 +42,12 @@ class MutedEvents:
             older = sorted(number for number in state.older_events if number >= self._next)
         for number in (*older, *range(max(self._next, first), state.events_next)):
             event = _find_event(state, number)
-            if event and event.kind == "maintenance.ended":
-                self._note_reported(event)
-            elif (
-                event and event_name(event) in _MAY_BE_MUTED and (reason := self._follow(state, number, event))
-            ):
+            if event and event_name(event) in _MAY_BE_MUTED and (reason := self._follow(state, number, event)):
                 self._reasons[number] = reason
         self._next = state.events_next
 
         if len(self._reasons) > 2 * (len(state.events) + len(state.older_events)):
             self._reasons = {number: why for number, why in self._reasons.items() if _find_event(state, number)}
-
-    def _note_reported(self, maintenance_end: Event) -> None:
-        """The end of a maintenance alerts of the endpoints that are down, so their return is sent too."""
-        for address in maintenance_end.data.get("down", "").split():
-            key = ("endpoint.up", f"{maintenance_end.subject} {address}")
-            if key in self._open:
-                self._open[key] = None
 
     def _follow(self, state: State, number: int, event: Event) -> MuteReason | None:
         """Note the beginning or end of a problem; return why the event is muted."""

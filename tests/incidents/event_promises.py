@@ -207,12 +207,6 @@ class AlertBook:
         elif event in SEVERITIES:
             assert (body["phase"], body["severity"]) == ("problem", SEVERITIES[event])
             self._begin((event, subject), body, before)
-        elif event == "maintenance.ended":
-            for endpoint in data["down"].split():
-                key = (ENDPOINT_DOWN, f"{subject} {endpoint}")
-                assert key in before, f"{key} is listed without an outage"
-                assert not self._outages.get(key, Outage()).is_muted, f"{key} is listed although it is drained"
-                self._open.setdefault(key, None)
         else:
             assert event in WITHOUT_END, f"{event} is sent from the log"
             assert data.get("receiver") != self._receiver.name, "a receiver is told of its own failure"

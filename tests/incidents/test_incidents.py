@@ -25,6 +25,12 @@ OTHER_RECEIVERS = (
     Receiver("chat", Chat("ntfy://chat.example.net/dns")),
     Receiver("team", HOOK.channel, Subscription(("service.*", "problem.*"), services=("www.*",))),
 )
+FILTERS = (
+    Subscription(("endpoint.*",)),
+    Subscription(("endpoint.*", "problem.*"), services=("www.*",)),
+    Subscription(("service.down", "service.up", "quorum.*")),
+)
+"""Outages of services also go to a receiver with one of these filters. It cannot rely on events of other kinds."""
 SERVICE_SEEDS = tuple(range(8))
 """In seed 1, a host name goes down in the entry that leaves it with only drained addresses."""
 NODE_SEEDS = (*range(9), 57)
@@ -108,7 +114,9 @@ def _run(seed: int, folder: Path, play: Callable[[Cluster, Random, Note], Awaita
             if step is not None:
                 lines.append(f"{now_s():7.1f} s, entry {cluster.state.index}: {step}")
 
-        receivers = (HOOK, OTHER_RECEIVERS[seed % len(OTHER_RECEIVERS)])
+        receivers = [HOOK, OTHER_RECEIVERS[seed % len(OTHER_RECEIVERS)]]
+        if play is _fail_services:
+            receivers.append(Receiver("filtered", HOOK.channel, FILTERS[seed % len(FILTERS)]))
         cluster = Cluster(receivers, folder, sends_events=play is _fail_services)
         random = Random(seed)
         await ClusterSteps(cluster, random).restore_nodes()

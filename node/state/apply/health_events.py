@@ -1,7 +1,7 @@
 """The events about verdicts, holds and published addresses. Nothing here changes an answer."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from node.health.flap_damping import Hold
 from node.health.service import Alias, Service
@@ -119,8 +119,15 @@ def report_service(draft: Draft, before: ServiceState, after: ServiceState) -> N
 
 
 def report_lasting_outage(draft: Draft, before: ServiceState) -> None:
-    """Report a service that is still down or in fail-open after its maintenance, which may have kept that from the receivers."""
+    """Report the failures that outlast a maintenance, which may have kept them from the receivers."""
     after = draft.state.services[before.service.fqdn]
+    drained = drained_keys(after)
+    for key, state in _iter_down_endpoints(after):
+        # A verdict from before the end of a drain is reported when new probes confirm it.
+        if key not in drained and state.index >= state.undrained_index:
+            grounds = {"cause": "maintenance_ended", "host": state.host}
+            report_verdict(draft, after, key, "down", "down", grounds)
+
     text = to_text(after.service.fqdn)
     if before.fail_open and after.fail_open:
         draft.add_event("service.fail_open_started", text, service=text, cause="maintenance_ended")
@@ -202,16 +209,24 @@ def report_undrained_failures(draft: Draft, before: ServiceState) -> None:
     """Report the endpoints that are down at the end of their drain, which has kept failures from the receivers.
 
     Those that are probed again are left to ``health_evaluation``: after a deploy, their verdict is usually out of date.
-    A host name whose addresses are checked is reported through them, because it stays down until one of them is up.
     """
     after = draft.state.services[before.service.fqdn]
     undrained = drained_keys(before) - drained_keys(after)
     if not undrained:
         return
 
-    voted = {endpoint.key: state.host for endpoint, state in iter_voted_endpoints(after)}
-    undrained -= set(voted.values())
-    for key, state in after.endpoints:
-        is_still_down = state.verdict == "down" and state.undrained_index != draft.index
-        if key in undrained and is_still_down and (key in voted or not state.host):
+    for key, state in _iter_down_endpoints(after):
+        if key in undrained and state.undrained_index != draft.index:
             report_verdict(draft, after, key, "down", "down", {"cause": "undrained", "host": state.host})
+
+
+def _iter_down_endpoints(stored: ServiceState) -> Iterator[tuple[str, EndpointState]]:
+    """Yield the rows whose verdict "down" can be reported again.
+
+    A host name whose addresses are checked is reported through them, because it stays down until one of them is up.
+    """
+    voted = {endpoint.key: state.host for endpoint, state in iter_voted_endpoints(stored)}
+    checked_hosts = set(voted.values())
+    for key, state in stored.endpoints:
+        if state.verdict == "down" and key not in checked_hosts and (key in voted or not state.host):
+            yield key, state

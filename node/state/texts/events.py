@@ -109,16 +109,19 @@ def _seconds(values: Values, key: str) -> str:
 # --- services ---------------------------------------------------------------------------------------
 
 
-STILL_DOWN = "is no longer drained, and is still down"
-_REPEATED_VERDICTS = {"down -> down": f"it {STILL_DOWN}", "up -> up": "it is stable again"}
-"""A verdict is reported again at the end of a drain or a hold, because receivers heard nothing meanwhile."""
+STILL_DOWN = {
+    "undrained": "is no longer drained, and is still down",
+    "maintenance_ended": "is still down after the maintenance",
+}
+_REPEATED_VERDICTS = {**STILL_DOWN, "hold_ended": "is stable again"}
+"""The causes for which a verdict is reported again, because receivers heard nothing meanwhile."""
 
 
 def verdict_evidence(values: Values) -> str:
     """Return why a verdict changed, such as ``2 of 3 nodes: HTTP 503``; empty if the values do not say it."""
     if "cause" in values:
         causes = {
-            "undrained": "",  # the text of the event says it
+            **dict.fromkeys(STILL_DOWN, ""),  # the text of the event says it
             "hold_ended": "its hold for flapping has ended",
             "no_check": "it has no check",
             "service_down": "that service is down",
@@ -144,7 +147,8 @@ def _with_evidence(text: str, values: Values) -> str:
 
 def _verdict_changed(values: Values) -> str:
     change, evidence = f"{values['before']} -> {values['after']}", verdict_evidence(values)
-    change = _REPEATED_VERDICTS.get(change, change)
+    if values.get("cause") in _REPEATED_VERDICTS:
+        change = f"it {_REPEATED_VERDICTS[values['cause']]}"
     return _join(
         f"{change} ({evidence})" if evidence else change,
         f"an address of {values['host']}" if "host" in values else "",

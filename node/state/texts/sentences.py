@@ -32,8 +32,9 @@ CHANGES_BYTES_MAX = 16_384
 
 
 def _verdict(values: Values) -> str:
-    from_down = {("down", "up"): "is up again", ("down", "down"): STILL_DOWN}
-    statement = from_down.get((values["before"], values["after"]), f"is {values['after']}")
+    has_recovered = (values["before"], values["after"]) == ("down", "up")
+    change = "is up again" if has_recovered else f"is {values['after']}"
+    statement = STILL_DOWN.get(values.get("cause", ""), change)
     return f"{values['owner']}: {values['label']} {statement}"
 
 

@@ -80,8 +80,8 @@ def _describe_endpoint(event: Event, stored: ServiceState | None, names: Mapping
     label = endpoint_label(address, event.data.get("host", ""), names)
     if event.kind != "verdict.changed":
         return with_endpoint(label, text)
-    if event.data.get("cause") == "undrained":
-        return f"{label} {STILL_DOWN}"
+    if event.data.get("cause") in STILL_DOWN:
+        return f"{label} {STILL_DOWN[event.data['cause']]}"
     if verdict == "up" and stored is not None and address in drained_keys(stored):
         return f"{label} passes its check again, but stays drained"
 

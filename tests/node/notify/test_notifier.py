@@ -207,13 +207,13 @@ def test_no_notifications_during_maintenance() -> None:
         world.log.vote("192.0.2.1", up=False)
         world.log.do(SetMaintenance(WWW, False))
         world.log.vote("192.0.2.2", up=False)
-        await until(lambda: len(world.accepted) == 3, "told")
+        await until(lambda: len(world.accepted) == 4, "told")
         await asyncio.sleep(30)
 
     run_notifiers(world, scenario)
     assert [
         *world.keys_of("maintenance.started", "maintenance.ended"),
-        world.keys_of("verdict.changed")[2],
+        *world.keys_of("verdict.changed")[2:],
     ] == world.keys()
     ended = next(each for each in world.log.state.events.values() if each.kind == "maintenance.ended")
     assert ended.data["down"] == "192.0.2.1"

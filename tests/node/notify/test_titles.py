@@ -8,7 +8,7 @@ from node.health.service import Endpoint
 from node.notify.links import make_link
 from node.notify.mail import build_message
 from node.state.model.command import PutService
-from node.state.model.command_types import EndpointKey, SetOverrides
+from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
 from node.state.notification import Notification, local_event
 from node.state.state import Event, newest_events
 from node.state.texts.sentences import describe_event
@@ -67,6 +67,20 @@ def test_undrained_endpoint_is_called_by_its_name() -> None:
     data = {**drained.data, "before": "down", "after": "down", "cause": "undrained"}
     still_down = Notification("prod", replace(drained, kind="verdict.changed", data=data), state=log.state)
     assert still_down.title == "www.example.org: web1 is no longer drained, and is still down"
+
+
+def test_endpoint_is_still_down_after_a_maintenance() -> None:
+    log = Log(PutService(service(A, B)))
+    log.do(SetMaintenance(WWW, True))
+    log.vote(A, up=False)
+    log.do(SetMaintenance(WWW, False))
+
+    down = latest(log, "verdict.changed")
+
+    assert down.title == f"www.example.org: {A} is still down after the maintenance"
+    assert describe_event(down.event) == down.title
+    assert down.body()["text"] == "it is still down after the maintenance"
+    assert down.body()["data"]["cause"] == "maintenance_ended"
 
 
 def test_title_of_a_change_says_what_happened() -> None:

@@ -11,7 +11,7 @@ import msgspec
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
 from node.responses.stats import MissingNode
-from node.state.state import State, ZoneView
+from node.state.state import State, ZoneView, zone_lifetime
 from node.stats.reader import Report, TrafficQuestion, read_report
 from node.stats.samples import DAY_S
 from node.zone.name import Name, plain
@@ -98,7 +98,7 @@ def _find_new_zones(state: State, question: TrafficQuestion) -> dict[str, int]:
     """Return ``TrafficQuestion.created_s``. It is only for limited clients: a former zone may have been another client's."""
     if not isinstance(state, ZoneView):
         return {}
-    created_s = {plain(zone): state.whole.zone_created_ms.get(zone, 0) // 1000 for zone in state.zones}
+    created_s = {plain(zone): zone_lifetime(state, zone).created_ms // 1000 for zone in state.zones}
     # Samples have no period: on a quiet node they can be of any age.
     first_s = question.starts_s.start - DAY_S if question.after is None else 0
     return {zone: created_s[zone] for zone in question.zones or () if created_s.get(zone, 0) > first_s}

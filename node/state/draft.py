@@ -15,7 +15,7 @@ import msgspec
 
 from node.state.auto_hints import FOLLOWERS_MAX, crowded_target, with_hints
 from node.state.changes.older_events import with_older_event
-from node.state.former_records import with_former_records
+from node.state.former_records import with_former_records, without_former_names
 from node.state.model.class_types import ClassRRset
 from node.state.model.command import BatchCommand, ChangeZone, CommitImport, Entry, Step
 from node.state.state import (
@@ -32,6 +32,7 @@ from node.state.state import (
     Result,
     StagedImport,
     State,
+    ZoneLifetime,
     describe_owner,
     find_publisher,
     is_automatic,
@@ -41,6 +42,7 @@ from node.state.state import (
     parent_zone,
     why_read_only,
     with_index,
+    zone_lifetime,
 )
 from node.zone import serial as serials
 from node.zone.budget import can_afford, charge, scan
@@ -67,6 +69,8 @@ from node.zone.zone import Delta, Replacement, Zone, with_changes, with_serial
 
 REMOVED_RECORDS_MAX = 10_000
 """Limit of removed records that are remembered for each push target."""
+DELETED_ZONES_MAX = 20_000
+"""Limit of deleted zones in ``State.zone_lifetimes``."""
 COMPARED_RRSETS_MAX = 100_000
 """An import into a larger zone is not compared with what was there: no heartbeats are sent while an entry is applied."""
 _ALWAYS_SEARCHED_NAMES_MAX = 100_000
@@ -277,12 +281,17 @@ class Draft:
         # The history does not list the records of an import, nor those that a new zone has besides its SOA and NS.
         if touched is None and (before is not None or zone.rrset_count > 2):
             zone = msgspec.structs.replace(zone, forgotten_index=self.index)
+        elif before is None:
+            # Watches must learn that an earlier zone was deleted, even if their client may not read that event.
+            deleted_index = zone_lifetime(self.state, zone.name).deleted_index
+            zone = msgspec.structs.replace(zone, forgotten_index=deleted_index)
         self.update(zones=self.state.zones.set(zone.name, zone))
         if not is_generated:
             self.note_aliases(before or Zone(zone.name, 0), zone, touched)
         if before is None:
             self.created.add(zone.name)
-            self.put_row("zone_created_ms", zone.name, self.entry.at_ms)
+            first_event = self.event_count if zone.name in self.deleted else 0
+            self.put_row("zone_lifetimes", zone.name, ZoneLifetime(self.index, first_event, self.entry.at_ms))
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
@@ -369,7 +378,8 @@ class Draft:
         self.note_aliases(before, Zone(name, 0))
         self.end_imports(name)
         self.update(zones=self.state.zones.delete(name))
-        for table in ("serial_policies", "zone_created_ms", "zone_metadata"):
+        self._end_lifetime(name)
+        for table in ("serial_policies", "zone_metadata"):
             if name in getattr(self.state, table):
                 self.put_row(table, name, None)
         for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
@@ -377,6 +387,21 @@ class Draft:
             charge(5 + len(rrsets))
             self.put_class_rrsets(owner, (row for row in rrsets if row.zone != name))
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
+
+    def _end_lifetime(self, name: Name) -> None:
+        """Record that a zone was deleted. At the limit, forget the older half of the deleted zones."""
+        ended = msgspec.structs.replace(zone_lifetime(self.state, name), deleted_index=self.index)
+        self.put_row("zone_lifetimes", name, ended)
+        lifetimes = self.state.zone_lifetimes
+        if len(lifetimes) - len(self.state.zones) <= DELETED_ZONES_MAX:
+            return
+        # This is rare and not charged: a client with a small budget must still be able to delete its zone.
+        deletions = sorted((row.deleted_index, zone) for zone, row in lifetimes.items() if row.deleted_index)
+        forgotten = deletions[: DELETED_ZONES_MAX // 2]
+        for _, zone in forgotten:
+            lifetimes = lifetimes.delete(zone)
+        newest_index, _ = forgotten[-1]
+        self.update(zone_lifetimes=lifetimes, forgotten_deletion_index=newest_index)
 
     def remember_removed(
         self, index: int, zone: Name, records: Iterable[_Record] | None, *, only_all: bool = False
@@ -622,6 +647,7 @@ class Draft:
             self.index,
             self.entry.at_ms,
         )
+        former_records = without_former_names(former_records, self.created, self.entry.at_ms)
         self.update(index=self.index, former_records=former_records, **self._event_fields())
         return Applied(self.state, result, changed)
 

@@ -135,10 +135,6 @@ def with_former_records(
         elif before.restored != after.restored:
             # The former cluster may have answered with anything until now.
             losses[apex] = [(apex, ANY, b"", after.zones[apex].longest_ttl)]
-        elif (former := table.get(apex)) is not None:
-            # The zone may have another owner now, who must not see the names of the deleted one.
-            folded = _fold(apex, former.rows, at_ms)
-            table = table.set(apex, replace(former, recent=(), older=(), folded=folded))
 
     if class_names or publishers:
         for apex, loss in _iter_losses_outside_zones(before, after, class_names, publishers):
@@ -153,6 +149,17 @@ def with_former_records(
 
     for apex, lost in sorted(losses.items()) if len(losses) > 1 else losses.items():
         table = table.set(apex, with_rows(table.get(apex, _NO_ROWS), apex, lost, index, at_ms))
+    return table
+
+
+def without_former_names(
+    table: "Map[Name, FormerRecords]", new_zones: Iterable[Name], at_ms: int
+) -> "Map[Name, FormerRecords]":
+    """Fold the rows of new zones. Each may have another owner now, who must not see the names of the deleted zone."""
+    for apex in new_zones:
+        if (former := table.get(apex)) is not None:
+            folded = _fold(apex, former.rows, at_ms)
+            table = table.set(apex, replace(former, recent=(), older=(), folded=folded))
     return table
 
 

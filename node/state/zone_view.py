@@ -2,6 +2,8 @@
 
 A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is added here,
 or until its ``Kind`` has a ``view``.
+
+The history of a zone begins with its latest creation. ``ZoneView.shows_history`` decides for events and audit entries.
 """
 
 from collections.abc import Callable
@@ -13,7 +15,16 @@ from msgspec.structs import replace
 from node.state.all_kinds import KINDS
 from node.state.changes.audit_log import find_entry
 from node.state.host_targets import with_watchers
-from node.state.state import AnyPublisher, AuditEntry, AuditLog, Event, State, ZoneView, with_hosts
+from node.state.state import (
+    AnyPublisher,
+    AuditEntry,
+    AuditLog,
+    Event,
+    State,
+    ZoneView,
+    with_hosts,
+    zone_lifetime,
+)
 from node.zone.name import Name, to_text
 
 T = TypeVar("T")
@@ -23,12 +34,12 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     """Return the view for another State, reading only the events that are new."""
     if view.source is state:
         return view
-    # A view only moves forward. For an earlier State, or after a restore, it is built again.
-    if state.index < view.index or state.restored != view.source.restored:
-        view = ZoneView(readable=view.readable)
+    starts = {to_text(zone): _history_start(state, zone) for zone in view.readable}
+    # A view only moves forward. It is built again for an earlier State, after a restore, and if a zone is new.
+    if state.index < view.index or state.restored != view.source.restored or starts != view.history_starts:
+        view = ZoneView(readable=view.readable, history_starts=starts)
 
     old, zones, services, leases = view.source, view.readable, view.services, view.leases
-    texts = {to_text(zone) for zone in zones}
     if state.services is not old.services:
         services = _select_publishers(state.services, zones)
     aliases = view.aliases if state.aliases is old.aliases else _select_publishers(state.aliases, zones)
@@ -54,12 +65,13 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         state.events,
         range(state.events_next - len(state.events), state.events_next),
         old.events_next,
-        lambda event: event.zone in texts,
+        lambda event: view.shows_history(event.zone, event.index, event.number),
     )
 
     return ZoneView(
         source=state,
         readable=zones,
+        history_starts=starts,
         index=state.index,
         format=state.format,
         seeded=state.seeded,
@@ -78,6 +90,11 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
         events_next=events_next,
         **objects,
     )
+
+
+def _history_start(state: State, zone: Name) -> tuple[int, int]:
+    lifetime = zone_lifetime(state, zone)
+    return lifetime.created_index, lifetime.first_event
 
 
 def with_followers(view: ZoneView) -> State:
@@ -108,25 +125,24 @@ def _hide_lookups(publisher: AnyPublisher) -> AnyPublisher:
 
 
 def readable_audit(state: State) -> AuditLog:
-    """Return the audit log; for a view only the entries about its zones. This reads the whole log."""
+    """Return the audit log; for a view only the history of its zones. This reads the whole log."""
     log = state.whole.audit
     if not isinstance(state, ZoneView):
         return log
-    texts = {to_text(zone) for zone in state.readable}
     own = ((number, entry) for number, entry in log.entries.items() if number >= log.first_own)
-    return AuditLog(Map({number: entry for number, entry in own if _is_within(entry, texts)}), log.next)
+    return AuditLog(Map({number: entry for number, entry in own if _shows_entry(state, entry)}), log.next)
 
 
 def find_readable_entry(state: State, index: int) -> AuditEntry | None:
-    """Return the audit entry for a log index; for a view only if it is about its zones."""
+    """Return the audit entry for a log index; for a view only if it is in the history of its zones."""
     entry = find_entry(state.whole.audit, index)
     if entry is None or not isinstance(state, ZoneView):
         return entry
-    return entry if _is_within(entry, {to_text(zone) for zone in state.readable}) else None
+    return entry if _shows_entry(state, entry) else None
 
 
-def _is_within(entry: AuditEntry, zones: set[str]) -> bool:
-    return bool(entry.zones) and zones.issuperset(entry.zones)
+def _shows_entry(view: ZoneView, entry: AuditEntry) -> bool:
+    return bool(entry.zones) and all(view.shows_history(zone, entry.index) for zone in entry.zones)
 
 
 def _select(by_zone: "Map[Name, T]", zones: frozenset[Name]) -> "Map[Name, T]":

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from immutables import Map
 
 from node.state.state import Event, State, ZoneView, newest_events
-from node.zone.name import to_text
 
 OLDER_EVENTS_MAX = 10_000
 
@@ -45,12 +44,14 @@ def _owner_of(event: Event) -> str:
 def iter_kept_events(state: State) -> Iterator[Event]:
     """Yield the newest events and then the older ones, newest first; for a view only those of its zones."""
     yield from newest_events(state)
-    zones = {to_text(zone) for zone in state.readable} if isinstance(state, ZoneView) else None
     older = state.whole.older_events
     # A view keeps the events of an entry together, so it may still have some of the older ones.
     oldest = state.events.get(state.events_next - len(state.events))
     for number in sorted(older, reverse=True):
         event = older[number]
         is_shown = oldest is not None and (event.index, event.number) >= (oldest.index, oldest.number)
-        if not is_shown and (zones is None or event.zone in zones):
+        is_hidden = isinstance(state, ZoneView) and not state.shows_history(
+            event.zone, event.index, event.number
+        )
+        if not is_shown and not is_hidden:
             yield event

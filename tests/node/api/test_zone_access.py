@@ -163,6 +163,20 @@ def test_the_walk_finds_what_a_reader_of_all_zones_sees(api: Api) -> None:
     assert paths == leaking(api, routes, "rival.test")
 
 
+@pytest.mark.parametrize("is_one_entry", [False, True])
+def test_no_route_shows_an_earlier_zone_of_the_same_name(cluster: FakeCluster, is_one_entry: bool) -> None:
+    cluster.do(BatchCommand((PutZone(OTHER, SETTINGS), record(OTHER, "covert-a"))), "covert")
+    cluster.do(foreign_service("covert"), "covert")
+    handover = (DeleteService(from_text("covert", OTHER)), DeleteZone(OTHER), PutZone(OTHER, SETTINGS))
+    for command in (BatchCommand(handover),) if is_one_entry else handover:
+        assert isinstance(cluster.do(command), Accepted)
+    grant(cluster, "write zone=rival.test")
+
+    routes = [route for route in ROUTES if route.scope is not None and route.accepts_zone_scopes]
+    routes.sort(key=lambda route: route.method != "GET")
+    assert leaking(Api(cluster), routes, "rival.test") == set()
+
+
 def test_only_reviewed_routes_are_open() -> None:
     """Before you add a line to the file, read the conditions at ``Operation.accepts_zone_scopes``."""
     reviewed = (Path(__file__).parent / "zone_routes.txt").read_text().splitlines()

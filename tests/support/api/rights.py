@@ -20,7 +20,15 @@ from node.state.apply.classes import CLASS
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.tokens import TOKEN
 from node.state.model.class_types import ClientClass
-from node.state.model.command import BatchCommand, ChangeZone, Command, PutService, PutZone
+from node.state.model.command import (
+    BatchCommand,
+    ChangeZone,
+    Command,
+    DeleteService,
+    DeleteZone,
+    PutService,
+    PutZone,
+)
 from node.state.model.command_types import (
     AddTokenSession,
     AddUserToken,
@@ -181,7 +189,17 @@ def first_state() -> State:
     """Return a State with all clients, and with zones and services of the customer and of others."""
     signed = from_text("signed.test")
     secret_check = Check("http", 80, headers=(("X-Key", "hunter2"),))
-    commands: list[Command] = [SEED, *(PutZone(from_text(zone), SETTINGS) for zone in _PRIMARY_ZONES[1:])]
+    reused = from_text("empty.test")
+    commands: list[Command] = [
+        SEED,
+        # responses.txt names the log indexes of these changes of an earlier customer: 2 to 6.
+        PutZone(reused, SETTINGS),
+        ChangeZone(reused, (PutRRset(rrset("former.empty.test", "TXT")),)),
+        put_service("former.empty.test", secret_check),
+        DeleteService(from_text("former.empty.test")),
+        DeleteZone(reused),
+        *(PutZone(from_text(zone), SETTINGS) for zone in _PRIMARY_ZONES[1:]),
+    ]
     for name, type_ in map(str.split, _RECORDS):
         zone = zone_of(name.removeprefix("child."))  # the delegation is in the zone above
         commands.append(ChangeZone(zone, (PutRRset(rrset(name, type_, 1)),)))

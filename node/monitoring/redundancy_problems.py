@@ -20,7 +20,7 @@ from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_voted_endpoints
 from node.state.model.token_scopes import zones_of
-from node.state.state import EndpointState, ServiceState, State
+from node.state.state import EndpointState, ServiceState, State, find_followers
 from node.util.cancellation import until_cancelled
 from node.util.faults import FaultSeverity
 from node.util.text import and_more, pluralize
@@ -205,7 +205,18 @@ def _frozen_problems(state: State, stored: ServiceState, lost: Mapping[str, str]
         f"so the last verdict stays ({causes[first]})"
     )
     since_at = format_time(max(withdrawn_times_ms)) if withdrawn_times_ms else None
-    yield problem_row("failover_frozen", "critical", text, "qdns service show", fqdn, since_at=since_at)
+    severity: FaultSeverity = "critical" if _can_fail_over(state, stored) else "warning"
+    yield problem_row("failover_frozen", severity, text, "qdns service show", fqdn, since_at=since_at)
+
+
+def _can_fail_over(state: State, stored: ServiceState) -> bool:
+    """Return whether a service has another endpoint or a fallback, or another service depends on it."""
+    service = stored.service
+    checked = list(iter_voted_endpoints(stored))  # a single host name may have several addresses
+    if len(service.endpoints) > 1 or len(checked) > 1 or service.fallback:
+        return True
+    # A view has no watchers, and its client must not learn of services in other zones.
+    return any(fqdn in state.services for fqdn in find_followers(state.whole, service.fqdn))
 
 
 def _explain_missing_votes(health: EndpointState, voters: Voters, lost: Mapping[str, str]) -> dict[str, str]:

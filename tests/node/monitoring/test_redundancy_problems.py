@@ -168,6 +168,39 @@ def test_failover_is_frozen_after_the_removal_of_its_only_voter() -> None:
     assert "its probe_from names no voter" in problem["text"]
 
 
+@pytest.mark.parametrize(
+    ("www", "shop_endpoint", "severity"),
+    [
+        ({"endpoints": [FIRST]}, SECOND, "warning"),
+        ({"endpoints": [FIRST, SECOND]}, SECOND, "critical"),
+        ({"endpoints": [FIRST], "fallback": [SECOND]}, SECOND, "critical"),
+        ({"endpoints": ["one.example.org"]}, SECOND, "warning"),
+        ({"endpoints": ["two.example.org"]}, SECOND, "critical"),
+        ({"endpoints": [FIRST]}, "www.example.org", "critical"),
+        ({"endpoints": [FIRST]}, "alias.example.org", "critical"),
+    ],
+)
+def test_frozen_failover_is_critical_only_with_an_alternative(
+    www: dict[str, Any], shop_endpoint: str, severity: str
+) -> None:
+    cluster = make_cluster(addresses=(FIRST,))
+    api = Api(cluster)
+    rrsets = {
+        "one.example.org/A": [FIRST],
+        "two.example.org/A": [FIRST, SECOND],
+        "alias.example.org/ALIAS": ["www.example.org."],
+    }
+    for path, rdatas in rrsets.items():
+        api.put(f"/v1/zones/example.org/rrsets/{path}", json={"rdatas": rdatas}).raise_for_status()
+    for label, keys in {"www": www, "shop": {"endpoints": [shop_endpoint]}}.items():
+        definition = {"zone": "example.org", "healthcheck": "http://{}/", **keys}
+        api.put(f"/v1/services/{label}.example.org", json=definition).raise_for_status()
+    cluster.vote(FIRST, True)
+    for node in ("ns1", "ns2"):
+        cluster.do(WithdrawVotes(node, (WithdrawnVote(WWW, FIRST, "no route"),)))
+    assert [problem["severity"] for problem in found(cluster, "failover_frozen")] == [severity]
+
+
 def test_failover_is_not_frozen_while_a_first_vote_is_awaited() -> None:
     cluster = make_cluster()
     cluster.do(WithdrawVotes("ns1", (WithdrawnVote(WWW, FIRST, "no route"),)))

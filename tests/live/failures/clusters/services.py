@@ -40,6 +40,7 @@ def tables(folder: Path) -> str:
 fqdn        = "unchecked.example.org"
 healthcheck = {{ exec = "plugin" }}
 endpoints   = ["{ENDPOINTS[0]}"]
+fallback    = ["{FALLBACK}"]
 
 [checks.exec.plugin]
 argv = ["/bin/sh", "-c", "read code < {folder}/exit-code; exit $code"]

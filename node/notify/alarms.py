@@ -458,9 +458,9 @@ def alarm_event(alarm: Alarm) -> Event:
         "key": "-".join(filter(None, (alarm.code, alarm.subject, str(alarm.version)))),
         "code": alarm.code,
         "severity": alarm.severity,
-        "next": alarm.command,
-        "detail": alarm.text,
     }
+    if not alarm.has_ended:  # afterwards, the consequences and the advice no longer apply
+        data |= {"next": alarm.command, "detail": alarm.text}
     if alarm.is_service:
         data["service"] = f"{alarm.subject}."
     kind = ended if alarm.has_ended else started

@@ -92,7 +92,7 @@ class ProblemTracker:
             if tracked.rounds_absent >= ROUNDS_TO_END:
                 del self.tracked[key]
                 if tracked.rounds_begun:
-                    logger.info("problem.ended", code=key[0], subject=key[1], text=tracked.problem.text)
+                    logger.info("problem.ended", code=key[0], subject=key[1])
 
     def is_hidden(self, key: ProblemKey) -> bool:
         """Return whether a problem concerns a node whose status is incomplete, and so must not count as resolved."""

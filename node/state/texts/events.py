@@ -356,9 +356,23 @@ def describe_period(values: Values) -> str:
     return f"{start:%Y-%m-%d %H:%M:%S} to {end_day}{end:%H:%M:%S} UTC"
 
 
+def name_problem(code: str, subject: str) -> str:
+    """Return a name such as ``node halted (ns3)``; ``subject`` may be empty.
+
+    It stands for a problem that has ended, whose own text has consequences and advice that no longer apply.
+    """
+    words = code.replace("_", " ")
+    return f"{words} ({subject})" if subject else words
+
+
 def _problem_ended(values: Values) -> str:
-    period = f" ({describe_period(values)})" if "from_ms" in values else ""  # receivers get no period
-    return f"resolved{period}: {values['detail']}"
+    if "from_ms" not in values:  # a notification, whose subject begins with the code
+        code, _, subject = values["subject"].partition(" ")
+        return f"resolved: {name_problem(code, subject)}"
+
+    # The log has no event for the beginning, so this is its only record of the cause.
+    name = name_problem(values["code"], values["subject"])
+    return f'resolved ({describe_period(values)}): {name}; the alert said "{values["detail"]}"'
 
 
 def _failed_on_node(values: Values) -> str:

@@ -17,6 +17,7 @@ from node.state.texts.events import (
     describe_period,
     event_text,
     fill,
+    name_problem,
     outage_end,
     unless_ipv4,
     unless_removed,
@@ -67,7 +68,7 @@ _SENTENCES: dict[str, Template] = {
     "dnssec.ds_missing": "DNSSEC of {name}: {text}",
     "dnssec.unsigned": "{name} is no longer signed",
     "problem.ended": lambda values: (
-        f"Resolved ({describe_period(values)}): {values['detail'].removesuffix('.')}"
+        f"Resolved ({describe_period(values)}): {name_problem(values['code'], values['name'])}"
     ),
     "node.votes_cleared": describe_lost_voter,
     "node.added": "{text}",

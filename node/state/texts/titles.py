@@ -6,7 +6,7 @@ from node.health.endpoint_texts import endpoint_label
 from node.state.endpoints import current_selection, drained_keys, endpoint_names
 from node.state.event_values import format_some
 from node.state.state import Event, EventValues, ServiceState, State
-from node.state.texts.events import STILL_DOWN, event_text, with_endpoint, with_subject
+from node.state.texts.events import STILL_DOWN, event_text, name_problem, with_endpoint, with_subject
 from node.zone.name import from_text
 
 _OF_FULL_DISK = {
@@ -21,7 +21,7 @@ _PLAIN_KINDS = (".created", ".changed", ".deleted", ".revoked", ".imported", ".p
 def write_title(events: Sequence[Event], state: State | None) -> str:
     """Return one line about events with a common cause. Without a State, endpoints have no display names."""
     first = events[0]
-    if first.kind in ("problem.started", "problem.ended") and "detail" in first.data:
+    if first.kind in ("problem.started", "problem.ended"):
         return _describe_problem(first)
 
     # A server is mentioned once, even if its services give it different names, or only one gives it a name.
@@ -39,12 +39,15 @@ def write_title(events: Sequence[Event], state: State | None) -> str:
 def _describe_problem(event: Event) -> str:
     """Return the beginning or end of a problem of the status, without the code that its subject begins with."""
     code, _, subject = event.subject.partition(" ")
-    text = event.data["detail"]
+    if event.kind == "problem.ended":
+        return f"Resolved: {name_problem(code, subject)}"
+
+    text = event.data.get("detail", code)
     if code in _OF_FULL_DISK and "No space left on device" in text:
         text = _OF_FULL_DISK[code].format(subject)
     elif subject not in text:
         text = f"{subject}: {text}"
-    return f"Resolved: {text}" if event.kind == "problem.ended" else text
+    return text
 
 
 def find_service(state: State | None, event: Event | EventValues) -> ServiceState | None:

@@ -251,7 +251,8 @@ def test_full_disk(shift: Shift) -> None:
 
     ballast.unlink()
     shift.wait_until_over()
-    shift.expect_activity(f"{PERIOD}ns{sick} has halted.*No space left")
+    shift.expect_activity(rf"{PERIOD}node halted \(ns{sick}\)")
+    assert "No space left" in nodes.api("GET", 1, "/v1/events?kind=problem.ended").text
     # On a slow machine, the warning of the nearly full disk comes before the halt.
     assert len(shift.titles()) in (2, 4), shift.titles()
     assert re.match(f"ns{sick}.*its disk", shift.titles()[0])
@@ -273,7 +274,7 @@ def test_cut_link(shift: Shift) -> None:
             nodes.lab.mend(*way)
     shift.wait_until_over()
     shift.expect_activity(
-        f"ns{sick} has been unreachable", f"ns{sick} is back", f"{PERIOD}ns{sick} answers SERVFAIL"
+        f"ns{sick} has been unreachable", f"ns{sick} is back", rf"{PERIOD}node behind \(ns{sick}\)"
     )
     assert len(shift.titles()) == 4, shift.titles()
 
@@ -288,7 +289,8 @@ def test_lost_quorum(shift: Shift) -> None:
 
     nodes.start(2, 3, program=("-c", WITH_SHORT_TIMERS))
     shift.wait_until_over()
-    shift.expect_activity(f"{PERIOD}no quorum: ns1 reaches 1 of 3 nodes")
+    shift.expect_activity(f"{PERIOD}no quorum")
+    assert "ns1 reaches 1 of 3 nodes" in nodes.api("GET", 1, "/v1/events?kind=problem.ended").text
     assert shift.titles()[0].startswith("ns1: no quorum: this node reaches 1 of 3 nodes")
     # On a slow machine, one node returns so much later than the other that it is reported, too.
     assert len(shift.titles()) in (2, 4), shift.titles()

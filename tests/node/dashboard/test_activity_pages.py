@@ -208,7 +208,7 @@ def test_a_change_of_many_names(api: Api, count: int, sentence: str) -> None:
 def test_problem_has_a_line_with_its_start(api: Api, cluster: FakeCluster) -> None:
     cluster.do(ReportProblem("node_halted", "ns3", "ns3 has halted.", 86_399_000, 86_460_000), actor="ns1")
     assert sentences(api, "/activity?topic=health") == [
-        "Resolved (1970-01-01 23:59:59 to 1970-01-02 00:01:00 UTC): ns3 has halted"
+        "Resolved (1970-01-01 23:59:59 to 1970-01-02 00:01:00 UTC): node halted (ns3)"
     ]
 
 

@@ -49,6 +49,7 @@ class Nodes:
         self.has_quorum = True
         self.cannot_send: set[str] = set()
         self.received: list[dict[str, Any]] = []
+        self.notifications: list[Notification] = []
         self.message_sizes: list[int] = []
         self.recorded: list[str] = []
         self._clock = itertools.count(1_000)
@@ -68,6 +69,7 @@ class Nodes:
         if node in self.cannot_send:
             raise NotificationError("the receiver cannot be reached")
         self.received += [sent.body() | {"to": receiver.name, "by": node} for sent in notifications]
+        self.notifications += notifications
         self.message_sizes.append(len(notifications))
         return "HTTP 200"
 
@@ -99,7 +101,7 @@ def test_one_node_notifies_of_beginning_and_end() -> None:
         assert nodes.run(LONG) == [("ns1", "problem.ended", "answers_slow ns2")]
     assert [(body["phase"], body["severity"], body["text"]) for body in nodes.received] == [
         ("problem", "warning", "ns2 is slow"),
-        ("resolved", "warning", "resolved: ns2 is slow"),
+        ("resolved", "warning", "resolved: answers slow (ns2)"),
     ]
     logged = [line["event"] for line in lines if line.get("code") == "answers_slow"]
     assert logged == ["problem.started"] * 3 + ["problem.ended"] * 3
@@ -408,6 +410,21 @@ def test_node_whose_old_answers_the_leader_reports_adds_no_lost_quorum() -> None
     outdated = SeenProblem("answers_outdated", "ns3", "critical", "ns3 answers with old data")
     sent = Nodes().run(LONG, NO_QUORUM, outdated, seen_by="ns3")
     assert [subject for _, _, subject in sent] == ["answers_outdated ns3"]
+
+
+@pytest.mark.parametrize("code", ["node_halted", "node_unreachable", "no_quorum"])
+def test_end_repeats_no_advice_or_consequence(code: str) -> None:
+    nodes = Nodes()
+    nodes.run(LONG, SeenProblem(code, "ns4", "warning", "It answers SERVFAIL. Free some space.", "qdns doctor"))
+    with capture_logs() as log_lines:
+        nodes.run(LONG)
+
+    beginning, end = nodes.notifications
+    for words in ("SERVFAIL", "Free some space", "qdns doctor"):
+        assert words in beginning.data().decode()
+        assert words not in end.data().decode()
+        assert words not in " ".join(end.lines_below(""))
+        assert words not in str(log_lines)
 
 
 def test_problem_is_recorded_once_at_its_end() -> None:

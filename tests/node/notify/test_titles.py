@@ -8,9 +8,10 @@ from node.health.service import Endpoint
 from node.notify.links import make_link
 from node.notify.mail import build_message
 from node.state.model.command import PutService
-from node.state.model.command_types import EndpointKey, SetMaintenance, SetOverrides
+from node.state.model.command_types import EndpointKey, ReportProblem, SetMaintenance, SetOverrides
 from node.state.notification import Notification, local_event
 from node.state.state import Event, newest_events
+from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_event
 from tests.node.notify.world import MAIL
 from tests.node.push.memory_target import WWW, Log, service
@@ -27,7 +28,8 @@ def latest(log: Log, kind: str) -> Notification:
     ("kind", "subject", "detail", "title"),
     [
         ("problem.started", "disk_low ns3", "ns3: its disk is small", "ns3: its disk is small"),
-        ("problem.ended", "node_halted ns3", "ns3 has halted", "Resolved: ns3 has halted"),
+        ("problem.ended", "node_halted ns3", "ns3 has halted", "Resolved: node halted (ns3)"),
+        ("problem.ended", "memory_low", "memory is low", "Resolved: memory low"),
         ("problem.started", "push_failing knot", "it refuses updates", "knot: it refuses updates"),
         ("problem.started", "memory_low", "memory is low", "memory is low"),
     ],
@@ -35,6 +37,15 @@ def latest(log: Log, kind: str) -> Notification:
 def test_title_of_a_problem_has_no_code(kind: str, subject: str, detail: str, title: str) -> None:
     notification = Notification("prod", local_event(kind, 1, 1, subject, "key", detail=detail))
     assert (notification.title, notification.incident) == (title, f"prod problem.ended {subject}")
+
+
+def test_event_list_quotes_the_text_of_a_resolved_problem() -> None:
+    log = Log(PutService(service(A)))
+    log.do(ReportProblem("node_halted", "ns3", "Its disk is full.", 0, 60_000))
+
+    assert event_text(latest(log, "problem.ended").event) == (
+        'resolved (1970-01-01 00:00:00 to 00:01:00 UTC): node halted (ns3); the alert said "Its disk is full."'
+    )
 
 
 def test_drain_is_not_called_a_recovery() -> None:

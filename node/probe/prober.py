@@ -3,7 +3,7 @@
 1. The nodes take turns, so that an endpoint gets one regular probe in each ``interval``.
 2. This node's vote changes after ``rise`` good results in a row, or ``fall`` bad ones without two good ones in a row.
 3. After a result that differs from the vote, and until such a failure is cleared, probes follow in the time ``recheck``.
-4. When another node votes otherwise, this node probes at once.
+4. When another node votes otherwise, this node probes at once, unless it is waiting for a recheck.
 5. A probe that could not run, say for lack of file descriptors, is neither good nor bad.
 6. An endpoint without a recent result is *stale*, and this node withdraws its vote on it.
 
@@ -394,7 +394,8 @@ class Prober:
                 self._schedule.put(probe, min(probe.due_s, probe.next_regular_s))
         for probe in changes.contradicted:  # another node votes otherwise (rule 4)
             probe.require_full_handshakes(now_s)
-            self._probe_now(probe, now_s)
+            if not probe.needs_recheck:  # an early recheck could count one short restart as two failures
+                self._probe_now(probe, now_s)
 
         self._voter.compare(changes.voted)
 

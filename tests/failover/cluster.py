@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import defaultdict
 from collections.abc import Iterator
 from ipaddress import ip_network
 from typing import Literal, NamedTuple
@@ -66,6 +67,8 @@ class FailoverCluster(World):
         self.may_be_down: set[str] = set()
         """Servers that the promise does not cover at present."""
         self.may_be_held: set[str] = set()
+        self.witnesses: dict[Name, set[str]] = defaultdict(set)
+        """By service, the nodes whose probes have met a failure."""
         self.broken: list[str] = []
         self._has_new_entry = asyncio.Event()
         self._was_probed = {server: asyncio.Event() for server in (*SERVERS, None)}
@@ -146,6 +149,8 @@ class FailoverCluster(World):
             return ProbeResult(False, 0, "network is unreachable")
 
         failure = "power cut" if node in self.blackouts else self.failures.get(address)
+        if failure is not None:
+            self.witnesses[fqdn].add(node)
         await asyncio.sleep(self.probe_duration_s(failure, timeout_s))
         return _RESULTS[failure]
 

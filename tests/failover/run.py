@@ -7,7 +7,7 @@ Two promises hold, as long as enough nodes can vote:
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 
 from msgspec.structs import replace
@@ -63,26 +63,35 @@ class FailoverRun:
                 await self._cluster.start_node(node)
             await self._wait_until_all_are_up()
             for _ in range(self._settings.step_count):
-                await self._pause(self._longest_interval_s())
-                concerned = await self._random.choice(disturbances)()
-                server = concerned or self._draw_row().server
-                await self._pause(self._random.choice((0, 0, 3, 25)))
-                if self._random.random() < 0.4:  # the worst moment is right after a probe
-                    await self._cluster.wait_for_probe(server, now_s() + self._longest_interval_s())
-                # Only a server that hangs in many services makes probes wait for a place.
-                is_large = len(self._settings.services) >= 100
-                await self._fail(
-                    server, self._random.choice(("hang", "hang", "power cut") if is_large else FAILURES)
-                )
-                second = self._draw_row().server
-                if second not in self._cluster.failures and (is_large or self._random.random() < 0.3):
-                    await self._fail(second, "error")
-                self._note("repair the servers")
-                self._cluster.failures.clear()
-                await self._wait_until_all_are_up()
+                await self._take_step(disturbances)
+            if not self._is_large():
+                await self._take_step([self._restart_server_repeatedly])
         finally:
             for prober in self._cluster.probers.values():
                 await prober.stop()
+
+    async def _take_step(self, disturbances: Sequence[Callable[[], Awaitable[str | None]]]) -> None:
+        """Play one of these disturbances, the failure of a server, and its repair."""
+        await self._pause(self._longest_interval_s())
+        concerned = await self._random.choice(disturbances)()
+        server = concerned or self._draw_row().server
+        await self._pause(self._random.choice((0, 0, 3, 25)))
+        if self._random.random() < 0.4:  # the worst moment is right after a probe
+            await self._cluster.wait_for_probe(server, now_s() + self._longest_interval_s())
+
+        # Only a server that hangs in many services makes probes wait for a place.
+        failures = ("hang", "hang", "power cut") if self._is_large() else FAILURES
+        await self._fail(server, self._random.choice(failures))
+        second = self._draw_row().server
+        if second not in self._cluster.failures and (self._is_large() or self._random.random() < 0.3):
+            await self._fail(second, "error")
+
+        self._note("repair the servers")
+        self._cluster.failures.clear()
+        await self._wait_until_all_are_up()
+
+    def _is_large(self) -> bool:
+        return len(self._settings.services) >= 100
 
     # --- disturbances ------------------------------------------------------------------------------
 
@@ -140,8 +149,25 @@ class FailoverRun:
             await self._cluster.stop_node(node)
 
     async def _restart_server(self) -> str:
-        """The restart is shorter than ``fall`` - 1 rechecks. It is over when the probes that met it have ended."""
         server = self._draw_row().server
+        await self._restart(server)
+        return server
+
+    async def _restart_server_repeatedly(self) -> str:
+        """A node that has met two restarts may vote down. That must not lead the others to do so within one restart."""
+        cluster = self._cluster
+        server = self._draw_row().server
+        recheck_s = min(row.service.recheck_ms for row in cluster.rows(server)) / 1000
+        cluster.witnesses.clear()
+        for _ in range(4):
+            await self._restart(server)
+            if any(len(cluster.witnesses[row.service.fqdn]) >= row.majority for row in cluster.rows(server)):
+                break  # they would be right to call it down after one more
+            await self._pause(1.5 * recheck_s)
+        return server
+
+    async def _restart(self, server: str) -> None:
+        """The restart is shorter than ``fall`` - 1 rechecks. It is over when the probes that met it have ended."""
         services = [row.service for row in self._cluster.rows(server)]
         longest_ms = min(
             (service.fall - 1) * min(service.recheck_ms, service.interval_ms) for service in services
@@ -154,7 +180,6 @@ class FailoverRun:
         await asyncio.sleep(
             max(self._cluster.probe_duration_s(failure, service.timeout_s) for service in services)
         )
-        return server
 
     async def _black_out_repeatedly(self) -> None:
         """A blackout does harm only if it ends at the wrong moment, so one would seldom show a fault."""

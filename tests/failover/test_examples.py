@@ -68,6 +68,23 @@ def test_blackouts_of_every_short_length_withdraw_nothing(nodes, symptom):
     run_virtually(main)
 
 
+def test_two_short_restarts_withdraw_nothing():
+    """One node meets both and votes down. Another one has just met the second, and must not probe again at once."""
+
+    async def main():
+        cluster = await start_cluster(service("www", ONE, TWO, interval_ms=2_000, recheck_ms=1_000))
+        entry_count = len(cluster.log)
+        for pause_s in [1.2, 13.3] * 20:  # each pair begins 0.1 s later in the interval
+            cluster.failures[ONE] = "refusal"
+            await asyncio.sleep(0.8)
+            cluster.failures.clear()
+            await asyncio.sleep(pause_s)
+        assert cluster.broken == []
+        assert len(cluster.log) > entry_count, "no node ever voted down"
+
+    run_virtually(main)
+
+
 def test_fall_of_one_needs_no_second_probe():
     """A configuration of rrdnsd has these settings."""
     timing = {"interval_ms": 1_000, "timeout_ms": 500, "rise": 1, "fall": 1}

@@ -69,6 +69,9 @@ MUTATIONS = {
     "a blind vote stays blind while the endpoint recovers": Mutation(
         Prober, "_update_blind_votes", "is_recovering or ", "", 3139
     ),
+    "another node's vote brings no recheck forward": Mutation(
+        Prober, "_refresh", "not probe.needs_recheck", "True", 14
+    ),
 }
 
 

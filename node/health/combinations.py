@@ -118,7 +118,7 @@ def endpoint_conflicts(service: Service, endpoint: Endpoint) -> Iterator[Conflic
 
 
 def _uses_priorities(service: Service) -> bool:
-    return service.mode == "active-standby" or service.max_answers > 0 or service.answer == "cname"
+    return service.has_one_priority_at_a_time or service.max_answers > 0
 
 
 def _lacks_standby(service: Service) -> bool:
@@ -179,10 +179,9 @@ def _answer_conflicts(service: Service) -> Iterator[Conflict]:
 def _single_endpoint_conflicts(service: Service, key: str, value: str) -> Iterator[Conflict]:
     message = f"{key} {value} has no effect: only one address is published"
     priorities = {endpoint.priority for endpoint in service.endpoints}
-    has_one_priority_at_a_time = service.mode == "active-standby" or service.answer == "cname"
     if service.max_answers == 1:
         yield Conflict(key, f"{message}; remove max_answers")
-    elif has_one_priority_at_a_time and 1 < len(service.endpoints) == len(priorities):
+    elif service.has_one_priority_at_a_time and 1 < len(service.endpoints) == len(priorities):
         yield Conflict(key, f"{message}; give several endpoints the same priority")
 
 

@@ -72,7 +72,9 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     levels: int = 0
     """Length of the longest chain that starts at ``publisher``; ``LEVELS_MAX`` also for longer ones and loops."""
     is_down: bool = False
-    """Whether ``publisher`` is down."""
+    """Whether ``publisher`` is down. If it is deleted, this and ``lacks_ipv4`` stay until the name resolves again."""
+    lacks_ipv4: bool = False
+    """Whether ``publisher`` is meant to have IPv4, but publishes no such address, for example after a drain."""
     is_blind: bool = False
     """Whether ``publisher`` is down, but the network of the nodes may be at fault."""
     is_empty: bool = False
@@ -103,6 +105,11 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
         """Whether the name is unresolved and has no addresses left."""
         return bool(self.unresolved_ms) and not self.addresses
 
+    @property
+    def has_ipv4(self) -> bool:
+        """Whether one of ``addresses`` is an IPv4 address. These are sorted first."""
+        return bool(self.addresses) and not is_ipv6(self.addresses[0])
+
 
 def lowest_ttl(*ttls: int | None) -> int | None:
     """Return the lowest of the TTLs that are known, or None."""
@@ -116,8 +123,17 @@ def limit_by_host(ttl: int, host: HostState) -> int:
 
 
 def resolved(host: HostState, addresses: tuple[str, ...], basis: Basis) -> HostState:
-    """Return the host name with these addresses."""
-    return replace(host, addresses=addresses, basis=basis, disputed_ms=0, unresolved_ms=0, problem="")
+    """Return the host name with these addresses, and without what was known of the former ones."""
+    return replace(
+        host,
+        addresses=addresses,
+        basis=basis,
+        disputed_ms=0,
+        unresolved_ms=0,
+        problem="",
+        is_down=False,
+        lacks_ipv4=False,
+    )
 
 
 def unresolved(host: HostState, problem: str, basis: Basis, at_ms: int) -> HostState:

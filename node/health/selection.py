@@ -6,13 +6,15 @@ before the nodes have voted. The exception is in ``infer_verdicts``. "Force up" 
 1. Endpoints that are drained or forced down are left out, and so are host names without an address.
 2. A new or undrained endpoint that has not been up yet is left out while another one is known to be up. It also waits
    if a fallback can answer, unless a new endpoint is in DNS already.
-3. If a host name is up over IPv4 but down over IPv6, its IPv6 addresses are left out.
+3. If a host name is up over IPv4 but down over IPv6, its IPv6 addresses are left out. A CNAME passes over a target with
+   only IPv6 while another one works over IPv4, unless IPv6 is enough for it in the sense of rule 6.
    The remaining endpoints are *eligible*, and only they count below.
 4. Endpoints that are up are *ready*, and are chosen. Those on hold wait if enough others are up, standbys included.
 5. Fail-open: if fewer are up than ``fail_open`` asks for (by default one), all eligible endpoints are chosen, because
    the check may be wrong. But if none is up and ``when_down`` is not ``auto``, rule 10 decides.
 6. In the mode ``active-standby``, only the best priority stays: that of the ready IPv4 endpoints, or else that of any
    ready ones. If the best priorities have no IPv4 endpoint at all, not even a drained one, IPv6 is enough for them.
+   The endpoints of an inner service count, too; see ``HostState.lacks_ipv4``.
 7. With a ``selection`` by weight, endpoints of weight 0 are standbys for the others.
 8. At most ``max_answers`` servers stay: those that are up come first, then priority and weight decide. A CNAME keeps
    one, or all of the best priority if each query chooses among them.
@@ -72,6 +74,10 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
     """It has no verdict, because the nodes cannot probe it."""
     host: str = ""
     """For an address of a host name, that name."""
+    is_ipv6_target: bool = False
+    """It is the target of a CNAME, and has only IPv6 addresses."""
+    lacks_ipv4: bool = False
+    """It stands for an inner service that has IPv4 endpoints, but publishes none of them."""
     accepts_connections: bool = False
     has_served: bool = False
     """It is in DNS, and has been up since it got there."""
@@ -92,6 +98,11 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
     @property
     def family(self) -> AddressFamily:
         return family_of(self.key)
+
+    @property
+    def has_ipv4(self) -> bool:
+        """Whether visitors without IPv6 can use it. A host name whose addresses are unknown counts."""
+        return self.family == "IPv4" and not self.is_ipv6_target
 
     @property
     def server(self) -> str:
@@ -174,6 +185,8 @@ def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str]) 
     excluded |= _find_new(service, endpoints, excluded, last)
     counted, down = _count(endpoints, excluded)
     excluded |= _find_dead_ipv6(_without(endpoints, excluded))
+    if service.answer == "cname":
+        excluded |= _find_ipv6_targets(endpoints, excluded)
     eligible = _without(endpoints, excluded)
 
     chosen, published, reasons = _choose(service, eligible, endpoints, last)
@@ -290,6 +303,18 @@ def _find_dead_ipv6(endpoints: Endpoints) -> dict[str, Reason]:
     }
 
 
+def _find_ipv6_targets(endpoints: Endpoints, excluded: Collection[str]) -> dict[str, Reason]:
+    """Rule 3. Unlike an address, a CNAME cannot get its A records from another endpoint of the same priority."""
+    up = [endpoint for endpoint in _without(endpoints, excluded) if not endpoint.is_down]
+    if not any(endpoint.has_ipv4 for endpoint in up):
+        return {}
+    return {
+        endpoint.key: "standby"
+        for endpoint in up
+        if endpoint.is_ipv6_target and (endpoint.lacks_ipv4 or _needs_ipv4(endpoints, endpoint.priority - 1))
+    }
+
+
 def _find_ready(service: Service, eligible: Endpoints) -> Endpoints:
     """Rule 4. One other endpoint is enough, unless ``fail_open`` is a higher number, or IPv4 would be missing."""
     up = [endpoint for endpoint in eligible if not endpoint.is_down]
@@ -337,7 +362,9 @@ def _keep_best_priority(
 
 def _needs_ipv4(endpoints: Endpoints, priority: int) -> bool:
     """Return whether this priority or a better one has an IPv4 endpoint. If not, IPv6 alone is what the operator wants."""
-    return _has_ipv4(endpoint for endpoint in endpoints if endpoint.priority <= priority)
+    return any(
+        endpoint.has_ipv4 or endpoint.lacks_ipv4 for endpoint in endpoints if endpoint.priority <= priority
+    )
 
 
 def _keep_weighted(service: Service, chosen: Endpoints, ready: Endpoints) -> Endpoints:

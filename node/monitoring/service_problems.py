@@ -18,6 +18,7 @@ from node.state.endpoints import (
     find_certificate_warnings,
 )
 from node.state.event_values import format_some
+from node.state.host_explanation import explain_down_host
 from node.state.preference import describe_idle_preference
 from node.state.probe_load import describe_probe_load
 from node.state.state import ServiceState, State, entry_time_ms, iter_publishers, lacks_addresses
@@ -138,7 +139,7 @@ def _endpoint_problems(
         if host is not None and host.is_gone:
             continue  # host_unresolved says so, with the cause
         if host is not None and host.is_down:
-            why = "that service is down"
+            why = explain_down_host(host)
         elif host is not None and not host.addresses:
             why = "it has no address"
         elif row.addresses_of(endpoint) and not endpoint.voted_on:

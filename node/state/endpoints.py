@@ -92,6 +92,12 @@ def split_by_family(addresses: tuple[str, ...]) -> tuple[list[str], list[str]]:
     )
 
 
+def has_only_ipv6(stored: ServiceState, key: str) -> bool:
+    """Return whether a row is an IPv6 address, or a host name that has such addresses and no others."""
+    addresses = addresses_of(stored, key)
+    return bool(addresses) and is_ipv6(addresses[0])  # IPv4 addresses are sorted first
+
+
 def is_checked_by_address(service: Service, endpoint: Endpoint) -> bool:
     """Return whether the nodes vote on each address of this endpoint, which is a host name or one of its addresses.
 
@@ -174,6 +180,7 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
     hosts = hosts_by_address(stored)
     overrides = _override_kinds(stored)
     unresolved = _find_unresolved(stored)
+    lacking_ipv4 = {name for name, host in stored.hosts.items() if host.lacks_ipv4}
     published = set(stored.published)
     served = published.difference(stored.unproven)
 
@@ -201,6 +208,8 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
                 is_unresolved=key in unresolved,
                 is_uncheckable=is_uncheckable(state),
                 host=host,
+                is_ipv6_target=key in stored.hosts and has_only_ipv6(stored, key),
+                lacks_ipv4=(host or key) in lacking_ipv4,
                 accepts_connections=key in published if key in frozen else state.accepts_connections,
                 has_served=key in served,
             )

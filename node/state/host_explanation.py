@@ -35,6 +35,13 @@ def describe_host(name: str, host: HostState) -> str:
     return source if host.lookup == name else f"{source} (a CNAME leads to {host.lookup})"
 
 
+def explain_down_host(host: HostState) -> str:
+    """Say why a host name is down without any votes. It must have ``is_down`` or ``is_gone``."""
+    if host.is_gone:
+        return "it has no address"
+    return "that service is down" if host.publisher else "it was down when it stopped resolving"
+
+
 def describe_report(report: HostReport) -> str:
     """Return what one node found."""
     return " ".join(report.addresses) or report.problem or _NO_ADDRESS

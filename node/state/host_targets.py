@@ -314,7 +314,7 @@ def publisher_changes(fqdn: Name, old: Publisher | None, new: Publisher | None) 
 def _answer_inputs(publisher: Publisher) -> tuple[object, ...]:
     """Return all that the answers of a publisher depend on, also those by class and weight."""
     hosts = [
-        (host.addresses, host.publisher, host.levels, host.problem, host.ttl)
+        (host.addresses, host.publisher, host.levels, host.problem, host.ttl, host.lacks_ipv4)
         for host in publisher.hosts.values()
     ]
     if isinstance(publisher, AliasState):

@@ -28,13 +28,14 @@ from node.state.endpoints import (
     counted_states,
     current_selection,
     effective_overrides,
+    has_only_ipv6,
     is_checked_by_address,
     is_uncheckable,
     iter_endpoints,
     iter_voted_endpoints,
 )
 from node.state.explanation_types import EndpointExplanation, Explanation, Line
-from node.state.host_explanation import describe_host, describe_report, is_outvoted
+from node.state.host_explanation import describe_host, describe_report, explain_down_host, is_outvoted
 from node.state.model.command import Member
 from node.state.model.command_types import RecordFailure
 from node.state.preference import describe_idle_preference
@@ -248,7 +249,7 @@ def _host_verdict_lines(service_state: ServiceState, name: str, health: Endpoint
     host, states = service_state.hosts[name], dict(service_state.endpoints)
     verdicts = [states[address].verdict for address in host.addresses if address in states]
     if host.is_down:
-        why = "that service is down"
+        why = explain_down_host(host)
     elif verdicts:
         why = f"{describe_addresses(verdicts)}; a host name is up if any of its addresses is up"
     else:
@@ -264,8 +265,8 @@ def _verdict_lines(
     cleared: Mapping[str, Event],
 ) -> Iterator[Line]:
     service, host = service_state.service, service_state.hosts.get(endpoint_state.host or endpoint.key)
-    if host is not None and (host.is_down or (host.unresolved_ms and not host.addresses)):
-        why = "that service is down" if host.is_down else "it has no address"
+    if host is not None and (host.is_down or host.is_gone):
+        why = explain_down_host(host)
         yield Line(1, f"verdict {endpoint_state.verdict}, regardless of the nodes' votes: {why}")
         return
     if service.check.kind == "none":
@@ -397,11 +398,14 @@ def _fail_open_lines(service: Service, selection: Selection, reason: Reason) -> 
 
 def _is_passed_over(service_state: ServiceState, selection: Selection, endpoint: Endpoint) -> bool:
     """Return whether a worse priority is active because this endpoint's has only IPv6 left."""
-    if service_state.service.mode != "active-standby" or not is_ipv6(endpoint.key) or selection.is_down:
+    has_standbys = service_state.service.has_one_priority_at_a_time
+    if not has_standbys or not has_only_ipv6(service_state, endpoint.key) or selection.is_down:
         return False
     published = set(selection.published)
     active = (other for other, _ in iter_endpoints(service_state) if other.key in published)
-    return any(other.priority > endpoint.priority and not is_ipv6(other.key) for other in active)
+    return any(
+        other.priority > endpoint.priority and not has_only_ipv6(service_state, other.key) for other in active
+    )
 
 
 def _when_down(service: Service) -> str:

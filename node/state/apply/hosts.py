@@ -7,6 +7,7 @@ A publisher is a service or an ALIAS. This module keeps the ``HostState`` of eac
 2. A name of another publisher has the addresses that this one publishes, and is down when this one is.
 3. Any other name has the addresses on which the voters agree; see ``node.health.hosts``.
 4. A name that no longer resolves keeps its addresses for an hour, unless ``host_addresses`` drops them earlier.
+   If it was down, it stays down. Otherwise the deletion of a dead pool would bring its addresses back.
 5. A definition is refused if it makes a loop, or a chain of more than ``LEVELS_MAX`` publishers.
 6. At the end of each entry, the publishers whose host names it affected are updated, innermost first. They may belong
    to others, so this takes a limited number of steps, and its cost never refuses the entry. The rest waits in
@@ -40,6 +41,7 @@ from node.health.hosts import (
     wait_end_ms,
 )
 from node.health.service import Alias, Service, canonical_address, host_names, mirrored_host
+from node.health.terms import is_ipv6
 from node.state.apply.health_evaluation import evaluate_service, store_service, with_retired, write_rrsets
 from node.state.apply.health_events import endpoint_event, report_published, report_undrained_failures
 from node.state.apply.quotas import update_usage
@@ -291,13 +293,7 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
     """Rules 1 to 3: return the host name with what our zones, or else the voters, say about it now."""
     target = find_target(draft.state, key, host.zones, family)
     host = replace(
-        host,
-        names=target.names,
-        publisher=target.publisher,
-        levels=0,
-        is_down=False,
-        is_blind=False,
-        is_empty=False,
+        host, names=target.names, publisher=target.publisher, levels=0, is_blind=False, is_empty=False
     )
     if target.lookup != host.lookup:
         # The former addresses stay until the voters report, and caches must not keep them for long.
@@ -324,15 +320,45 @@ def _read_publisher(
 
     keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
     addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
+    host = resolved(host, in_family(addresses, family), "own")
+
     # A publisher that takes only the IPv6 addresses does not depend on IPv4.
     is_unaffected = family == "ipv6" and isinstance(inner, ServiceState) and inner.is_only_ipv4_down
     is_down = inner.is_down and not is_unaffected
     host = replace(host, levels=levels, is_down=is_down, is_blind=is_down and inner.is_blind, is_empty=not keys)
+    if family != "ipv6" and not host.has_ipv4:
+        host = replace(host, lacks_ipv4=_is_meant_for_ipv4(inner))
 
     # The TTL of a service that answers with a CNAME does not include that of the CNAME's target.
     ttl = lowest_ttl(cname_ttl, inner.ttl, *(inner_host.ttl for inner_host in published_hosts(inner).values()))
-    host = replace(host, own_ttl=ttl, lookup_ttl=None)
-    return resolved(host, in_family(addresses, family), "own")
+    return replace(host, own_ttl=ttl, lookup_ttl=None)
+
+
+def _is_meant_for_ipv4(publisher: Publisher) -> bool:
+    """Return whether a publisher that has no IPv4 address in DNS has an IPv4 endpoint, even a drained one.
+
+    As in rule 6 of ``node.health.selection``, standbys do not count while a better priority is in DNS.
+    """
+    if isinstance(publisher, AliasState):
+        return publisher.host.lacks_ipv4
+
+    service = publisher.service
+    if service.family == "ipv6":
+        return False
+
+    priorities = {endpoint.key: endpoint.priority for endpoint in scan(service.endpoints, 3)}
+    active = [priorities[key] for key in publisher.published if key in priorities]
+    if active and service.has_one_priority_at_a_time and not service.separate_families:
+        worst_active = max(active)
+        priorities = {key: priority for key, priority in priorities.items() if priority <= worst_active}
+    return any(_is_ipv4_endpoint(publisher, key) for key in priorities)
+
+
+def _is_ipv4_endpoint(stored: ServiceState, key: str) -> bool:
+    host = stored.hosts.get(key)
+    if host is None:
+        return not is_ipv6(key)
+    return host.has_ipv4 or host.lacks_ipv4 or host.is_gone  # a name that is gone may have had IPv4
 
 
 def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> HostState:

@@ -6,6 +6,7 @@ from starlette.responses import Response
 from node.api.context import ApiContext
 from node.api.first_addresses import effect_warnings
 from node.api.http.http_types import Proposal, Request, json_response
+from node.api.receiver_warnings import iter_receiver_warnings
 from node.api.security_warnings import iter_security_warnings
 from node.api.v1.bulk import check_outcome, entry_change_rows, try_commands
 from node.api.write_warnings import iter_drill_warnings, iter_service_warnings
@@ -33,6 +34,7 @@ def preview(context: ApiContext, request: Request, proposal: Proposal) -> Respon
     check_outcome(after, (*proposal.staging, proposal.command), request, context)
     if isinstance(visible, ZoneView):
         after = msgspec.structs.replace(visible, source=after)
+    request.warnings += iter_receiver_warnings(context.cluster.keyring, after, applied.state.index)
     body = DryRun(changed=getattr(applied.result, "changed", False), answers=trial.answers, losses=trial.losses)
     entry = find_readable_entry(after, applied.state.index)
     if entry is not None:

@@ -24,6 +24,8 @@ from node.util.decoded_data import InvalidData
 from node.util.fields import keys_of
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
+_ADDRESS_CHARACTERS_MAX = 200
+"""A long list of recipients must not push the filters out of the description of a receiver."""
 _KEYRING_HINT = 'generate a secret with openssl rand -hex 32, then set on all nodes: [encryption] secret = "file:secrets/encryption"'
 _SECRET_FAULTS = {
     "tsig": ("/secret", "the secret is not base64"),
@@ -123,7 +125,8 @@ def _describe(table: TsigTable | NotifyTable) -> str:
         receiver = receiver_of(table, {})
         if isinstance(receiver.channel, Chat) and not service_name(receiver.channel.url):
             raise SecretError
-        return f"{table.type} {receiver.address}"[:ABOUT_CHARACTERS_MAX]
+        address = receiver.address[:_ADDRESS_CHARACTERS_MAX]
+        return f"{table.type} {address} ({receiver.subscription.describe()})"[:ABOUT_CHARACTERS_MAX]
     tsig_secret(table, {})
     rights = (*(["transfer"] if table.transfer else []), *map(str, table.grant))
     return f"{table.algorithm} {', '.join(rights)}".strip()[:ABOUT_CHARACTERS_MAX]

@@ -122,5 +122,7 @@ def _read_changes(request: Request, present: Row) -> Row:
 
 async def _test_receiver(context: ApiContext, request: Request) -> Response:
     name = request.form.get("name", "")
-    detail = await send_test(context, name)
-    return _render_receivers(context, request, f"{name} accepted a test notification: {detail}")
+    result = await send_test(context, name)
+    text = f"{name} accepted a test notification: {result.detail}. "
+    text += f"Real events must pass its filters ({result.filters})."
+    return _render_receivers(context, request, text)

@@ -25,10 +25,10 @@ from node.monitoring.replication_history import ReplicationHistory
 from node.monitoring.zone_problems import ZoneChecks
 from node.notify.alarms import Alarms
 from node.notify.notifier import Notifier
+from node.notify.settings import ReceiverStatus
 from node.probe.prober import Prober
 from node.push.pusher import Pusher
 from node.responses.problems import StatusProblem
-from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import PushProgress
 from node.state.state import State
 from raft.formats import FORMAT

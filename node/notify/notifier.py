@@ -20,9 +20,8 @@ from node.notify.mail import send_mail
 from node.notify.muting import MutedEvents
 from node.notify.program import run_script
 from node.notify.schedule import NotificationStep, ReceiverSchedule, next_step
-from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, Webhook
+from node.notify.settings import Chat, Mail, NotifierSettings, Receiver, ReceiverStatus, Webhook
 from node.notify.webhook import send_webhook
-from node.state.apply.notification_progress import ReceiverStatus
 from node.state.model.command import Command
 from node.state.model.command_types import NotificationOutcome, ReportNotification
 from node.state.notification import Notification, NotificationError, local_event
@@ -131,7 +130,13 @@ class Notifier:
         """Return all receivers, sorted by name."""
         progress, receivers = self._state().receivers, sorted(self._settings.receivers.items())
         return tuple(
-            ReceiverStatus(name, type(receiver.channel).__name__.lower(), receiver.address, progress.get(name))
+            ReceiverStatus(
+                name,
+                type(receiver.channel).__name__.lower(),
+                receiver.address,
+                progress.get(name),
+                receiver.subscription,
+            )
             for name, receiver in receivers
         )
 

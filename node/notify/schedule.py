@@ -9,7 +9,14 @@ from typing import Literal
 from node.notify.grouping import message_size
 from node.notify.muting import MutedEvents, MuteReason, first_number
 from node.notify.settings import NotifierSettings, Receiver, Subscription
-from node.state.notification import SEVERITIES, event_name, event_severity, local_event, matches
+from node.state.notification import (
+    SEVERITIES,
+    event_name,
+    event_severity,
+    local_event,
+    matches,
+    passes_service_filter,
+)
 from node.state.rendezvous import rendezvous_order
 from node.state.state import Event, ReceiverProgress, State
 
@@ -22,7 +29,7 @@ def is_subscribed(subscription: Subscription, event: Event) -> bool:
     """Return whether an event has the severity, service and name that a receiver asks for."""
     if SEVERITIES.index(event_severity(event)) < SEVERITIES.index(subscription.severity):
         return False
-    if subscription.services and not matches(subscription.services, event.data.get("service", "").rstrip(".")):
+    if not passes_service_filter(subscription.services, event.data.get("service", "").rstrip(".")):
         return False
     return matches(subscription.events, event_name(event))
 

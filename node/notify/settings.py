@@ -7,7 +7,9 @@ from urllib.parse import urlsplit
 
 from node.config.schema import NotifyTable
 from node.config.secret import Secret, SecretError
+from node.state.event_values import format_some
 from node.state.notification import Severity
+from node.state.state import ReceiverProgress
 from node.util.addresses import parse_url
 
 _MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}
@@ -23,6 +25,13 @@ class Subscription:
     """Patterns of service names; if set, only events of these services are sent."""
     severity: Severity = "warning"
     """The minimum severity."""
+
+    def describe(self) -> str:
+        """Return a text such as ``lowest severity: warning; services: all; events: *``. Long lists are shortened."""
+        services = format_some(list(self.services)) or "all"
+        return (
+            f"lowest severity: {self.severity}; services: {services}; events: {format_some(list(self.events))}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +94,17 @@ class Receiver:
             parts = urlsplit(channel.url)
             return parts.netloc.rpartition("@")[2] if parts.scheme in ("http", "https") else parts.scheme
         return channel.argv[0] if isinstance(channel, Script) else ", ".join(channel.to)
+
+
+@dataclass(frozen=True, slots=True)
+class ReceiverStatus:
+    """A receiver in a node's configuration, and its progress in the log."""
+
+    name: str
+    kind: str
+    address: str
+    progress: ReceiverProgress | None
+    subscription: Subscription = Subscription()
 
 
 @dataclass(frozen=True, slots=True)

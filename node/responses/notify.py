@@ -5,7 +5,8 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Struct
 
-from node.responses.field_types import Source, Timestamp
+from node.responses.field_types import Source, Timestamp, doc
+from node.state.notification import Severity
 
 ReceiverCondition = Literal["new", "unused", "ok", "failing", "unreadable"]
 
@@ -16,6 +17,9 @@ class NotifyStatus(Struct):
     name: str
     kind: str
     destination: str
+    severity: Annotated[Severity | None, doc("lowest severity that it gets; null if it is unreadable")]
+    services: Annotated[list[str], doc("patterns of the services that it is limited to; empty for no limit")]
+    events: Annotated[list[str], doc("patterns of the event names that it gets; empty if it is unreadable")]
     source: Source
     state: Annotated[
         ReceiverCondition,
@@ -37,3 +41,4 @@ class ReceiverTest(msgspec.Struct):
     receiver: str
     node: str
     detail: str
+    filters: Annotated[str, doc("the receiver's filters as a text for people; a test ignores them")]

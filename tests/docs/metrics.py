@@ -7,7 +7,7 @@ from node.dns.server.counters import Counters, dns_metrics
 from node.dns.worker.stats import LINE_WORDS
 from node.metrics.counters import NodeCounters, ProbeSummary
 from node.monitoring.metrics import expose
-from node.state.apply.notification_progress import ReceiverStatus
+from node.notify.settings import ReceiverStatus
 from node.state.model.command_types import ReportPush, SignZone
 from node.state.state import ReceiverProgress
 from node.zone.name import from_text

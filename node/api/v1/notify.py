@@ -11,9 +11,9 @@ from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import delete_table, list_tables, patch_table, put_table, source_of
 from node.config.schema import NotifyTable
+from node.notify.settings import ReceiverStatus, Subscription
 from node.responses.notify import NotifyStatus, ReceiverCondition, ReceiverTest
 from node.responses.times import format_time
-from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
 from node.state.state import ReceiverProgress, State
@@ -23,13 +23,16 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
     """Yield the status of each receiver. Of an unreadable one, only the name and the problem are known."""
     usable = {receiver.name: receiver for receiver in context.receivers()}
     for name in keys:
-        receiver = usable.get(name) or ReceiverStatus(name, "", "", None)
+        receiver = usable.get(name) or ReceiverStatus(name, "", "", None, Subscription(events=()))
         progress = receiver.progress or ReceiverProgress(0, 0)
         problem = context.unreadable().get(("receiver", name), "")
         yield NotifyStatus(
             name=name,
             kind=receiver.kind,
             destination=receiver.address,
+            severity=None if problem else receiver.subscription.severity,
+            services=list(receiver.subscription.services),
+            events=list(receiver.subscription.events),
             source=source_of(context, state, "receiver", name),
             state="unreadable" if problem else _describe_progress(receiver.progress),
             failures=progress.failures,
@@ -79,17 +82,17 @@ def delete_notify(context: ApiContext, request: Request) -> Proposal:
 @Route("POST", "/v1/notify/{name}/test", "services:write", returns=ReceiverTest)
 async def test_notify(context: ApiContext, request: Request) -> Response:
     """Send a test notification."""
-    name = request.values["name"]
-    detail = await send_test(context, name)
-    return json_response(ReceiverTest(name, context.node, detail), context.state().index)
+    result = await send_test(context, request.values["name"])
+    return json_response(result, context.state().index)
 
 
-async def send_test(context: ApiContext, name: str) -> str:
-    """Send a test notification and return the reply of the receiver. Raises ``Problem``."""
+async def send_test(context: ApiContext, name: str) -> ReceiverTest:
+    """Send a test notification and return the reply and the filters of the receiver. Raises ``Problem``."""
     try:
         reply = await context.main_loop.run(context.notifier.test(name, f"a test of {name} by {context.node}"))
     except NotificationError as error:
         raise Problem("unreachable", f"{name} rejected the test notification: {error}") from None
     if reply is None:
         raise Problem("not_found", f"there is no receiver {name}", RECEIVER.list_command)
-    return reply
+    filters = {receiver.name: receiver.subscription.describe() for receiver in context.receivers()}
+    return ReceiverTest(name, context.node, reply, filters.get(name, ""))

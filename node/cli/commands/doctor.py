@@ -445,6 +445,31 @@ def check_targets(status: ClusterStatus) -> Iterator[CheckResult]:
             yield CheckResult(subject, "warning", text, f"qdns push show {row.name}")
 
 
+def check_receivers(session: Session) -> Iterator[CheckResult]:
+    """Check that some receiver would hear of a lost quorum, if there are any receivers."""
+    from node.responses.notify import NotifyStatus
+    from node.state.notification import matches, passes_service_filter
+
+    try:
+        receivers = list(session.client.read_items(NotifyStatus, "/v1/notify"))
+    except Failure as failure:
+        yield CheckResult("receivers", "skipped", failure.message)
+        return
+    # The event is critical, so no severity filters it out.
+    alerted = [
+        row
+        for row in receivers
+        if passes_service_filter(row.services, service="") and matches(row.events, "quorum.lost")
+    ]
+    if alerted:
+        yield CheckResult(
+            "receivers", "ok", f"a lost quorum is reported to {pluralize(len(alerted), 'receiver')}"
+        )
+    elif receivers:
+        hint = "create a receiver without --service and --event"
+        yield CheckResult("receivers", "warning", "no receiver would hear of a lost quorum", hint)
+
+
 _SIGNS = {"ok": "● ok", "warning": "! warning", "critical": "✕ critical", "skipped": "- skipped"}
 COLUMNS = (
     Column("SUBJECT", "subject"),
@@ -459,8 +484,8 @@ COLUMNS = (
 def doctor(session: Session) -> int:
     """Find problems and suggest fixes.
 
-    Checks the configuration, this machine, all nodes, DNS, zones, delegations and push targets. Exit code 10 for warnings,
-    11 for critical problems.
+    Checks the configuration, this machine, all nodes, DNS, zones, delegations, push targets and receivers.
+    Exit code 10 for warnings, 11 for critical problems.
     """
     rows = [asdict(result) | {"hint": session.out.commands(result.hint)} for result in run_checks(session)]
     session.out.rows(rows, COLUMNS, lambda row: str(row["subject"]))
@@ -493,6 +518,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
         yield from check_dns(status)
         yield from check_zones(session, status)
         yield from check_targets(status)
+        yield from check_receivers(session)
 
 
 def _summary(rows: list[dict[str, str]]) -> str:

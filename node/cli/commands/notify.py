@@ -156,3 +156,5 @@ def test_notify(session: Session, receiver: str) -> None:
     reply = decode_result(ReceiverTest, session.client.write("POST", f"{object_path(RECEIVER, receiver)}/test"))
     line = f"{receiver} accepted a test notification from {reply.node}: {reply.detail}"
     session.out.result(reply, line)
+    if session.out.is_for_people:
+        session.out.line(f"Real events must pass its filters ({reply.filters})")

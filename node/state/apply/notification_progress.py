@@ -14,15 +14,6 @@ RECEIVERS_MAX = 100
 """Maximum number of receivers with progress. A further one replaces the one with the oldest report."""
 
 
-class ReceiverStatus(msgspec.Struct, frozen=True):
-    """A receiver in a node's configuration, and its progress in the log."""
-
-    name: str
-    kind: str
-    address: str
-    progress: ReceiverProgress | None
-
-
 @applies(ReportNode)
 def report_node(draft: Draft, command: ReportNode) -> Result:
     """Add the event ``node.down`` or ``node.up``."""

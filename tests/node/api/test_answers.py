@@ -17,6 +17,7 @@ from node.cluster.cluster_tables import TsigKey
 from node.cluster.parent_ds import ParentDs
 from node.health.flap_damping import FlapLimit
 from node.imports.zone_backup import ZoneBackup
+from node.notify.settings import ReceiverStatus
 from node.probe.history import Cell
 from node.push.delivery import Comparison, PushReplacement
 from node.responses.secondaries import SecondaryLag
@@ -24,7 +25,6 @@ from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.join_tokens import JOIN_TOKEN
-from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.tokens import TOKEN
 from node.state.changes.plan import DesiredState, encode
 from node.state.model.class_types import ChangeClassRRset, ClientClass

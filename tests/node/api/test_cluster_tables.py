@@ -12,9 +12,9 @@ import pytest
 
 from node.config.tsig import TsigSecret
 from node.monitoring.context import Token
-from node.notify.settings import Webhook
+from node.notify.settings import ReceiverStatus, Webhook
 from node.state import snapshot
-from node.state.apply.notification_progress import RECEIVERS_MAX, ReceiverStatus
+from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import RECEIVER, TSIG_KEY
 from node.state.apply.secondary_zones import SECONDARY_ZONE
@@ -149,7 +149,10 @@ def test_receiver(cluster: FakeCluster) -> None:
     assert receiver.subscription.severity == "critical"
     listed, events = api.get("/v1/notify"), api.get("/v1/events")
     assert listed.json()["items"][0]["source"] == "cluster"
-    assert events.json()["items"][-1]["text"] == "webhook hooks.example.net"
+    assert (
+        events.json()["items"][-1]["text"]
+        == "webhook hooks.example.net (lowest severity: critical; services: all; events: *)"
+    )
     seen = [listed.content, events.content, *map(encode, cluster.entries), *snapshot.dump(cluster.state)]
     assert not any(b"hidden" in each for each in seen)
     for changes, pointer in (

@@ -1,6 +1,6 @@
 """Who is told of events, over HTTP."""
 
-from node.state.apply.notification_progress import ReceiverStatus
+from node.notify.settings import ReceiverStatus, Subscription
 from node.state.notification import NotificationError
 from node.state.state import ReceiverProgress
 from tests.node.api.conftest import Api, FakeCluster
@@ -48,6 +48,13 @@ def test_notification(cluster: FakeCluster) -> None:
     ) == (502, "mail rejected the test notification: the mail server said 550")
     missing = api.call("POST", "/v1/notify/nobody/test")
     assert (missing.status_code, missing.json()["hint"]) == (404, "qdns notify list")
+
+
+def test_dashboard_lists_the_filters(cluster: FakeCluster) -> None:
+    filtered = ReceiverStatus("ops", "webhook", "hooks.test", None, Subscription(("service.*",), ("www.*",)))
+    page = Api(cluster, notifier__status=lambda: (filtered,)).get("/settings/notifications").text
+    assert "Only services: www.*" in page
+    assert "Only events: service.*" in page
 
 
 def test_untried_receiver_is_not_called_working(cluster: FakeCluster) -> None:

@@ -15,11 +15,11 @@ from node.api.dispatch import Dispatcher
 from node.api.http.http_types import EventStream, Request
 from node.api.http.routes import ROUTES, Route, find_route
 from node.cluster.cluster_tables import TsigKey
+from node.notify.settings import ReceiverStatus
 from node.state import draft
 from node.state.apply import tokens
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
-from node.state.apply.notification_progress import ReceiverStatus
 from node.state.apply.push_targets import TARGET
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.changes.plan import DesiredState, encode

@@ -6,8 +6,7 @@ import pytest
 
 from node.dashboard.receiver_forms import RECEIVER_FORMS
 from node.notify import chat
-from node.notify.settings import Chat, Mail, Webhook
-from node.state.apply.notification_progress import ReceiverStatus
+from node.notify.settings import Chat, Mail, ReceiverStatus, Webhook
 from tests.node.api.conftest import FakeCluster
 from tests.support.api.cluster_tables import Node
 from tests.support.api.forms import send

@@ -7,7 +7,7 @@ import pytest
 
 from node.cluster.peers import PeerAnswer
 from node.metrics.counters import ProbeSummary
-from node.state.apply.notification_progress import ReceiverStatus
+from node.notify.settings import ReceiverStatus
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.model.command_types import ReportPush, WithdrawnVote, WithdrawVotes
 from node.state.node_tags import NodeTags

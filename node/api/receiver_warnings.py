@@ -1,0 +1,41 @@
+"""Warnings about filters with which a receiver gets fewer alerts than the operator may expect."""
+
+import fnmatch
+from collections.abc import Iterator
+
+from node.cluster.cluster_tables import decrypt_tables
+from node.config.schema import NotifyTable
+from node.state.notification import NAMES, SEVERITIES, highest_severity, passes_service_filter
+from node.state.state import State, iter_publishers
+from node.util.cancellation import until_cancelled
+from node.zone.dnssec.keys import Keyring
+from node.zone.name import plain
+
+
+def iter_receiver_warnings(keyring: Keyring, state: State, index: int) -> Iterator[str]:
+    """Yield the warnings about the receivers that the write at a log index has created or changed."""
+    saved = {name for name, row in state.sealed_receivers.items() if row.index == index}
+    if not saved:
+        return
+    for receiver in decrypt_tables(state, keyring, ()).receivers:
+        if receiver.name in saved:
+            yield from _iter_filter_warnings(state, receiver)
+
+
+def _iter_filter_warnings(state: State, receiver: NotifyTable) -> Iterator[str]:
+    subject = f"receiver {receiver.name}"
+    if not passes_service_filter(receiver.services, service=""):
+        yield f"{subject} has a service filter, so it gets no alerts about nodes or a lost quorum"
+
+    # The filter also selects the events of ALIAS records.
+    names = [plain(fqdn) for fqdn, _ in until_cancelled(iter_publishers(state))]
+    for pattern in until_cancelled(receiver.services):
+        if not fnmatch.filter(names, pattern):
+            yield f"{subject}: no service matches {pattern}; give the full name of a service, or use a wildcard (*)"
+
+    # A pattern that matches no event at all is refused.
+    severities = SEVERITIES[SEVERITIES.index(receiver.severity) :]
+    events = [name for name in NAMES if highest_severity(name) in severities]
+    for pattern in receiver.events:
+        if not fnmatch.filter(events, pattern):
+            yield f"{subject}: {pattern} matches only events below its severity, {receiver.severity}, so it gets none"

@@ -156,6 +156,7 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
         kept=[change for change in row.changes if change.change == "left"],
         sent={"plan": row.plan},
         submit_label="Undo this change",
+        write_warnings=request.warnings[:CHANGES_SHOWN],
     )
 
 

@@ -5,6 +5,7 @@ from shlex import quote
 
 from starlette.responses import Response
 
+from node.api.auth.zone_access import identity_for_entry
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Request
 from node.api.http.names import named_zone
@@ -46,11 +47,9 @@ def _history_page(context: ApiContext, request: Request) -> Response:
             older = number + 1
             break
         if is_wanted:
-            rows.append(
-                _entry_row(
-                    entry, zone.name, request.identity, can_undo=number >= log.first_own and bool(entry.changes)
-                )
-            )
+            identity = identity_for_entry(state, entry, request.identity)
+            can_undo = number >= log.first_own and bool(entry.changes)
+            rows.append(_entry_row(entry, zone.name, identity, can_undo=can_undo))
     return render_zone_page(
         "zone_history.html.j2",
         context,

@@ -3,6 +3,7 @@
 Each entry has its own ``Draft``, which is dropped if the command is refused. So no change stays half done.
 """
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
@@ -627,7 +628,7 @@ class Draft:
             # The entry is in the log all the same, so the index moves on.
             return Applied(with_index(self.base, self.index), result, Changed())
         if len(self._events) > REPEATED_EVENTS_MAX:
-            self._events = _without_repetitions(self._events)
+            self._drop_repeated_events()
         changed = Changed(
             names=tuple(self._names),
             zones=tuple(self.changed_zones),
@@ -650,6 +651,16 @@ class Draft:
         former_records = without_former_names(former_records, self.created, self.entry.at_ms)
         self.update(index=self.index, former_records=former_records, **self._event_fields())
         return Applied(self.state, result, changed)
+
+    def _drop_repeated_events(self) -> None:
+        """Shorten the events and number them again, also where the lifetime of a zone refers to one."""
+        kept = _without_repetitions(self._events)
+        self._events = [msgspec.structs.replace(event, number=number) for number, event in enumerate(kept)]
+        former_numbers = [event.number for event in kept]
+        for zone in sorted(self.created & self.deleted):
+            lifetime = zone_lifetime(self.state, zone)
+            first_event = bisect_left(former_numbers, lifetime.first_event)
+            self.put_row("zone_lifetimes", zone, msgspec.structs.replace(lifetime, first_event=first_event))
 
     def accepted(self, serial: int | None = None) -> Accepted:
         """Return that the command was applied."""
@@ -840,4 +851,4 @@ def _without_repetitions(events: list[Event]) -> list[Event]:
         elif left[key] <= REPEATED_EVENTS_MAX:
             kept.append(event)
         left[key] -= 1
-    return [msgspec.structs.replace(event, number=number) for number, event in enumerate(kept)]
+    return kept

@@ -6,7 +6,7 @@ or until its ``Kind`` has a ``view``.
 The history of a zone begins with its latest creation. ``ZoneView.shows_history`` decides for events and audit entries.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 from immutables import Map
@@ -95,6 +95,12 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
 def _history_start(state: State, zone: Name) -> tuple[int, int]:
     lifetime = zone_lifetime(state, zone)
     return lifetime.created_index, lifetime.first_event
+
+
+def find_newer_zones(state: State, entry: AuditEntry, zones: Iterable[Name]) -> list[Name]:
+    """Return, sorted, those of these zones that an entry may concern, and whose history begins after it."""
+    concerned = (zone for zone in zones if not entry.zones or to_text(zone) in entry.zones)
+    return sorted(zone for zone in concerned if (entry.index, 0) < _history_start(state, zone))
 
 
 def with_followers(view: ZoneView) -> State:

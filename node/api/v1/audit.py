@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from starlette.responses import Response
 
+from node.api.auth.zone_access import find_zones_taken_over, identity_for_entry
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Identity, Parameter, Reply, Request, json_response
 from node.api.http.names import read_name
@@ -26,9 +27,10 @@ from node.state.shares import owner_of
 from node.state.state import AuditEntry, AuditLog, AuditSummary, State
 from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_request
-from node.state.zone_view import find_readable_entry, readable_audit
+from node.state.zone_view import find_newer_zones, find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
 from node.util.text import pluralize
+from node.zone.name import from_text, plain
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""
@@ -132,7 +134,7 @@ def _entry_row(
         reason=entry.reason,
         request=AuditRequest(request.kind, request.subject, request.data, describe_request(entry, state)),
         events=[AuditEvent(event.kind, event.subject, event_text(event)) for event in entry.events],
-        changes=entry_change_rows(entry, identity),
+        changes=entry_change_rows(entry, identity_for_entry(state, entry, identity)),
         can_undo=number >= log.first_own and bool(entry.changes),
         before_restore=number < log.first_own,
     )
@@ -221,8 +223,19 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         raise Problem("gone", f"the previous values of change {index} are no longer kept", "qdns event audit")
     if not entry.changes:
         raise Problem("conflict", f"{entry.request.kind} cannot be undone")
+    _check_earlier_zones(state, entry, request)
     try:
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error)) from None
     return plan, state
+
+
+def _check_earlier_zones(state: State, entry: AuditEntry, request: Request) -> None:
+    """Refuse an undo from an earlier zone of the same name to the zone's customer, and warn other clients."""
+    text = "this change was made before the zone {} was created"
+    if taken_over := find_zones_taken_over(state, entry, request.identity):
+        raise Problem("forbidden", text.format(plain(taken_over[0])), "ask an administrator to undo it")
+    for zone in find_newer_zones(state, entry, map(from_text, entry.zones)):
+        risk = "if it has a new owner, the undo shows them the former records and health checks"
+        request.warnings.append(f"{text.format(plain(zone))}; {risk}")

@@ -6,13 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from node.api.app import stream_events
+from node.api.auth.token_sessions import hash_secret
 from node.api.dispatch import Dispatcher
 from node.api.http.http_types import EventStream
+from node.health.check import Check
 from node.state import draft, snapshot
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.apply.tokens import TOKEN
 from node.state.model.command import BatchCommand, ChangeZone, Command, DeleteService, DeleteZone, PutZone
-from node.state.model.command_types import PutRRset
+from node.state.model.command_types import ApiToken, PutRRset
 from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted
 from node.zone.catalog import Catalog
@@ -93,6 +96,40 @@ def test_undos_from_before_an_undone_deletion_need_an_administrator(api: Api) ->
     assert undo(api, service_deletion, ADMIN) == 200
 
 
+@pytest.mark.parametrize("cluster_scope", ["read", "acme", "records:write"])
+def test_right_to_read_all_zones_gives_no_secrets_of_an_earlier_zone(api: Api, cluster_scope: str) -> None:
+    scopes = (cluster_scope, "write zone=empty.test", "write zone=example.org")
+    commit(api, TOKEN.put(ApiToken("mixed", hash_secret(secret_of("mixed")), scopes), force=True))
+    client = bearer(secret_of("mixed"))
+    other_zone_write = commit(
+        api, ChangeZone(from_text("example.org"), (PutRRset(rrset("b.example.org", "A")),))
+    )
+    commit(api, put_service("app.empty.test", Check("http", 80)))
+    commit(api, put_service("app.empty.test", Check("http", 80, path="/hunter2")))
+    deletion = commit(api, DeleteService(from_text("app", ZONE)))
+    paths = ["/v1/audit", f"/v1/audit/{deletion}/undo", "/zones/empty.test/history"]
+    assert [path for path in paths if "hunter2" in api.get(path, headers=client).text] == paths
+
+    commit(api, DELETE)
+    commit(api, CREATE)
+    assert [path for path in paths if "hunter2" in api.get(path, headers=client).text] == []
+    refusal = api.call("POST", f"/v1/audit/{deletion}/undo", json={}, headers=client)
+    assert refusal.status_code == 403
+    assert "before the zone empty.test was created" in refusal.text
+    assert undo(api, other_zone_write, client) == 200
+
+
+def test_administrator_is_warned_before_an_undo_from_an_earlier_zone(api: Api) -> None:
+    index = api.cluster.state.index
+    assert "Qdns-Warning" not in api.get(f"/v1/audit/{index}/undo", headers=ADMIN).headers
+
+    commit(api, DELETE)
+    commit(api, CREATE)
+    warning = "before the zone empty.test was created"
+    assert warning in api.get(f"/v1/audit/{index}/undo", headers=ADMIN).headers["Qdns-Warning"]
+    assert warning in api.get(f"/undo/{index}", headers=ADMIN).text
+
+
 def test_other_zones_keep_their_history(api: Api) -> None:
     child = from_text("child", ZONE)
     commit(api, PutZone(child, SETTINGS))
@@ -100,8 +137,11 @@ def test_other_zones_keep_their_history(api: Api) -> None:
     assert paths_with(api, "recent") == HISTORY
 
 
-def test_entry_that_replaces_a_zone_shows_only_the_creation(api: Api) -> None:
-    index = commit(api, BatchCommand((DELETE, CREATE)))
+@pytest.mark.parametrize("write_count", [0, draft.REPEATED_EVENTS_MAX + 20])
+def test_entry_that_replaces_a_zone_shows_only_the_creation(api: Api, write_count: int) -> None:
+    rrsets = (rrset(f"r{number}.empty.test", "A") for number in range(write_count))
+    writes = [ChangeZone(ZONE, (PutRRset(written),)) for written in rrsets]
+    index = commit(api, BatchCommand((*writes, DELETE, CREATE)))
     events = api.get(f"/v1/events/{index}", headers=CUSTOMER).json()["events"]
     assert [event["kind"] for event in events] == ["zone.created"]
     assert undo(api, index, CUSTOMER) == 404

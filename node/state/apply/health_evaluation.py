@@ -282,6 +282,10 @@ def _update_host_verdicts(
     for address in addresses:
         state = _with_acceptance(_update_verdict(draft, service_state, address, states[address.key], sites))
         if must_wait and states[address.key].is_new and not state.is_new:
+            if state.is_flapping and states[address.key].verdict == "down":
+                # The recovery is held and released in one entry, so ``report_held_recoveries`` does not see it.
+                grounds = {"cause": "hold_ended", "host": name}
+                report_verdict(draft, service_state, address.key, "up", "up", grounds)
             hold = Hold("failback", draft.index, draft.entry.at_ms)
             report_hold(draft, service, address.key, hold)
             state = msgspec.structs.replace(state, hold=hold)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.api.changed_answers import _answers
 from node.dns.selection import divide_weights, make_rule
 from node.health.fail_open import FailOpen
-from node.health.flap_damping import Failback
+from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import ENDPOINTS_MAX, Endpoint, HostName, IpAddress
 from node.monitoring.host_problems import find_host_problems
 from node.notify.muting import MutedEvents
@@ -194,6 +194,23 @@ def test_manual_failback_also_holds_a_name_that_returns_with_another_address(ret
     assert (cluster.www, cluster.reason(FRA)) == ([THREE], "waiting")
     cluster.do(EndHolds(keys(FRA)))
     assert cluster.www == [returning]
+
+
+@pytest.mark.parametrize("recovers_while_drained", [False, True])
+def test_alert_ends_when_a_flapping_address_starts_to_wait_for_the_failback(recovers_while_drained):
+    limit = FlapLimit(changes=3)
+    cluster = site([ONE, TWO], [THREE], mode="active-standby", failback=Failback("manual"), flap_limit=limit)
+    for is_up in (False, True):
+        cluster.votes(ONE, TWO, up=is_up)
+    cluster.votes(ONE, up=False)
+    cluster.do(SetOverrides(keys(ONE), "drain"))
+    cluster.votes(ONE, up=recovers_while_drained)
+    cluster.do(ClearOverrides(keys(ONE)))
+    cluster.votes(ONE, up=True)
+
+    assert [name for name, key in cluster.alerts() if key == ONE] == ["endpoint.down", "endpoint.up"] * 2
+    assert cluster.reason(ONE) == "waiting"
+    assert cluster.www == [THREE]
 
 
 # --- addresses that come and go -------------------------------------------------------------------

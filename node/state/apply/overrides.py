@@ -293,7 +293,8 @@ def _end_maintenance(draft: Draft, stored: ServiceState) -> None:
     before = "started" if stored.maintenance.active else "scheduled"
     _report_maintenance(draft, stored.service.fqdn, "ended", stored.maintenance, down=down, before=before)
     evaluate_service(draft, stored.service.fqdn)
-    report_lasting_outage(draft, stored)
+    if stored.is_in_maintenance:  # one that never began has muted nothing
+        report_lasting_outage(draft, stored)
 
 
 def _report_maintenance(

@@ -169,6 +169,28 @@ def test_scheduled_maintenance() -> None:
     assert "end before it begins" in refused.detail
 
 
+def test_cancelling_a_scheduled_maintenance_repeats_no_failure() -> None:
+    cluster = ServiceCluster()
+    cluster.do(SetMaintenance(WWW, on=True, from_ms=2_000_000))
+    for address in ADDRESSES:
+        cluster.cast(address, False)
+    cluster.do(SetMaintenance(WWW, on=False))
+    assert cluster.kinds[-1] == "maintenance.ended"
+
+
+def test_drain_ends_before_a_maintenance_freezes_the_ttl() -> None:
+    """In the other order, the dead address would keep the long TTL for the whole maintenance."""
+    cluster = ServiceCluster(ttl=300, ttl_min=5, fail_open=FailOpen(50))
+    for address in ADDRESSES:
+        cluster.cast(address, False)
+    cluster.do(SetOverrides(endpoint_keys(ONE), "drain", until_ms=2_000_000))
+    cluster.do(SetOverrides(endpoint_keys(TWO, THREE), "drain"), allow_empty=True)
+    cluster.do(SetMaintenance(WWW, on=True, from_ms=2_000_000))
+    cluster.do(ApplySchedule(2_000_000))
+    assert cluster.published == (ONE,)
+    assert cluster.state.services[WWW].ttl == 5
+
+
 def test_changed_service_keeps_overrides() -> None:
     cluster = ServiceCluster()
     cluster.do(SetOverrides(endpoint_keys(ONE, TWO), "drain"))

@@ -7,11 +7,11 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 from datetime import datetime
 from fnmatch import fnmatchcase
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Any
 
 from node.notify.settings import Receiver
-from node.state.state import ServiceState, State
+from node.state.state import ServiceState, State, newest_events
 from node.zone.name import to_text
 from tests.incidents.cluster import EPOCH_MS, Attempt, Cluster, Inbox
 
@@ -158,6 +158,8 @@ class AlertBook:
         self._failed_hosts: set[str] = set()
         """Host names that have lost a failed address in this entry. That counts even if the remaining ones are drained."""
         self._outages: dict[AlertKey, Outage] = {}
+        self._maintenance_starts: dict[str, tuple[int, int]] = {}
+        """The position of the event that began the latest maintenance of each service."""
 
     def check_entry(self, state: State, outages: dict[AlertKey, Outage], bodies: list[Body]) -> None:
         before, self._outages = self._outages, outages
@@ -168,10 +170,15 @@ class AlertBook:
             if self._is_for_people and event == FAIL_OPEN and is_down and not outage.is_muted:
                 self._implied.add((event, subject))
 
+        for logged in takewhile(lambda logged: logged.index == state.index, newest_events(state)):
+            if logged.kind == "maintenance.started":
+                self._maintenance_starts[logged.subject] = logged.index, logged.number
+
         brief = _find_brief_outages(bodies)
         self._failed_hosts = {f"{body['data']['service']} {body['data'].get('host')}" for body in brief}
         for body in bodies:
-            if all(body["subject"] != failure["subject"] for failure in brief):
+            ends_earlier_alert = (CLOSES.get(body["event"]), body["subject"]) in self._open
+            if ends_earlier_alert or all(body["subject"] != failure["subject"] for failure in brief):
                 self._read(body, before)
 
         for key in self._open:
@@ -215,7 +222,10 @@ class AlertBook:
     def _begin(self, key: AlertKey, body: Body, before: dict[AlertKey, Outage]) -> None:
         outage = self._outages.get(key)
         assert outage is not None, f"{key} is reported without an outage"
-        assert not outage.is_muted or key[1] in self._failed_hosts, f"{key} is reported although it is expected"
+        # An override that expires may cause an outage, before the same entry starts a scheduled maintenance.
+        is_before_maintenance = _position(body) < self._maintenance_starts.get(body["data"]["service"], (0, 0))
+        is_expected = outage.is_muted and not is_before_maintenance and key[1] not in self._failed_hosts
+        assert not is_expected, f"{key} is reported although it is expected"
         assert not self._is_implied(key), f"{key} is reported to people while the service is down"
         was_down = key in before and not before[key].is_held
         assert not (was_down and outage.awaits_probes), f"{key} is reported before it is probed again"

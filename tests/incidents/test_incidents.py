@@ -31,8 +31,11 @@ FILTERS = (
     Subscription(("service.down", "service.up", "quorum.*")),
 )
 """Outages of services also go to a receiver with one of these filters. It cannot rely on events of other kinds."""
-SERVICE_SEEDS = tuple(range(8))
-"""In seed 1, a host name goes down in the entry that leaves it with only drained addresses."""
+SERVICE_SEEDS = (*range(8), 50, 70)
+"""In seed 1, a host name goes down in the entry that leaves it with only drained addresses.
+
+In 50, an endpoint is reported again in the entry that removes it. In 70, one entry ends a drain and starts a maintenance.
+"""
 NODE_SEEDS = (*range(9), 57)
 """In the last one, a critical problem returns as a warning before the pager has accepted its end."""
 

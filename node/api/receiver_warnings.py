@@ -27,11 +27,11 @@ def _iter_filter_warnings(state: State, receiver: NotifyTable) -> Iterator[str]:
     if not passes_service_filter(receiver.services, service=""):
         yield f"{subject} has a service filter, so it gets no alerts about nodes or a lost quorum"
 
-    # The filter also selects the events of ALIAS records.
-    names = [plain(fqdn) for fqdn, _ in until_cancelled(iter_publishers(state))]
-    for pattern in until_cancelled(receiver.services):
-        if not fnmatch.filter(names, pattern):
-            yield f"{subject}: no service matches {pattern}; give the full name of a service, or use a wildcard (*)"
+        # The filter also selects the events of ALIAS records.
+        names = [plain(fqdn) for fqdn, _ in until_cancelled(iter_publishers(state))]
+        for pattern in until_cancelled(receiver.services):
+            if not fnmatch.filter(names, pattern):
+                yield f"{subject}: no service matches {pattern}; give the full name of a service, or use a wildcard (*)"
 
     # A pattern that matches no event at all is refused.
     severities = SEVERITIES[SEVERITIES.index(receiver.severity) :]

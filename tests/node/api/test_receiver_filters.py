@@ -51,6 +51,15 @@ def test_lone_wildcard_silences_nothing(api: Api) -> None:
     assert read_warnings(api.put(PATH, json=HOOK | {"services": ["*"]})) == []
 
 
+def test_lone_wildcard_needs_no_service(api: Api) -> None:
+    api.call("DELETE", "/v1/services/www.example.org").raise_for_status()
+    assert read_warnings(api.put(PATH, json=HOOK | {"services": ["*"]})) == []
+
+
+def test_lone_dot_is_no_pattern(api: Api) -> None:
+    assert "is not a pattern for service names" in api.put(PATH, json=HOOK | {"services": ["."]}).text
+
+
 def test_pattern_without_a_service(api: Api) -> None:
     response = api.put(PATH, json=HOOK | {"services": ["example.org", "www.*"]})
     _, warning = read_warnings(response)

@@ -6,6 +6,7 @@ from urllib.parse import unquote
 
 from starlette.responses import RedirectResponse, Response
 
+from node.api.auth.zone_access import identity_for_entry
 from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Download, Identity, Proposal, Reply, Request
 from node.api.http.json_encoding import encode
@@ -97,6 +98,7 @@ def _select_rows(
 
 def _entry_row(state: State, entry: AuditEntry, identity: Identity, *, before_restore: bool) -> Row:
     differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else []
+    identity = identity_for_entry(state, entry, identity)
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),

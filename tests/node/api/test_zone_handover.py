@@ -107,7 +107,7 @@ def test_right_to_read_all_zones_gives_no_secrets_of_an_earlier_zone(api: Api, c
     commit(api, put_service("app.empty.test", Check("http", 80)))
     commit(api, put_service("app.empty.test", Check("http", 80, path="/hunter2")))
     deletion = commit(api, DeleteService(from_text("app", ZONE)))
-    paths = ["/v1/audit", f"/v1/audit/{deletion}/undo", "/zones/empty.test/history"]
+    paths = ["/v1/audit", "/audit", f"/v1/audit/{deletion}/undo", "/zones/empty.test/history"]
     assert [path for path in paths if "hunter2" in api.get(path, headers=client).text] == paths
 
     commit(api, DELETE)

@@ -74,7 +74,7 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     is_down: bool = False
     """Whether ``publisher`` is down. If it is deleted, this and ``lacks_ipv4`` stay until the name resolves again."""
     lacks_ipv4: bool = False
-    """Whether ``publisher`` is meant to have IPv4, but publishes no such address, for example after a drain."""
+    """Whether it has lost IPv4: ``publisher`` has such endpoints but publishes none, or the name no longer resolves."""
     is_blind: bool = False
     """Whether ``publisher`` is down, but the network of the nodes may be at fault."""
     is_empty: bool = False
@@ -139,7 +139,10 @@ def resolved(host: HostState, addresses: tuple[str, ...], basis: Basis) -> HostS
 def unresolved(host: HostState, problem: str, basis: Basis, at_ms: int) -> HostState:
     """Return the host name as unresolved. It keeps its addresses until ``expiry_ms``."""
     since_ms = host.unresolved_ms or max(1, at_ms)
-    return replace(host, basis=basis, disputed_ms=0, unresolved_ms=since_ms, problem=problem)
+    had_ipv4 = host.has_ipv4 or host.lacks_ipv4
+    return replace(
+        host, basis=basis, disputed_ms=0, unresolved_ms=since_ms, problem=problem, lacks_ipv4=had_ipv4
+    )
 
 
 def agree(host: HostState, voters: Collection[str], at_ms: int, *, is_wait_over: bool = False) -> HostState:

@@ -77,7 +77,7 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
     is_ipv6_target: bool = False
     """It is the target of a CNAME, and has only IPv6 addresses."""
     lacks_ipv4: bool = False
-    """It stands for an inner service that has IPv4 endpoints, but publishes none of them."""
+    """Its host name has lost IPv4, like an inner service whose IPv4 endpoints are drained."""
     accepts_connections: bool = False
     has_served: bool = False
     """It is in DNS, and has been up since it got there."""

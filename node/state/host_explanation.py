@@ -23,7 +23,10 @@ def describe_host(name: str, host: HostState) -> str:
     if status == "pending":
         return "waiting for a majority of the nodes to look it up"
     if not host.lookup:
-        return "from this cluster's zones" if host.publisher is None else "from a service of this cluster"
+        lack = ", which has none of its IPv4 endpoints in DNS" if host.lacks_ipv4 else ""
+        return (
+            "from this cluster's zones" if host.publisher is None else f"from a service of this cluster{lack}"
+        )
     if host.basis == "differing":
         source = "the nodes disagree, so the addresses that most of them found are used, or else those of the first node"
     elif host.basis != "majority":
@@ -39,7 +42,7 @@ def explain_down_host(host: HostState) -> str:
     """Say why a host name is down without any votes. It must have ``is_down`` or ``is_gone``."""
     if host.is_gone:
         return "it has no address"
-    return "that service is down" if host.publisher else "it was down when it stopped resolving"
+    return "that service is down" if host.publisher else "it was down, and has not resolved since"
 
 
 def describe_report(report: HostReport) -> str:

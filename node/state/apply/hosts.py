@@ -121,7 +121,7 @@ def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) ->
                 is_restored=key in command.limited,
             )
         elif old.service.family != service.family:
-            hosts[key] = _read_host(draft, key, _with_new_family(old.hosts[key], command), service.family)
+            hosts[key] = _read_host(draft, key, _with_new_family(old.hosts[key], command), service)
         else:
             hosts[key] = old.hosts[key]
     return hosts
@@ -143,9 +143,7 @@ def new_host(
     ``is_restored``: undo brings back what a limited client defined. It stays limited, also if an administrator asks.
     """
     zones = readable_zones(definition.zone, key, () if is_restored else draft.entry.writable_zones)
-    host = _read_host(
-        draft, key, HostState(is_limited=is_limited or is_restored, zones=zones), definition.family
-    )
+    host = _read_host(draft, key, HostState(is_limited=is_limited or is_restored, zones=zones), definition)
     if not host.lookup:
         return host
 
@@ -154,7 +152,8 @@ def new_host(
     addresses = in_family(first_addresses.get(host.lookup) or former, definition.family)
     is_borrowed = bool(addresses) and not first_addresses.get(host.lookup)
     ttl = LOOKUP_TTL_MIN if is_borrowed else _limit_lookup_ttl(first_ttls.get(host.lookup))
-    return replace(host, addresses=limit_addresses(addresses), lookup_ttl=ttl)
+    is_down = is_borrowed and old is not None and old.is_down
+    return replace(host, addresses=limit_addresses(addresses), lookup_ttl=ttl, is_down=is_down)
 
 
 def _limit_lookup_ttl(ttl: int | None) -> int | None:
@@ -255,8 +254,7 @@ def refresh_hosts(draft: Draft, fqdn: Name, now_ms: int = 0) -> None:
     Only the leader's schedule has ``now_ms``, a time that a majority confirms. Without it, nothing expires.
     """
     publisher = get_publisher(draft.state, fqdn)
-    family = publisher.definition.family
-    hosts = {key: _read_host(draft, key, host, family) for key, host in publisher.hosts.items()}
+    hosts = {key: _read_host(draft, key, host, publisher.definition) for key, host in publisher.hosts.items()}
     if now_ms:
         hosts = {key: _at_time(draft, host, now_ms) for key, host in hosts.items()}
 
@@ -289,8 +287,9 @@ def _put_hosts(draft: Draft, before: Publisher, hosts: dict[str, HostState]) -> 
         write_rrsets(draft, after)
 
 
-def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostState:
+def _read_host(draft: Draft, key: str, host: HostState, definition: Service | Alias) -> HostState:
     """Rules 1 to 3: return the host name with what our zones, or else the voters, say about it now."""
+    family = definition.family
     target = find_target(draft.state, key, host.zones, family)
     host = replace(
         host, names=target.names, publisher=target.publisher, levels=0, is_blind=False, is_empty=False
@@ -299,6 +298,8 @@ def _read_host(draft: Draft, key: str, host: HostState, family: Family) -> HostS
         # The former addresses stay until the voters report, and caches must not keep them for long.
         ttl = LOOKUP_TTL_MIN if host.addresses else None
         host = replace(host, lookup=target.lookup, reports=(), disputed_ms=0, basis="first", lookup_ttl=ttl)
+        if definition.answer == "cname":  # clients follow it themselves, and never get the former addresses
+            host = replace(host, is_down=False, lacks_ipv4=False)
 
     if target.lookup:
         return _agree(draft, replace(host, own_ttl=target.ttl))
@@ -358,7 +359,7 @@ def _is_ipv4_endpoint(stored: ServiceState, key: str) -> bool:
     host = stored.hosts.get(key)
     if host is None:
         return not is_ipv6(key)
-    return host.has_ipv4 or host.lacks_ipv4 or host.is_gone  # a name that is gone may have had IPv4
+    return host.has_ipv4 or host.lacks_ipv4
 
 
 def _agree(draft: Draft, host: HostState, *, is_wait_over: bool = False) -> HostState:

@@ -14,7 +14,7 @@ from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverr
 from node.state.service_explanation import explain_service
 from node.zone.name import from_text
 from tests.support.seeds import read_seeds
-from tests.support.state.hosts import COM, HostCluster, alias, pool, record, unchecked, unvalidated
+from tests.support.state.hosts import COM, LB, HostCluster, alias, pool, record, unchecked, unvalidated
 
 SHOP = "shop.example.org"
 FLAT = "flat.example.org"
@@ -178,6 +178,7 @@ def test_weighted_cname_passes_over_a_pool_of_the_same_priority(cluster: HostClu
 
     drain(cluster, EU, EU_V4)
     assert cluster.state.services[from_text(SHOP)].published == (US,)
+    assert "has none of its IPv4 endpoints in DNS" in explanation(cluster)
 
 
 @pytest.mark.parametrize("fields", OUTER_SETTINGS)
@@ -225,13 +226,25 @@ def test_removal_of_the_drained_address_reaches_the_outermost_service(cluster: H
     assert resolve(cluster, SHOP) == [EU_V6]
 
 
-def test_deleted_host_name_of_a_pool_counts_as_ipv4(cluster: HostCluster) -> None:
+def test_deleted_host_name_that_had_ipv4_still_counts(cluster: HostCluster) -> None:
     cluster.do(record("web.example.org", "A", EU_V4))
     cluster.do(unchecked(MIDDLE, "web.example.org", EU_V6))
     cluster.do(unchecked(SHOP, MIDDLE, US, mode="active-standby"))
 
     cluster.do(record("web.example.org", "A"))
     assert resolve(cluster, SHOP) == [US_V4]
+
+    cluster.do(unchecked(MIDDLE, "web.example.org", EU_V6, family="ipv6"))
+    assert resolve(cluster, SHOP) == [EU_V6]
+
+
+def test_pool_with_only_ipv6_stays_active_when_a_host_name_is_deleted(cluster: HostCluster) -> None:
+    cluster.do(record("web.example.org", "AAAA", OTHER_V6))
+    cluster.do(unchecked(MIDDLE, "web.example.org", EU_V6))
+    cluster.do(unchecked(SHOP, MIDDLE, US, mode="active-standby"))
+
+    cluster.do(record("web.example.org", "AAAA"))
+    assert resolve(cluster, SHOP) == [EU_V6]
 
 
 # --- a deleted pool -------------------------------------------------------------------------------
@@ -248,7 +261,7 @@ def on_fallback(cluster: HostCluster) -> HostCluster:
 def test_deleted_pool_stays_down_until_its_name_resolves(on_fallback: HostCluster) -> None:
     on_fallback.do(DeleteService(from_text(EU)))
     assert resolve(on_fallback, SHOP) == [FALLBACK]
-    assert "it was down when it stopped resolving" in explanation(on_fallback)
+    assert "it was down, and has not resolved since" in explanation(on_fallback)
     assert "that service is down" not in explanation(on_fallback)
 
     on_fallback.do(record(EU, "A", US_V4))
@@ -271,3 +284,25 @@ def test_deleted_pool_that_was_up_keeps_its_addresses(on_fallback: HostCluster) 
     on_fallback.vote(EU, EU_V4, up=True)
     on_fallback.do(DeleteService(from_text(EU)))
     assert resolve(on_fallback, SHOP) == [EU_V4]
+
+
+def test_alias_that_leaves_a_dead_pool_stays_down_until_its_new_target_is_known(cluster: HostCluster) -> None:
+    cluster.do(alias(MIDDLE, US))
+    cluster.do(unchecked(SHOP, MIDDLE, when_down="fallback", fallback=(IpAddress(FALLBACK),)))
+    cluster.vote(US, US_V4, up=False)
+
+    cluster.do(alias(MIDDLE, LB))
+    assert resolve(cluster, SHOP) == [FALLBACK]
+
+    cluster.agree(MIDDLE, EU_V4)
+    assert resolve(cluster, SHOP) == [EU_V4]
+
+
+def test_cname_target_that_leaves_a_dead_pool_needs_no_lookup(cluster: HostCluster) -> None:
+    cluster.do(record(MIDDLE, "CNAME", US))
+    cluster.do(unchecked(SHOP, MIDDLE, answer="cname", when_down="nodata"))
+    cluster.vote(US, US_V4, up=False)
+    assert cluster.answer(SHOP) == ""
+
+    cluster.do(record(MIDDLE, "CNAME", LB))
+    assert cluster.answer(SHOP) == MIDDLE

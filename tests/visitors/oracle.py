@@ -10,6 +10,7 @@ from enum import Enum
 from functools import cache
 from typing import NamedTuple
 
+from node.zone.name import plain
 from tests.visitors.messages import ADDRESS_TYPES, Record, type_of
 from tests.visitors.nodes import RESOLVERS, Resolver
 from tests.visitors.secondary import Secondary
@@ -100,9 +101,16 @@ class Oracle:
         """Return whether a host name leads to a service that is down, even if only for IPv4."""
         name = self._world.follow(host)
         if name in self._world.aliases:
+            if (name, self._world.aliases[name].target) in self._world.still_down:
+                return True
             target = self._world.follow(self._world.aliases[name].target)
             return self._is_down(target) if self._world.is_publisher(target) else not self._in_zone(name)
         return name in self._world.pools and (self._is_all_down(name) or self.is_down_for_ipv4(name))
+
+    def _is_down_endpoint(self, pool: Pool, key: str) -> bool:
+        """Return whether an endpoint is down whatever its probes find."""
+        is_still_down = (plain(pool.service.fqdn), key) in self._world.still_down
+        return is_still_down or (not is_address(key) and self._is_down(key))
 
     def _is_all_down(self, name: str) -> bool:
         pool = self._world.pools[name]
@@ -152,9 +160,12 @@ class Oracle:
         )
 
     def _conditions(self, name: str) -> dict[str, Condition]:
-        """Return the condition of each member, and of each former address that the nodes still probe."""
+        """Return the condition of each member, and of each former address that is still probed, or down."""
         pool = self._world.pools[name]
-        members = {key: [] for key in pool.targets} | self.members(name)
+        kept_down = [
+            key for key, host in pool.hosts.items() if key != host and (name, host) in self._world.still_down
+        ]
+        members = {key: [] for key in (*pool.targets, *kept_down)} | self.members(name)
         conditions = {key: self._condition(pool, key, endpoints) for key, endpoints in members.items()}
         given = {record.value for record in self._in_zone(name)}
         for part in _split(pool, conditions):
@@ -171,7 +182,7 @@ class Oracle:
     def _with_keeper(self, pool: Pool, key: str, endpoints: list[str]) -> list[str]:
         """Add the host name that keeps an address: a replaced one, or one that it had when it was deleted."""
         host = pool.hosts.get(key, key)
-        is_deleted = not is_address(host) and not self.resolve(host)
+        is_deleted = not is_address(host) and not self._has_addresses(pool, host)
         return [*endpoints, host] if is_deleted or not endpoints else endpoints
 
     def _condition(self, pool: Pool, key: str, endpoints: list[str]) -> Condition:
@@ -186,7 +197,7 @@ class Oracle:
             map(pool.is_forced_up, (key, pool.targets[key].host) if key in pool.targets else (key, *in_use))
         ):
             return Condition.HEALTHY
-        if all(not is_address(endpoint) and self._is_down(endpoint) for endpoint in in_use):
+        if all(self._is_down_endpoint(pool, endpoint) for endpoint in in_use):
             return Condition.DOWN
         # If an inner service is forced up to a CNAME that leads nowhere, only probes can tell.
         is_inner_up = inner in self._world.pools and Condition.HEALTHY in self.conditions(inner).values()
@@ -346,7 +357,7 @@ class Oracle:
         raise BrokenPromise("gives a former address", f"{where} has {value}")
 
     def _is_usable(self, pool: Pool, endpoint: str) -> bool:
-        is_down = not is_address(endpoint) and self._is_down(endpoint) and not pool.is_forced_up(endpoint)
+        is_down = self._is_down_endpoint(pool, endpoint) and not pool.is_forced_up(endpoint)
         return not is_down and not pool.is_withdrawn(endpoint)
 
     def _has_addresses(self, pool: Pool, host: str) -> bool:

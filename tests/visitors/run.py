@@ -9,7 +9,7 @@ from node.state.endpoints import iter_voted_endpoints
 from node.state.model.command import AddressReport, CastVotes, Command, HealthVote, ReportAddresses
 from node.state.model.command_types import ApplySchedule
 from node.state.state import Accepted, Refused, State, iter_publishers
-from node.zone.name import from_text
+from node.zone.name import from_text, plain
 from tests.visitors.lagging_node import LaggingNode
 from tests.visitors.nodes import Nodes
 from tests.visitors.observer import Observer
@@ -108,6 +108,12 @@ class Run:
     def _follow_targets(self) -> None:
         """Start and stop probing as a prober does: the State says what to probe."""
         world = self._world
+        world.still_down = {
+            (plain(fqdn), key)
+            for fqdn, publisher in iter_publishers(self._nodes.state)
+            for key, host in publisher.hosts.items()
+            if host.is_down and host.unresolved_ms and host.addresses
+        }
         for name, pool in world.pools.items():
             stored = self._nodes.state.services[from_text(name)]
             up = {key for key, target in pool.targets.items() if target.is_up}

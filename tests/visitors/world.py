@@ -117,6 +117,8 @@ class World:
     cnames: dict[str, Pointer] = field(default_factory=dict)
     hints: dict[str, Pointer] = field(default_factory=dict)
     signed: set[str] = field(default_factory=set)
+    still_down: set[tuple[str, str]] = field(default_factory=set)
+    """Pairs of a publisher and a host name that was down when it stopped resolving. The State says which."""
 
     def is_publisher(self, name: str) -> bool:
         return name in self.pools or name in self.aliases

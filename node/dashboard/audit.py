@@ -98,7 +98,7 @@ def _select_rows(
 
 def _entry_row(state: State, entry: AuditEntry, identity: Identity, *, before_restore: bool) -> Row:
     differences = find_differences(entry, raise_if_cancelled) if len(entry.changes) <= CHANGES_BYTES_MAX else []
-    identity = identity_for_entry(state, entry, identity)
+    identity = identity_for_entry(state, entry, identity, before_restore=before_restore)
     return {
         "index": entry.index,
         "at": format_time(entry.at_ms),

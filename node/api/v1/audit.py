@@ -126,6 +126,8 @@ def _entry_row(
     state: State, log: AuditLog, number: int, entry: AuditEntry, identity: Identity
 ) -> AuditEntryRow:
     request = entry.request
+    before_restore = number < log.first_own
+    identity = identity_for_entry(state, entry, identity, before_restore=before_restore)
     return AuditEntryRow(
         number=number,
         index=entry.index,
@@ -134,9 +136,9 @@ def _entry_row(
         reason=entry.reason,
         request=AuditRequest(request.kind, request.subject, request.data, describe_request(entry, state)),
         events=[AuditEvent(event.kind, event.subject, event_text(event)) for event in entry.events],
-        changes=entry_change_rows(entry, identity_for_entry(state, entry, identity)),
-        can_undo=number >= log.first_own and bool(entry.changes),
-        before_restore=number < log.first_own,
+        changes=entry_change_rows(entry, identity),
+        can_undo=not before_restore and bool(entry.changes),
+        before_restore=before_restore,
     )
 
 

@@ -20,9 +20,10 @@ from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted
 from node.zone.catalog import Catalog
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, Api, FakeCluster
+from tests.node.api.conftest import KEYRING, SETTINGS, Api, FakeCluster
 from tests.support.api.rights import first_state, put_service, rrset, secret_of, send
 from tests.support.api.tokens import bearer
+from tests.support.state.restore import restore
 
 ZONE = from_text("empty.test")
 CUSTOMER = bearer(secret_of("write@"))
@@ -117,6 +118,10 @@ def test_right_to_read_all_zones_gives_no_secrets_of_an_earlier_zone(api: Api, c
     assert refusal.status_code == 403
     assert "before the zone empty.test was created" in refusal.text
     assert undo(api, other_zone_write, client) == 200
+
+    restored = Api(FakeCluster(restore(api.cluster.state, 50, KEYRING).state))
+    assert "hunter2" in restored.get("/v1/audit", headers=ADMIN).text
+    assert [path for path in paths if "hunter2" in restored.get(path, headers=client).text] == []
 
 
 def test_administrator_is_warned_before_an_undo_from_an_earlier_zone(api: Api) -> None:

@@ -85,6 +85,11 @@ def test_pattern_without_an_event_of_the_severity(
     assert read_warnings(response) == ([warning] if is_silent else [])
 
 
+def test_mistyped_wildcard_is_not_corrected_to_one_event(api: Api) -> None:
+    response = api.put(PATH, json=HOOK | {"events": ["endpoints.*"]})
+    assert 'did you mean "endpoint.*"' in response.json()["detail"]
+
+
 def test_dry_run_and_audit_log_show_the_filters(api: Api) -> None:
     recipients = [f"person{number}@a-domain-with-a-long-name.example.net" for number in range(15)]
     api.put(PATH, json={"type": "mail", "server": "mx.test", "sender": "a@b.test", "to": recipients})

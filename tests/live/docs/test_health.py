@@ -12,7 +12,7 @@ from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 
-RESTART = "# Update and restart the servers here."
+RESTART = "# Update and restart the servers here, and wait until they answer again."
 EXPECTED = (
     ("Service shop.example.com created", "Service shop.example.com changed", "fall 5"),
     ("Service static.example.com saved", "its addresses remain as records"),

@@ -235,9 +235,9 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
 
 def _check_earlier_zones(state: State, entry: AuditEntry, request: Request) -> None:
     """Refuse an undo from an earlier zone of the same name to the zone's customer, and warn other clients."""
-    text = "this change was made before the zone {} was created"
+    text = "this change was made before the zone {} was last created"
     if taken_over := find_zones_taken_over(state, entry, request.identity):
         raise Problem("forbidden", text.format(plain(taken_over[0])), "ask an administrator to undo it")
     for zone in find_newer_zones(state, entry, map(from_text, entry.zones)):
-        risk = "if it has a new owner, the undo shows them the former records and health checks"
+        risk = "if it has a new owner, the undo gives them the former records and the secrets of health checks"
         request.warnings.append(f"{text.format(plain(zone))}; {risk}")

@@ -116,7 +116,7 @@ def test_right_to_read_all_zones_gives_no_secrets_of_an_earlier_zone(api: Api, c
     assert [path for path in paths if "hunter2" in api.get(path, headers=client).text] == []
     refusal = api.call("POST", f"/v1/audit/{deletion}/undo", json={}, headers=client)
     assert refusal.status_code == 403
-    assert "before the zone empty.test was created" in refusal.text
+    assert "before the zone empty.test was last created" in refusal.text
     assert undo(api, other_zone_write, client) == 200
 
     restored = Api(FakeCluster(restore(api.cluster.state, 50, KEYRING).state))
@@ -130,7 +130,7 @@ def test_administrator_is_warned_before_an_undo_from_an_earlier_zone(api: Api) -
 
     commit(api, DELETE)
     commit(api, CREATE)
-    warning = "before the zone empty.test was created"
+    warning = "before the zone empty.test was last created"
     assert warning in api.get(f"/v1/audit/{index}/undo", headers=ADMIN).headers["Qdns-Warning"]
     assert warning in api.get(f"/undo/{index}", headers=ADMIN).text
 

@@ -83,7 +83,7 @@ def describe_probes(service: Service, *, with_secrets: bool) -> tuple[str, str]:
     """Return what the check does, such as ``GET https://…/health``, and how often and for which name."""
     check = service.check
     if check.kind == "none":
-        return "None", "All endpoints count as up"
+        return "None", "This service sends no probes"
     if check.kind == "push":
         return "Heartbeats", f"Down after {format_seconds(check.lease_s)} without one"
     text = write_check(check) if with_secrets else describe_check(check)

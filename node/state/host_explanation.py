@@ -19,7 +19,8 @@ def describe_host(name: str, host: HostState) -> str:
     status = host_status(host)
     if status == "unresolved":
         kept = f"; its last addresses stay for up to {KEEP_MS // 60_000} minutes" if host.addresses else ""
-        return f"does not resolve: {describe_host_problem(host.problem) or _NO_ADDRESS}{kept}"
+        outlook = "; it stays down" if host.is_down else kept
+        return f"does not resolve: {describe_host_problem(host.problem) or _NO_ADDRESS}{outlook}"
     if status == "pending":
         return "waiting for a majority of the nodes to look it up"
     if not host.lookup:

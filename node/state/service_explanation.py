@@ -89,12 +89,15 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
     for endpoint, health in iter_endpoints(service_state):
         published = endpoint.key in service_state.published
         reason = reasons[endpoint.key]
+        selection = selection_of.get(endpoint.key, selections[0])
         why = STATES[reason].why
         if service_state.frozen_verdicts.get(endpoint.key, health.verdict) != health.verdict:
             why = f"it is {health.verdict}, but maintenance keeps its former verdict"
         elif _is_down_by_inference(health, reason):
             why = "too few nodes can check it, so it counts as down, like the addresses of the other IP version"
             why += ", but it stays published" if published else ""
+        elif reason == "standby" and _is_passed_over(service_state, selection, endpoint):
+            why = f"priority {endpoint.priority} is passed over, because it has no IPv4 endpoint that is ready"
         label = label_with_address(endpoint.key, endpoint.name, health.host)
         lines: tuple[Line, ...] = (
             Line(0, f"{label} is {'' if published else 'not '}published: {why}"),
@@ -108,9 +111,7 @@ def explain_service(state: State, service_state: ServiceState) -> tuple[Endpoint
             lines += (
                 *_verdict_lines(state, service_state, endpoint, health, cleared),
                 *_hold_lines(service_state.service, health),
-                *_selection_lines(
-                    service_state, selection_of.get(endpoint.key, selections[0]), endpoint, reason
-                ),
+                *_selection_lines(service_state, selection, endpoint, reason),
                 *_change_lines(service_state, overrides.get(endpoint.key), endpoint.key, reason, health),
             )
         explanations.append(EndpointExplanation(endpoint.key, published, reason, lines, health.host))
@@ -376,10 +377,6 @@ def _selection_lines(
     if reason == "standby":
         limit = f", at most {service.max_answers} are published" if service.max_answers else ""
         yield Line(1, f"priority {endpoint.priority}, weight {endpoint.weight}, {service.mode}{limit}")
-        if _is_passed_over(service_state, selection, endpoint):
-            yield Line(
-                1, f"priority {endpoint.priority} is passed over, because it has no IPv4 endpoint that is ready"
-            )
 
 
 def _fail_open_lines(service: Service, selection: Selection, reason: Reason) -> Iterator[Line]:

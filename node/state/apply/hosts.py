@@ -603,7 +603,10 @@ def _report_host(draft: Draft, publisher: Publisher, key: str, old: HostState, n
     definition = publisher.definition
     addresses = list_values("addresses", new.addresses)
     if new.unresolved_ms and not old.unresolved_ms:
-        endpoint_event(draft, "endpoint.unresolved", definition, key, problem=new.problem, **addresses)
+        verdict = "down" if new.is_down else ""
+        endpoint_event(
+            draft, "endpoint.unresolved", definition, key, problem=new.problem, verdict=verdict, **addresses
+        )
     elif old.unresolved_ms and not new.unresolved_ms:
         endpoint_event(draft, "endpoint.resolved", definition, key, **addresses)
     elif old is not _NEW_HOST and old.addresses != new.addresses and publisher.published_index != draft.index:

@@ -261,7 +261,8 @@ def _maintenance_ended(values: Values) -> str:
 
 def _unresolved(values: Values) -> str:
     kept = f"its last addresses stay for {KEEP_MS // 60_000} minutes" if "addresses" in values else ""
-    return _join(describe_host_problem(values["problem"]), kept)
+    outlook = "it stays down" if values.get("verdict") == "down" else kept
+    return _join(describe_host_problem(values["problem"]), outlook)
 
 
 def _host_addresses(values: Values) -> str:

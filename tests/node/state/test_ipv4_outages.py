@@ -96,9 +96,8 @@ def test_explanation_says_why_a_priority_is_passed_over() -> None:
 
     cluster.cast(ONE, False)
     assert cluster.published == (TWO, TWO_V6)
-    assert "priority 1 is passed over, because it has no IPv4 endpoint that is ready" in explanation(
-        cluster, ONE_V6
-    )
+    headline = explanation(cluster, ONE_V6)[0]
+    assert headline.endswith("priority 1 is passed over, because it has no IPv4 endpoint that is ready")
     assert (list(problems(cluster)), outage_titles(cluster)) == (["endpoint_down"], [])
 
 

@@ -12,6 +12,7 @@ from node.health.terms import is_ipv6
 from node.state.model.command import DeleteService, DeleteZone, PutService
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverrides
 from node.state.service_explanation import explain_service
+from node.state.texts.events import event_text
 from node.zone.name import from_text
 from tests.support.seeds import read_seeds
 from tests.support.state.hosts import COM, LB, HostCluster, alias, pool, record, unchecked, unvalidated
@@ -259,8 +260,11 @@ def on_fallback(cluster: HostCluster) -> HostCluster:
 
 
 def test_deleted_pool_stays_down_until_its_name_resolves(on_fallback: HostCluster) -> None:
-    on_fallback.do(DeleteService(from_text(EU)))
+    events = on_fallback.do(DeleteService(from_text(EU))).changed.events
     assert resolve(on_fallback, SHOP) == [FALLBACK]
+    (warning,) = (event_text(event) for event in events if event.kind == "endpoint.unresolved")
+    assert warning.endswith("it stays down")
+    assert "it stays down" in explanation(on_fallback)
     assert "it was down, and has not resolved since" in explanation(on_fallback)
     assert "that service is down" not in explanation(on_fallback)
 

@@ -8,8 +8,8 @@ from urllib.parse import urlsplit
 from node.config.schema import NotifyTable
 from node.config.secret import Secret, SecretError
 from node.state.event_values import format_some
-from node.state.notification import Severity
 from node.state.state import ReceiverProgress
+from node.state.terms import Severity
 from node.util.addresses import parse_url
 
 _MAIL_PORTS = {"starttls": 587, "implicit": 465, "none": 25}

@@ -6,7 +6,7 @@ import msgspec
 from msgspec import Struct
 
 from node.responses.field_types import Source, Timestamp, doc
-from node.state.notification import Severity
+from node.state.terms import Severity
 
 ReceiverCondition = Literal["new", "unused", "ok", "failing", "unreadable"]
 

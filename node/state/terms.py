@@ -24,3 +24,6 @@ QuotaKind = Literal["zone", "client"]
 
 UNWRITABLE = "unwritable"
 """The code for records that are right on a push target, which would refuse to change them."""
+
+Severity = Literal["info", "warning", "critical"]
+"""The severity of an event, from the lowest to the highest."""

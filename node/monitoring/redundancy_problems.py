@@ -98,13 +98,13 @@ def find_dissent_problems(state: State, file_tokens: Sequence[Token], now_ms: in
 
 
 def _find_customer_zones(state: State, file_tokens: Sequence[Token]) -> set[Name]:
-    """Return the zones in which a token or user that is limited to zones may define services.
+    """Return the zones in which a token or user that is limited to zones may drain or define endpoints.
 
     Lesser rights do not count: the operator's own zones often have such tokens, for example for ACME.
     """
     zones: set[Name] = set()
     for scopes in until_cancelled(list_client_scopes(state, file_tokens)):
-        zones.update(zones_of(scopes, "services:write") or ())
+        zones.update(zones_of(scopes, "endpoints:operate") or ())
     return zones
 
 

@@ -80,6 +80,7 @@ def block_node_in_limited_service(cluster: FakeCluster) -> None:
     [
         ("write zone=example.org", "note"),
         ("services:write zone=example.org", "note"),
+        ("endpoints:operate zone=example.org", "note"),
         ("write", "warning"),
         ("write zone=example.net", "warning"),
         ("acme zone=example.org", "warning"),

@@ -463,7 +463,7 @@ def check_receivers(session: Session) -> Iterator[CheckResult]:
     ]
     if alerted:
         yield CheckResult(
-            "receivers", "ok", f"a lost quorum is reported to {pluralize(len(alerted), 'receiver')}"
+            "receivers", "ok", f"a lost quorum passes the filters of {pluralize(len(alerted), 'receiver')}"
         )
     elif receivers:
         hint = "create a receiver without --service and --event"

@@ -100,7 +100,7 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
         return family_of(self.key)
 
     @property
-    def has_ipv4(self) -> bool:
+    def serves_ipv4(self) -> bool:
         """Whether visitors without IPv6 can use it. A host name whose addresses are unknown counts."""
         return self.family == "IPv4" and not self.is_ipv6_target
 
@@ -304,9 +304,12 @@ def _find_dead_ipv6(endpoints: Endpoints) -> dict[str, Reason]:
 
 
 def _find_ipv6_targets(endpoints: Endpoints, excluded: Collection[str]) -> dict[str, Reason]:
-    """Rule 3. Unlike an address, a CNAME cannot get its A records from another endpoint of the same priority."""
+    """Rule 3. Unlike an address, a CNAME cannot get its A records from another endpoint of the same priority.
+
+    A target that never had IPv4 is left out only if a better priority has it. Beside an equal one, it is there on purpose.
+    """
     up = [endpoint for endpoint in _without(endpoints, excluded) if not endpoint.is_down]
-    if not any(endpoint.has_ipv4 for endpoint in up):
+    if not any(endpoint.serves_ipv4 for endpoint in up):
         return {}
     return {
         endpoint.key: "standby"
@@ -363,7 +366,7 @@ def _keep_best_priority(
 def _needs_ipv4(endpoints: Endpoints, priority: int) -> bool:
     """Return whether this priority or a better one has an IPv4 endpoint. If not, IPv6 alone is what the operator wants."""
     return any(
-        endpoint.has_ipv4 or endpoint.lacks_ipv4 for endpoint in endpoints if endpoint.priority <= priority
+        endpoint.serves_ipv4 or endpoint.lacks_ipv4 for endpoint in endpoints if endpoint.priority <= priority
     )
 
 

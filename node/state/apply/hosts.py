@@ -152,8 +152,12 @@ def new_host(
     addresses = in_family(first_addresses.get(host.lookup) or former, definition.family)
     is_borrowed = bool(addresses) and not first_addresses.get(host.lookup)
     ttl = LOOKUP_TTL_MIN if is_borrowed else _limit_lookup_ttl(first_ttls.get(host.lookup))
-    is_down = is_borrowed and old is not None and old.is_down
-    return replace(host, addresses=limit_addresses(addresses), lookup_ttl=ttl, is_down=is_down)
+    host = replace(host, addresses=limit_addresses(addresses), lookup_ttl=ttl)
+    if old is None or not is_borrowed:
+        return host
+
+    # Services that have failed over from the former answer must not return to it.
+    return replace(host, is_down=old.is_down, lacks_ipv4=not host.has_ipv4 and _is_meant_for_ipv4(old))
 
 
 def _limit_lookup_ttl(ttl: int | None) -> int | None:

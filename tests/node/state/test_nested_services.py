@@ -302,6 +302,20 @@ def test_alias_that_leaves_a_dead_pool_stays_down_until_its_new_target_is_known(
     assert resolve(cluster, SHOP) == [EU_V4]
 
 
+def test_alias_that_leaves_a_drained_pool_lacks_ipv4_until_its_new_target_is_known(
+    cluster: HostCluster,
+) -> None:
+    cluster.do(alias(MIDDLE, EU))
+    cluster.do(unchecked(SHOP, MIDDLE, US, mode="active-standby"))
+    drain(cluster, EU, EU_V4)
+
+    cluster.do(alias(MIDDLE, LB))
+    assert resolve(cluster, SHOP) == [US_V4]
+
+    cluster.agree(MIDDLE, OTHER_V6)
+    assert resolve(cluster, SHOP) == [OTHER_V6]
+
+
 def test_cname_target_that_leaves_a_dead_pool_needs_no_lookup(cluster: HostCluster) -> None:
     cluster.do(record(MIDDLE, "CNAME", US))
     cluster.do(unchecked(SHOP, MIDDLE, answer="cname", when_down="nodata"))

@@ -74,8 +74,8 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
     """It has no verdict, because the nodes cannot probe it."""
     host: str = ""
     """For an address of a host name, that name."""
-    has_only_ipv6: bool = False
-    """All its addresses are IPv6. For the target of a CNAME, ``family`` does not tell that."""
+    is_ipv6_target: bool = False
+    """It is the target of a CNAME, and has only IPv6 addresses."""
     lacks_ipv4: bool = False
     """Its host name has lost IPv4, like an inner service whose IPv4 endpoints are drained."""
     accepts_connections: bool = False
@@ -102,7 +102,7 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
     @property
     def serves_ipv4(self) -> bool:
         """Whether visitors without IPv6 can use it. A host name whose addresses are unknown counts."""
-        return self.family == "IPv4" and not self.has_only_ipv6
+        return self.family == "IPv4" and not self.is_ipv6_target
 
     @property
     def server(self) -> str:
@@ -314,7 +314,7 @@ def _find_ipv6_targets(endpoints: Endpoints, excluded: Collection[str]) -> dict[
     return {
         endpoint.key: "standby"
         for endpoint in up
-        if endpoint.has_only_ipv6 and (endpoint.lacks_ipv4 or _needs_ipv4(endpoints, endpoint.priority - 1))
+        if endpoint.is_ipv6_target and (endpoint.lacks_ipv4 or _needs_ipv4(endpoints, endpoint.priority - 1))
     }
 
 

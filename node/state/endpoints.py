@@ -208,7 +208,7 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
                 is_unresolved=key in unresolved,
                 is_uncheckable=is_uncheckable(state),
                 host=host,
-                has_only_ipv6=has_only_ipv6(stored, key),
+                is_ipv6_target=key in stored.hosts and has_only_ipv6(stored, key),
                 lacks_ipv4=(host or key) in lacking_ipv4,
                 accepts_connections=key in published if key in frozen else state.accepts_connections,
                 has_served=key in served,

@@ -107,8 +107,8 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def has_ipv4(self) -> bool:
-        """Whether one of ``addresses`` is an IPv4 address. These are sorted first."""
-        return bool(self.addresses) and not is_ipv6(self.addresses[0])
+        """Whether one of ``addresses`` is an IPv4 address."""
+        return not all(map(is_ipv6, self.addresses))
 
 
 def lowest_ttl(*ttls: int | None) -> int | None:

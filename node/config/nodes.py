@@ -11,7 +11,8 @@ from node.config.model import Node, NodeSource
 from node.config.parse import ConfigDraft
 from node.config.schema import NodeTable, Root
 from node.config.toml import Path as KeyPath
-from node.util.addresses import API_PORT, host_of, is_assigned, is_host_name, is_loopback, join, port_of
+from node.util.addresses import API_PORT, host_of, is_any, is_assigned, is_host_name, is_loopback, join, port_of
+from node.util.egress import is_own_address
 from node.util.text import pluralize
 
 RAFT_PORT, DNS_PORT = 7300, 53
@@ -33,7 +34,7 @@ def _node(root: Root, table: NodeTable) -> Node:
     host = _listen_host(table)
     if root.api.listen:
         api_listen = root.api.listen
-    elif is_host_name(host_of(authority)):
+    elif is_host_name(host_of(authority)) or host_of(authority) == host_of(table.raft):
         api_listen = join(host, port_of(authority))
     else:
         api_listen = authority
@@ -65,10 +66,27 @@ def _listen_host(table: NodeTable) -> str:
     """
     host = host_of(table.raft)
     if not is_host_name(host):
-        return host
+        return _internal_address(table.raft, table.bind or table.raft) or host
     if table.bind is not None:
         return host_of(table.bind)
     return "127.0.0.1" if is_loopback(host) else "0.0.0.0"  # noqa: S104
+
+
+def _internal_address(raft: str, bind: str) -> str | None:
+    """Return the one IP address on which a node listens, if the others reach it at another IP address."""
+    internal = host_of(bind)
+    external = host_of(raft)
+    if is_host_name(external) or is_any(internal) or internal == external:
+        return None
+    return internal
+
+
+def is_behind_nat(node: Node) -> bool:
+    """Check whether packets for the Raft address of this machine's node arrive at another address, that of ``bind``.
+
+    If the machine has both addresses, nothing is translated, and what listens on ``bind`` is private on purpose.
+    """
+    return _internal_address(node.raft, node.bind) is not None and not is_own_address(host_of(node.raft))
 
 
 def default_data_dir(environ: Mapping[str, str]) -> Path:

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
@@ -211,6 +212,9 @@ class LocalNode:
 
     name: str
     api: str
+    """URL of its API for other machines."""
+    local_api: str
+    """URL of the address on which its API listens. Behind NAT, the machine may not reach ``api``."""
     dns: tuple[str, ...]
     listens: tuple[tuple[str, str], ...]
     """Addresses to listen on: (``udp`` or ``tcp``, ``ip:port``)."""
@@ -470,8 +474,10 @@ def _member(
     listens = [("tcp", address) for address in (node.bind, *node.http_listen)]
     for address in node.dns:
         listens += [("udp", address), ("tcp", address)]
-    data_dir = load_config(path, environ, node.name).data_dir
-    return LocalNode(node.name, node.api, node.dns, tuple(listens), program, data_dir)
+    config = load_config(path, environ, node.name)
+    scheme = "http" if config.api.tls is None else "https"
+    local_api = f"{scheme}://{node.api_listen}"  # Linux takes a connection to 0.0.0.0 or :: for one to loopback
+    return LocalNode(node.name, node.api, local_api, node.dns, tuple(listens), program, config.data_dir)
 
 
 def _code_directory() -> Path:
@@ -506,21 +512,25 @@ def _bind_reason(error: OSError) -> str:
     return reasons.get(error.errno or 0, os.strerror(error.errno or 0).lower())
 
 
-def _get(url: str, api_token: str | None, ca: Path | None) -> "requests.Response | None":
+def _get(member: LocalNode, api_token: str | None, ca: Path | None, path: str) -> "requests.Response | None":
     """Return the response of a node, or None while it cannot be reached."""
     from node.certificates.client import trusting_context
-    from node.util.http_client import HttpError, Limits, fetch
+    from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 
     headers = {} if api_token is None else {"Authorization": f"Bearer {api_token}"}
+    limits = Limits(REQUEST_TIMEOUT_S, RESPONSE_BYTES_MAX)
     try:
         tls = trusting_context(ca) if ca is not None else None
-        return fetch("GET", url, Limits(REQUEST_TIMEOUT_S, RESPONSE_BYTES_MAX), headers=headers, tls=tls)
+        with contextlib.closing(ConnectionPool()) as pool:
+            # The certificate names the host at which others reach the node, not the address on which it listens.
+            pool.init_poolmanager(connections=1, maxsize=1, server_hostname=urlsplit(member.api).hostname)
+            return fetch("GET", member.local_api + path, limits, headers=headers, tls=tls, pool=pool)
     except (HttpError, OSError):
         return None
 
 
 def _is_ready(member: LocalNode, api_token: str | None, ca: Path | None) -> bool:
-    response = _get(f"{member.api}/readyz", api_token, ca)
+    response = _get(member, api_token, ca, "/readyz")
     return response is not None and response.status_code == 200
 
 
@@ -528,7 +538,7 @@ def _leader(members: Sequence[LocalNode], api_token: str | None, ca: Path | None
     """Return the leader if a node knows it, an empty name without a valid token, and otherwise None."""
     is_refused = False
     for member in members:
-        response = _get(f"{member.api}/v1/status?scope=local", api_token, ca)
+        response = _get(member, api_token, ca, "/v1/status?scope=local")
         if response is None:
             continue
         try:

@@ -1,5 +1,6 @@
 """``qdns cluster`` with stub processes instead of nodes."""
 
+import dataclasses
 import fcntl
 import json
 import os
@@ -369,7 +370,7 @@ def test_timeout_of_wait_ready(cluster: LocalCluster) -> None:
     member = cluster.members[0]
     program = processes.NodeProcess("ns1", ("sleep", "60"), member.program.pid_path, member.program.log_path)
     program.start(Path(), os.environ)
-    member_ = local_cluster.LocalNode("ns1", member.api, (), (), program, member.data_dir)
+    member_ = dataclasses.replace(member, program=program)
     with pytest.raises(local_cluster.Failure, match=r"not ready after 0\.2 seconds: ns1"):
         cluster.wait_ready([member_], timeout_s=0.2)
     processes.stop_all([program], 5.0)

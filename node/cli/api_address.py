@@ -207,8 +207,15 @@ def _config_urls(path: Path, environ: Mapping[str, str]) -> tuple[str, ...]:
 
 def own_node(flag: str | None, config: Path | None, environ: Mapping[str, str]) -> OwnNode | None:
     """Return the node that the configuration names as this machine's, unless the user chose URLs. Raises ``Failure``."""
+    if flag is not None or environ.get("QDNS_API"):
+        return None
+    return configured_node(config, environ)
+
+
+def configured_node(config: Path | None, environ: Mapping[str, str]) -> OwnNode | None:
+    """Return the node that [cluster] node or LOCAL_NODE names as this machine's. Raises ``Failure``."""
     path = config_path(config, environ)
-    if flag is not None or environ.get("QDNS_API") or path is None:
+    if path is None:
         return None
     data = _parse(path)
     name = _own_name(data, environ)

@@ -196,7 +196,7 @@ def compare(
     own = find_node(status, status.node)
     if not own.dns:
         raise Failure(f"{own.name} does not answer DNS", ExitCode.NOT_FOUND, hint="set [dns] listen")
-    ours = read_address(dns_server(own))
+    ours = read_address(dns_server(session, own))
     assert ours is not None
 
     other, node = _Server(address), _Server(ours)

@@ -65,6 +65,7 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
         version=context.version,
         started_at=format_time(context.started_at_ms),
         dns=list(context.dns.server.addresses),
+        nat=context.nat,
         format=context.state().format,
         reads_format=context.reads_format,
         config_hashes=dict(context.file.config_hashes),
@@ -232,7 +233,19 @@ def readable_row(state: State, node: NodeStatus) -> NodeStatus:
     """
     if not isinstance(state, ZoneView):
         return node
-    keys = ("name", "member_role", "site", "api", "dns", "role", "leader", "quorum", "state", "applied_index")
+    keys = (
+        "name",
+        "member_role",
+        "site",
+        "api",
+        "dns",
+        "nat",
+        "role",
+        "leader",
+        "quorum",
+        "state",
+        "applied_index",
+    )
     return NodeStatus(**{key: getattr(node, key) for key in keys})
 
 

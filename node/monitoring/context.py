@@ -28,6 +28,7 @@ from node.notify.notifier import Notifier
 from node.notify.settings import ReceiverStatus
 from node.probe.prober import Prober
 from node.push.pusher import Pusher
+from node.responses.node_status import NatMapping
 from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.state import State
@@ -144,6 +145,8 @@ class NodeContext:
     """Raft address of each node in the configuration of this node, by name."""
     raft_address: str | None = None
     """Raft address of this node, from its configuration; None in development mode."""
+    nat: NatMapping | None = None
+    """None unless this node is behind NAT."""
     renewal: RenewalSettings | None = None
     """None unless the cluster has an online CA."""
     file: FileSettings = field(default_factory=FileSettings)

@@ -44,6 +44,13 @@ class CertificateRow(Struct):
     problem: str
 
 
+class NatMapping(Struct):
+    """The two IP addresses of a node behind NAT (RFC 4787)."""
+
+    internal_address: Annotated[str, doc("the address on which it listens")]
+    external_address: Annotated[str, doc("the address at which others reach it")]
+
+
 class Consistency(Struct):
     """What a node knows from comparing digests with the others, and its own repairs."""
 
@@ -114,7 +121,8 @@ class NodeStatus(Struct):
     consistency: Consistency | None = None
     version: str | None = None
     started_at: Timestamp = None
-    dns: list[str] = []
+    dns: Annotated[list[str], doc("the addresses on which it listens for DNS queries")] = []
+    nat: Annotated[NatMapping | None, doc("null unless the node is behind NAT")] = None
     format: int | None = None
     reads_format: int | None = None
     config_hashes: Annotated[dict[str, str], doc("hashes of the settings that must be equal on all nodes")] = {}

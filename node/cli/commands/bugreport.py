@@ -40,6 +40,7 @@ lease_s load lookups maintenance member_role min_interval mode name newest next 
 nodes number ok outvoted override own part plan port present probes problem problems published pushes quorum raft reads_format
 repair_error repaired_s role round_trip_ms rrsets running serial server services severity sides since_at site
 skipped_index stale stale_s started_at state state_digest subject target term text tls tries ttl ttl_now type types
+external_address internal_address nat
 configured_raft has_shared_config renews_api_certificate unresolved_at until_at up verdict version votes wanted warning what zone zones
 """
 _PUBLIC_KEYS = frozenset(_PUBLIC.split())

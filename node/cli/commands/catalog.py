@@ -14,6 +14,7 @@ from node.cli.api_address import segment
 from node.cli.decoding import as_sent
 from node.cli.errors import usage
 from node.cli.kind_commands import changed_spec, command_group, object_path
+from node.cli.node_lookup import external_dns_addresses
 from node.cli.options import client_options, complete_zones
 from node.cli.output import Column, Json, Printer, field_column, report, write_stderr
 from node.cli.session import Session
@@ -212,7 +213,7 @@ def _node_addresses(session: Session) -> list[Address]:
         try:
             own = [
                 parse_endpoint(api if is_any(host) else host, port)
-                for host, port in map(parse_endpoint, node.dns)
+                for host, port in map(parse_endpoint, external_dns_addresses(node))
             ]
         except ValueError:
             own = []

@@ -16,7 +16,7 @@ import click
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Command
-from node.cli.node_lookup import dns_server
+from node.cli.node_lookup import dns_server, is_own_node_behind_nat
 from node.cli.options import client_options
 from node.cli.output import Column, size
 from node.cli.session import Session
@@ -213,14 +213,11 @@ def check_cluster(status: ClusterStatus) -> Iterator[CheckResult]:
 
 def check_nodes(session: Session, config: "Config | None", status: ClusterStatus) -> Iterator[CheckResult]:
     """Check the API, the clock and the Raft port of each node."""
-    from node.config.nodes import is_own_host
-
     raft_addresses = {} if config is None else {node.name: node.raft for node in config.nodes}
     needed_addresses = _needed_raft_addresses(config, status)
-    own = config.node if config is not None and config.cluster.node is not None else None
     for row in status.nodes:
         name = row.name
-        if own and name == own.name and is_assigned(host_of(own.bind)) and not is_own_host(host_of(own.raft)):
+        if is_own_node_behind_nat(session, row) or _lacks_own_address(config, name):
             yield CheckResult(f"ports of {name}", "skipped", "they are behind NAT; test them from outside")
             continue
         if row.api and row.member_role == "replica":
@@ -235,6 +232,18 @@ def check_nodes(session: Session, config: "Config | None", status: ClusterStatus
             yield _check_port(f"Raft port of {name}", needed_addresses[name], _UNREACHABLE_HINT)
         elif name in raft_addresses:
             yield _check_port(f"Raft port of {name}", raft_addresses[name])
+
+
+def _lacks_own_address(config: "Config | None", name: str) -> bool:
+    """Return whether this is the machine's own node, and the machine lacks the address at which others reach it.
+
+    This finds NAT that the node does not report, because it has a host name or listens on all addresses.
+    """
+    from node.config.nodes import is_own_host
+
+    if config is None or config.cluster.node is None or name != config.node.name:
+        return False
+    return is_assigned(host_of(config.node.bind)) and not is_own_host(host_of(config.node.raft))
 
 
 def _needed_raft_addresses(config: "Config | None", status: ClusterStatus) -> dict[str, str]:
@@ -317,7 +326,7 @@ def _served_zones(status: ClusterStatus) -> list[str]:
     return [row.zone for row in status.zones if row.is_served]
 
 
-def check_dns(status: ClusterStatus) -> Iterator[CheckResult]:
+def check_dns(session: Session, status: ClusterStatus) -> Iterator[CheckResult]:
     """Query all zones on all nodes over UDP and TCP, and compare the serials."""
     zones = _served_zones(status)
     serials: dict[str, dict[str, int | None]] = {zone: {} for zone in zones[:ZONES_MAX]}
@@ -327,7 +336,7 @@ def check_dns(status: ClusterStatus) -> Iterator[CheckResult]:
         name = row.name
         # A replica reports any address that it likes. That must not end the checks of the other nodes.
         try:
-            yield from _check_server(name, dns_server(row), serials)
+            yield from _check_server(name, dns_server(session, row), serials)
         except Failure as failure:
             yield CheckResult(f"DNS of {name}", "critical", failure.message, f"qdns node show {name}")
         except (ValueError, OverflowError):
@@ -515,7 +524,7 @@ def run_checks(session: Session) -> Iterator[CheckResult]:
     if status is not None:
         yield from check_cluster(status)
         yield from check_nodes(session, config, status)
-        yield from check_dns(status)
+        yield from check_dns(session, status)
         yield from check_zones(session, status)
         yield from check_targets(status)
         yield from check_receivers(session)

@@ -557,6 +557,7 @@ def _fields(row: NodeStatus, status: ClusterStatus, *, is_wide: bool) -> tuple[t
         ("timeouts", _timeouts(row)),
         ("probes", _probes(probes) if probes else None),
         ("DNS", ", ".join(row.dns) or None),
+        ("NAT", row.nat and f"others reach {row.nat.internal_address} at {row.nat.external_address}"),
         ("Raft", row.raft or None),
         ("API", row.api or None),
         ("version", row.version),

@@ -258,7 +258,9 @@ def _query_node(
     """Query one node; errors are in the row. Raises ``Failure`` for an invalid name or type."""
     row: Json = {"node": node.name, "serial": None}
     if node.dns:
-        return row | send_query(dns_server(node), name, type_, session.timeout_s, tcp=tcp, client=client)
+        return row | send_query(
+            dns_server(session, node), name, type_, session.timeout_s, tcp=tcp, client=client
+        )
     if node.error:
         error = node.error
     elif node.state == "connected":  # its status was not requested

@@ -13,6 +13,7 @@ import dns.rrset
 import pytest
 
 from node.cli.node_lookup import dns_server
+from node.cli.session import Session
 from node.responses.node_status import NodeStatus
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
@@ -186,4 +187,4 @@ def test_invalid_queries(
     ],
 )
 def test_address_of_a_node_that_listens_everywhere(listen: str, api: str, expected: str) -> None:
-    assert dns_server(NodeStatus("ns1", dns=[listen], api=api)) == expected
+    assert dns_server(Session(), NodeStatus("ns1", dns=[listen], api=api)) == expected

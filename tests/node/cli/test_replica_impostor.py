@@ -111,7 +111,7 @@ def test_doctor_continues_after_invalid_addresses_of_a_replica(dns: str) -> None
     status = decode(
         ClusterStatus, complete(ClusterStatus, nodes=[{"name": name, **replica} for name in ("r1", "r2")])
     )
-    results = [*check_nodes(Mock(), None, status), *check_dns(status)]
+    results = [*check_nodes(Mock(), None, status), *check_dns(Mock(), status)]
     assert [(result.subject, result.verdict) for result in results] == [
         ("API of r1", "warning"),
         ("API of r2", "warning"),

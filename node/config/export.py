@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, cast
 from node.config.nodes import RAFT_PORT
 from node.config.schema import DnsTable, Root
 from node.config.toml import toml_document
+from node.health.check import is_public_path
 from node.health.service import Endpoint, HealthSettings, Service
 from node.state.all_kinds import KINDS
 from node.state.apply.classes import describe_key, iter_class_rrsets
@@ -48,7 +49,9 @@ _PLACEHOLDERS_HEAD = """
 # Placeholders: the tables above refer to these names, so the file must define them.
 # qdns apply does not use their values. Do not copy them to the cluster.toml of a node.
 """
-_SECRETS_WARNING = "the file may contain secrets, because checks send headers, data or a query string"
+_SECRETS_WARNING = (
+    "the file may contain secrets, because checks have headers, data or a path that read-only users may not see"
+)
 _OWN_KEYS_WARNING = "the file has the cluster's public DNSSEC keys beside those of another signer; export it again after each key rollover"
 _PLACEHOLDER_SECRET = "env:QDNS_PLACEHOLDER"  # noqa: S105 - a reference to no secret
 _PLACEHOLDER_CREDENTIALS = {
@@ -163,7 +166,7 @@ class _FileWriter:
     def _note_checks(self, service: Service) -> None:
         """Warn of secrets in the checks of a service, and add the placeholders that they need."""
         for check in service.checks:
-            if check.headers or check.body or check.send or "?" in check.path:
+            if check.headers or check.body or check.send or not is_public_path(check.path):
                 self.warnings[_SECRETS_WARNING].append(plain(service.fqdn))
             if check.command:
                 self.placeholders["checks"]["exec"][check.command] = {"argv": ["false"]}

@@ -381,3 +381,20 @@ def test_client_that_may_not_read_a_whole_check_gets_an_error(cluster: FakeClust
     assert "the whole check of www.example.org" in refused.text
     assert "hunter2" not in refused.text
     assert "hunter2" in export_as(cluster, "services:write").text
+
+
+@pytest.mark.parametrize(
+    ("check", "is_secret"),
+    [
+        (Check("http", 80, "/hunter2"), True),
+        (Check("http", 80, "/health?key=hunter2"), True),
+        (Check("http", 80, "/health"), False),
+        (Check("tcp", 80), False),
+    ],
+)
+def test_path_that_readers_may_not_see_gets_a_warning(
+    cluster: FakeCluster, check: Check, *, is_secret: bool
+) -> None:
+    do(cluster, PutService(replace(service("192.0.2.10"), check=check)))
+    warnings = "\n".join(export(cluster.state).warnings)
+    assert ("a path that read-only users may not see: www.example.org" in warnings) == is_secret

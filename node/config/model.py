@@ -105,6 +105,8 @@ class Config:
     """API tokens by push target; they are never replicated."""
     tables_of: Callable[[str], Root] = field(compare=False, repr=False)
     """Returns the tables for the node with a given name, without zones and services."""
+    ignore: tuple[tuple[Name, str], ...] = ()
+    """Each pattern of ``[[zones]] ignore``, after its zone. Only plans use them."""
     shared_hashes: Mapping[str, str] = field(default_factory=dict)
     """12 hexadecimal digits; the same on nodes with the same shared settings."""
     sets_service_defaults: bool = False

@@ -110,6 +110,7 @@ def load_source(
         },
         push_tokens=objects.push_tokens,
         tables_of=functools.partial(localized, written, source.base),
+        ignore=tuple((zone.command.zone, str(pattern)) for zone in objects.zones for pattern in zone.ignore),
         sets_service_defaults="health" in draft.data or "default_ttl" in draft.data.get("dns", {}),
         is_rrdnsd=source.is_json,
         notes=tuple(notes),

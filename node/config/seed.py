@@ -37,11 +37,13 @@ from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.state import Refused, State
 from node.util.addresses import host_of, is_loopback
 from node.util.fields import keys_of
+from node.util.text import and_more
 from node.zone.check import iter_missing_dots
 from node.zone.dnssec.signatures import Level
 from node.zone.files.zone_file import BadZoneFile, ZoneFileContents, ZoneFilePosition, open_text, parse
-from node.zone.name import Name, from_text, to_text
-from node.zone.rrset import DEFAULT_TTL, NS, SOA
+from node.zone.grant import Grant, GrantSet
+from node.zone.name import Name, from_text, plain, to_text
+from node.zone.rrset import DEFAULT_TTL, NS, SOA, type_to_text
 
 
 def build_targets(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Target, KeyPath]]:
@@ -122,11 +124,12 @@ ZONE_FILE_BYTES_MAX = 256 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class BuiltZone:
-    """A zone, its path in the file and the positions of its records."""
+    """A zone, its path in the file, the positions of its records, and the patterns of its key ``ignore``."""
 
     command: PutZone
     path: KeyPath
     places: dict[tuple[Name, int], ZoneFilePosition]
+    ignore: tuple[Grant, ...]
 
 
 def build_zones(draft: ConfigDraft) -> list[BuiltZone]:
@@ -146,8 +149,37 @@ def build_zones(draft: ConfigDraft) -> list[BuiltZone]:
             if table.name == source:
                 default_servers = settings.nameservers
             command = PutZone(table.name, settings, contents.rrsets)
-            built.append(BuiltZone(command, path, contents.places))
+            zone = BuiltZone(command, path, contents.places, tuple(table.ignore))
+            _check_ignore(draft, zone)
+            built.append(zone)
     return built
+
+
+def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
+    """Refuse patterns without effect, and warn of records that are both listed and ignored."""
+    if not zone.ignore:
+        return
+    apex = zone.command.zone
+    if not zone.command.rrsets:
+        message = "ignore has no effect: qdns apply deletes records only if the file has some for the zone"
+        draft.error((*zone.path, "ignore"), message, code="unused", suggestion="add records, or remove ignore")
+    for number, pattern in enumerate(zone.ignore):
+        if not pattern.reaches(apex):
+            draft.error(
+                (*zone.path, "ignore", number),
+                f'"{pattern}" matches no name in the zone {plain(apex)}',
+                code="invalid-value",
+                suggestion=f'write the full name, such as "home.{plain(apex)} A"',
+            )
+    ignored = GrantSet(zone.ignore)
+    listed = [(name, type_) for name, type_ in zone.places if ignored.covers(name, type_)]
+    if listed:
+        name, type_ = listed[0]
+        message = (
+            f"ignore matches {plain(name)} {type_to_text(type_)}{and_more(len(listed) - 1)}, "
+            "but qdns apply still writes the records that the file lists; remove them to keep dynamic updates"
+        )
+        report_record(draft, zone.path, zone.places[name, type_], message, "warning")
 
 
 def _contents(draft: ConfigDraft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:

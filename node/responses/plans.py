@@ -42,6 +42,7 @@ class PlanCounts(Struct):
     changed: int = 0
     removed: int = 0
     left: int = 0
+    ignored: Annotated[int, doc("RRsets that stay only because they match `ignore` in the file")] = 0
 
 
 class PlanRow(Struct):

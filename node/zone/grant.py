@@ -1,10 +1,11 @@
 """Patterns of names and types that a TSIG key or an API token may change."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import takewhile
+from itertools import takewhile, zip_longest
 
-from node.zone.name import Name, from_labels, from_text, iter_labels, plain
+from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels, plain
 from node.zone.rrset import type_from_text, type_to_text
 
 
@@ -44,6 +45,33 @@ class Grant:
         if len(rest) < len(end):
             return False
         return _fits(labels[:place], front) and _fits(rest[len(rest) - len(end) :], end)
+
+    def reaches(self, apex: Name) -> bool:
+        """Return whether the pattern matches any name at or below this one."""
+        labels = tuple(iter_labels(apex))
+        for label, expected in zip_longest(reversed(labels), reversed(self.pattern)):
+            if label is None or expected == b"**":
+                break
+            if expected not in (b"*", label):
+                return False
+        return True
+
+
+class GrantSet:
+    """Many grants, of which each RRset is compared only with those whose domain contains it."""
+
+    def __init__(self, grants: Iterable[Grant]) -> None:
+        self._by_domain: dict[Name, list[Grant]] = {}
+        for grant in grants:
+            self._by_domain.setdefault(grant.domain, []).append(grant)
+
+    def covers(self, name: Name, type_: int) -> bool:
+        """Return whether one of the grants covers this RRset."""
+        return any(
+            grant.covers(name, type_)
+            for domain in iter_ancestors(name)
+            for grant in self._by_domain.get(domain, ())
+        )
 
 
 def _fits(labels: tuple[bytes, ...], pattern: tuple[bytes, ...]) -> bool:

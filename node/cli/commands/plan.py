@@ -49,7 +49,8 @@ def plan(session: Session, file: Path | None, prune: bool) -> int:
     Shows what qdns apply would change. Exit code 12 if there are changes.
 
     If the file has records for a zone, all others in that zone are deleted, except those of services, leases and ACME
-    challenges. Objects that are not in the file are kept, unless you use --prune.
+    challenges, and those that match the zone's ignore list.
+    Objects that are not in the file are kept, unless you use --prune.
     """
     config = _load(session, file)
     try:
@@ -171,7 +172,7 @@ def _body(config: "Config", *, prune: bool, agreed: str = "") -> bytes:
     from node.state.changes.plan import DesiredState, encode
 
     defaults = config.service_defaults if config.sets_service_defaults else None
-    desired = DesiredState(config.zones, config.services, config.objects, defaults)
+    desired = DesiredState(config.zones, config.services, config.objects, defaults, config.ignore)
     return encode(desired, prune=prune, plan=agreed)
 
 
@@ -194,6 +195,8 @@ def _show(session: Session, config: "Config", planned: TriedPlan) -> None:
         out.line(
             f"  ! kept, although not in the file: {', '.join(left[:_LEFT_SHOWN_MAX])}{more}. --prune deletes them"
         )
+    if planned.counts.ignored:
+        out.line(f"  ! left alone because of ignore: {pluralize(planned.counts.ignored, 'RRset')}")
     show_answers(out, planned.answers)
     if not _has_changes(planned):
         out.line("no differences")

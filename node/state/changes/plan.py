@@ -4,12 +4,14 @@ A request has one line of JSON for the header, then one for each part of at most
 decodes a large request in small steps. The node must read the format of the client; otherwise unknown keys would be lost.
 
 The file decides about the zones, services and push targets that it names, and about all records of a zone for which it
-has any, except addresses of services, leased records and ACME challenges. A zone's settings are its SOA and NS records,
-which are always compared. Objects that the file does not name are reported, and deleted only with ``prune``.
+has any, except addresses of services, leased records, ACME challenges, and unlisted RRsets that match its ``ignore``.
+A zone's settings are its SOA and NS records, which are always compared. Objects that the file does not name are
+reported, and deleted only with ``prune``.
 """
 
 import hashlib
 import io
+from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import islice
@@ -46,6 +48,7 @@ from node.state.model.command_types import (
 from node.state.model.zone_settings import apex_rrsets, settings_of, zone_settings
 from node.state.state import State, has_publisher, is_signed_elsewhere
 from node.util.text import and_more, pluralize
+from node.zone.grant import Grant, GrantSet, grant_from_text
 from node.zone.lease import SUBTREE
 from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
 from node.zone.rrset import (
@@ -68,6 +71,10 @@ from node.zone.zone import Zone, soa_with_serial
 from raft.formats import FORMAT, OLDEST_FORMAT
 
 LINE_BYTES_MAX = 1024 * 1024
+PATTERNS_MAX = 20_000
+"""Maximum patterns of ``ignore`` in a file. An export has one for each scope of a token, so at most 16,000 of those."""
+PATTERNS_PER_DOMAIN_MAX = 100
+"""Maximum patterns of a zone with the same ``Grant.domain``. Each RRset below that name is compared with them all."""
 _PART_ITEMS = 200
 _PART_BYTES = 64 * 1024
 
@@ -84,6 +91,8 @@ class DesiredState(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     objects: tuple[Put, ...] = ()
     service_defaults: ServiceDefaults | None = None
     """None if the file sets none."""
+    ignore: tuple[tuple[Name, str], ...] = ()
+    """Zones, each with a pattern of RRsets that are not deleted, in the syntax of grants. The log never gets them."""
 
 
 class PlanHeader(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -122,6 +131,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
         rrsets: dict[bytes, list[RRset]] = {}
         services: list[Service] = []
         objects: list[Put] = []
+        ignore: list[tuple[Name, str]] = []
         service_defaults = None
         count = 0
         while line := lines.readline(LINE_BYTES_MAX + 1):
@@ -141,8 +151,12 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
             services += part.services
             objects += part.objects
             service_defaults = part.service_defaults or service_defaults
+            ignore += part.ignore
+            if len(ignore) > PATTERNS_MAX:
+                raise BadPlanRequest(f"ignore has more than {PATTERNS_MAX:,} patterns; combine some with *")
         if count != header.parts:
             raise BadPlanRequest(f"it has {count} parts of {header.parts}")
+        _require_cheap_patterns(ignore, pause)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         if isinstance(error, BadPlanRequest):
             raise
@@ -150,7 +164,7 @@ def decode(body: bytes, pause: Callable[[], None] = lambda: None) -> PlanRequest
     zones_with_rrsets = tuple(
         msgspec.structs.replace(zone, rrsets=tuple(rrsets[name])) for name, zone in zones.items()
     )
-    desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects), service_defaults)
+    desired = DesiredState(zones_with_rrsets, tuple(services), tuple(objects), service_defaults, tuple(ignore))
     return PlanRequest(desired, header.prune, header.plan)
 
 
@@ -159,6 +173,20 @@ def _require_short_comments(rrsets: tuple[RRset, ...]) -> None:
     for rrset in rrsets:
         if problem := comment_problem(rrset):
             raise BadPlanRequest(problem)
+
+
+def _require_cheap_patterns(ignore: Iterable[tuple[Name, str]], pause: Callable[[], None]) -> None:
+    """Raises ``BadPlanRequest``, or ``ValueError`` for a text that is no pattern."""
+    counts = Counter[tuple[Name, Name]]()
+    for zone, text in ignore:
+        pause()
+        domain = grant_from_text(text).domain
+        counts[zone, domain] += 1
+        if counts[zone, domain] > PATTERNS_PER_DOMAIN_MAX:
+            raise BadPlanRequest(
+                f"ignore has more than {PATTERNS_PER_DOMAIN_MAX} patterns whose fixed part is {plain(domain)}; "
+                "combine some with *"
+            )
 
 
 def _read_header(line: bytes) -> PlanHeader:
@@ -179,6 +207,8 @@ def _parts(desired: DesiredState) -> Iterator[DesiredState]:
         yield DesiredState(services=(service,))
     for command in desired.objects:
         yield DesiredState(objects=(command,))
+    for pattern in desired.ignore:
+        yield DesiredState(ignore=(pattern,))
     if desired.service_defaults is not None:
         yield DesiredState(service_defaults=desired.service_defaults)
 
@@ -211,6 +241,8 @@ class Plan(msgspec.Struct, frozen=True):
     steps: tuple[Step, ...]
     digest: str
     """Digest of the differences."""
+    ignored: tuple[RRset, ...] = ()
+    """The RRsets that stay only because of ``ignore``. They are no differences, so they may change before the commit."""
 
 
 class PlanBuilder:
@@ -230,6 +262,7 @@ class PlanBuilder:
         self.prune = prune
         self.differences: list[PlanDifference] = []
         self.steps: list[Step] = []
+        self.ignored: list[RRset] = []
         self._leased = {(key.zone, key.name, key.type) for key in state.leases}
 
     def add(
@@ -301,7 +334,7 @@ class PlanBuilder:
         for difference in self.differences:
             self.pause()
             digest.update(msgspec.json.encode(difference))
-        return Plan(tuple(self.differences), tuple(self.steps), digest.hexdigest())
+        return Plan(tuple(self.differences), tuple(self.steps), digest.hexdigest(), tuple(self.ignored))
 
     def append(self, difference: PlanDifference) -> None:
         """Add a difference. Raises ``TooManyDifferences``."""
@@ -336,8 +369,12 @@ def make_plan(
     """
     builder = PlanBuilder(state, pause, desired, prune=prune)
     service_deletions = _plan_unnamed_services(builder)
+    patterns: dict[Name, list[Grant]] = defaultdict(list)
+    for apex, text in desired.ignore:
+        pause()
+        patterns[apex].append(grant_from_text(text))
     for zone in desired.zones:
-        _plan_zone(builder, zone)
+        _plan_zone(builder, zone, GrantSet(patterns[zone.zone]))
     _plan_defaults(builder)
     _plan_services(builder)
     # The deletions come first, as the file may put records at the names of these services.
@@ -355,7 +392,7 @@ def make_plan(
 # --- zones ----------------------------------------------------------------------------------------
 
 
-def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
+def _plan_zone(builder: PlanBuilder, desired: PutZone, ignore: GrantSet) -> None:
     zone = builder.state.zones.get(desired.zone)
     if zone is None:
         builder.add(
@@ -378,7 +415,7 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone) -> None:
         after = _with_present_comments(present, after)
         if present is None or not _is_as_desired(present, after):
             pairs.append((present, after))
-    gone = _list_unnamed(builder, zone, given) if desired.rrsets else []
+    gone = _list_unnamed(builder, zone, given, ignore) if desired.rrsets else []
     builder.change_records(zone.name, (*pairs, *((rrset, None) for rrset in gone)))
 
 
@@ -416,11 +453,18 @@ def _is_as_desired(present: RRset, desired: RRset) -> bool:
     return not present.is_marked_deleted and is_same(comparable, desired)
 
 
-def _list_unnamed(builder: PlanBuilder, zone: Zone, given: Container[tuple[Name, int]]) -> list[RRset]:
+def _list_unnamed(
+    builder: PlanBuilder, zone: Zone, given: Container[tuple[Name, int]], ignore: GrantSet
+) -> list[RRset]:
+    """Return the RRsets to delete, and add to the plan those that ``ignore`` keeps."""
     gone = []
     for rrset in zone.iter_rrsets():
         builder.pause()
-        if (rrset.name, rrset.type) not in given and is_from_operator(builder, zone.name, rrset):
+        if (rrset.name, rrset.type) in given or not is_from_operator(builder, zone.name, rrset):
+            continue
+        if ignore.covers(rrset.name, rrset.type):
+            builder.ignored.append(rrset)
+        else:
             gone.append(rrset)
     if len(gone) > DIFFERENCES_MAX:
         raise TooManyDifferences(f"more than {DIFFERENCES_MAX} records would be deleted")

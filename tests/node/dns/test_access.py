@@ -110,3 +110,21 @@ def test_two_asterisks_match_any_number_of_labels():
     assert [grant.covers(from_text(each), 16) for each in others] == [False] * 4
     with pytest.raises(ValueError, match="more than one label"):
         grant_from_text("**.a.**.example.com")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "is_reached"),
+    [
+        ("home.lan.example.com", True),
+        ("lan.example.com", True),
+        ("*.example.com", True),
+        ("www.*.example.com", True),
+        ("www.**", True),
+        ("home", False),
+        ("*.com", False),
+        ("example.com", False),
+        ("**.wan.example.com", False),
+    ],
+)
+def test_pattern_reaches_the_zones_in_which_it_matches_a_name(pattern, is_reached):
+    assert grant_from_text(pattern).reaches(from_text("lan.example.com")) == is_reached

@@ -30,7 +30,7 @@ from node.state.model.command_types import AddRdatas, LeaseRequest, PutRRset, Ta
 from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
-from node.zone.rrset import MX, NS, SOA, TXT, A, RRset, make_rrset
+from node.zone.rrset import AAAA, MX, NS, SOA, TXT, A, RRset, make_rrset
 from tests.support.state.records import ZONE, record
 
 SETTINGS = ZoneSettings((from_text("ns1.example.org"),), from_text("host.example.org"))
@@ -204,6 +204,65 @@ def test_leased_and_acme_records_are_ignored() -> None:
     changes = (PutRRset(leased), PutRRset(below), PutRRset(challenge))
     assert lines(apply_all(SEEDED, ChangeZone(ZONE, changes, leases=leases)), FILE) == []
     assert SEEDED.zones[ZONE].get(WWW, A) is not None
+
+
+IGNORE = ((ZONE, "home.example.org A AAAA"), (ZONE, "*.lan.example.org"))
+
+
+@pytest.mark.parametrize("prune", [False, True])
+@pytest.mark.parametrize(
+    ("rrset", "is_ignored"),
+    [
+        (record("home"), True),
+        (record("home", AAAA, "2001:db8::1"), True),
+        (record("home", TXT, '"x"'), False),
+        (record("pc.lan", TXT, '"x"'), True),
+        (record("lan"), False),
+        (record("a.pc.lan"), False),
+    ],
+)
+def test_ignored_rrsets_are_not_deleted(rrset: RRset, *, is_ignored: bool, prune: bool) -> None:
+    state = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(rrset),)))
+    plan = make_plan(state, decode(encode(file_with(ignore=IGNORE))).desired, prune=prune)
+    assert plan.ignored == ((rrset,) if is_ignored else ())
+    assert [difference.change for difference in plan.differences] == ([] if is_ignored else ["removed"])
+
+
+def test_pattern_counts_only_in_its_own_zone() -> None:
+    state = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(record("home")),)))
+    desired = file_with(ignore=((from_text("org"), "**"),))
+    assert lines(state, desired) == ["- record home.example.org A 60 192.0.2.1"]
+
+
+def test_listed_rrset_is_written_although_it_is_ignored() -> None:
+    state = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(record("a", A, "192.0.2.7")),)))
+    desired = file_with(ignore=((ZONE, "**"),))
+    assert lines(state, desired) == ["~ record a.example.org A 60 192.0.2.7 -> 60 192.0.2.1"]
+    assert make_plan(state, desired).ignored == ()
+
+
+def test_update_of_an_ignored_rrset_does_not_fail_a_plan() -> None:
+    desired = file_with(zones=(PutZone(ZONE, SETTINGS, (record("new"),)),), ignore=IGNORE)
+    plan = make_plan(SEEDED, desired)
+    updated = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(record("home")),)))
+    assert make_plan(updated, desired).digest == plan.digest
+    applied = apply_all(updated, BatchCommand(plan.steps))
+    assert applied.zones[ZONE].get(record("home").name, A) == record("home")
+
+
+@pytest.mark.parametrize(
+    ("template", "count", "message"),
+    [
+        ("**.{}.**", 1, "more than one label"),
+        ("n{}.*.example.org", 101, "more than 100 patterns whose fixed part is example.org"),
+        ("n{}.example.org", 20_001, "more than 20,000 patterns"),
+    ],
+)
+def test_invalid_or_too_many_patterns_are_rejected(template: str, count: int, message: str) -> None:
+    ignore = tuple((ZONE, template.format(number)) for number in range(count))
+    with pytest.raises(BadPlanRequest, match=message):
+        decode(encode(file_with(ignore=ignore)))
+    assert decode(encode(file_with(ignore=ignore[1:]))).desired.ignore == ignore[1:]
 
 
 def test_plan_fails_after_concurrent_change() -> None:

@@ -5,10 +5,11 @@ So a new key or kind needs no code here.
 """
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Any, NamedTuple, cast
 
+from node.config.dynamic_names import DynamicNames, UpdateRight
 from node.config.nodes import RAFT_PORT
 from node.config.schema import DnsTable, Root
 from node.config.toml import toml_document
@@ -20,6 +21,7 @@ from node.state.apply.secondary_zones import catalog_of
 from node.state.apply.settings import FIRST_ZONE, cluster_settings
 from node.state.apply.signing import is_kept, own_rrset
 from node.state.changes.plan import PlanBuilder, is_from_operator, is_generated, record_name
+from node.state.event_values import format_some
 from node.state.kinds import Kind
 from node.state.state import State, find_publisher, is_automatic, is_signed_elsewhere
 from node.util.cancellation import raise_if_cancelled, until_cancelled
@@ -27,8 +29,9 @@ from node.util.fields import Spec, keys_of, to_data
 from node.util.text import pluralize
 from node.util.validation import Model
 from node.zone.files.zone_file import iter_lines
+from node.zone.grant import GrantSet
 from node.zone.name import Name, iter_ancestors, plain, sort_key
-from node.zone.rrset import NS, SOA, RRset
+from node.zone.rrset import DS, NS, SOA, RRset
 from node.zone.zone import Zone, soa_with_serial
 
 Table = dict[str, Any]
@@ -53,6 +56,10 @@ _SECRETS_WARNING = (
     "the file may contain secrets, because checks have headers, data or a path that read-only users may not see"
 )
 _OWN_KEYS_WARNING = "the file has the cluster's public DNSSEC keys beside those of another signer; export it again after each key rollover"
+_BROAD_RIGHT_WARNING = (
+    "qdns apply would revert the updates of {holder}, whose pattern is too broad to be ignored; "
+    "move the names that it updates from records to ignore in these zones"
+)
 _PLACEHOLDER_SECRET = "env:QDNS_PLACEHOLDER"  # noqa: S105 - a reference to no secret
 _PLACEHOLDER_CREDENTIALS = {
     "services": ["*"],
@@ -71,9 +78,12 @@ class Export(NamedTuple):
     warnings: list[str]
 
 
-def export(state: State) -> Export:
-    """Return the file for a State, or the partial file for a ``ZoneView``. Equal configurations give equal texts."""
-    writer = _FileWriter(state)
+def export(state: State, rights: Iterable[UpdateRight] = ()) -> Export:
+    """Return the file for a State, or the partial file for a ``ZoneView``. Equal configurations give equal texts.
+
+    The file ignores the records that ``rights`` leave to routers and other programs.
+    """
+    writer = _FileWriter(state, DynamicNames(state, rights))
     writer.add_defaults()
     writer.add_zones()
     writer.add_services()
@@ -85,14 +95,17 @@ def export(state: State) -> Export:
 class _FileWriter:
     """Collects the tables of the file, and the warnings about it."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, dynamic_names: DynamicNames) -> None:
         self.state = state
+        self.dynamic_names = dynamic_names
         self.is_partial = state is not state.whole
         self.tables: Table = defaultdict(list)
         self.placeholders: Table = defaultdict(lambda: defaultdict(dict))
         """Tables for the local settings that ``tables`` refer to. The reader refuses a name that the file lacks."""
         self.warnings: dict[str, list[str]] = defaultdict(list)
         """The names that each warning is about, by its text."""
+        self.ignore_warnings: list[str] = []
+        """One warning for each zone that has the key ``ignore``."""
         self._plan = PlanBuilder(state, raise_if_cancelled)
 
     def lacks(self, what: str, *names: str) -> None:
@@ -112,7 +125,7 @@ class _FileWriter:
         state = self.state
         for name in sorted(state.zones, key=sort_key):
             if not is_automatic(state.whole, name):
-                self.tables["zones"].append({"name": plain(name), "records": self._records(state.zones[name])})
+                self.tables["zones"].append(self._zone_table(state.zones[name]))
         for table, what in ZONE_DATA_LEFT_OUT.items():
             self.lacks(what, *map(plain, getattr(state, table)))
         self.lacks("records of client classes", *(describe_key(row.key) for row in iter_class_rrsets(state)))
@@ -121,8 +134,35 @@ class _FileWriter:
         hidden_catalogs = set(state.whole.catalogs).intersection(state.zones).difference(state.catalogs)
         self.lacks("catalogs", *map(plain, hidden_catalogs))
 
-    def _records(self, zone: Zone) -> str:
-        """Return the records that a file manages, in the syntax of a zone file."""
+    def _zone_table(self, zone: Zone) -> Table:
+        """Return the table of a zone, without the records that keys and tokens update."""
+        name = plain(zone.name)
+        rrsets = self._list_managed(zone)
+        if is_signed_elsewhere(self.state, zone):  # nobody can update it, and its signatures need all records
+            return {"name": name, "records": _write_records(zone.name, rrsets)}
+
+        for right in self.dynamic_names.list_broad_rights(zone.name):
+            self.warnings[_BROAD_RIGHT_WARNING.format(holder=right.holder)].append(name)
+        rights = self.dynamic_names.list_narrow_rights(zone.name)
+        if not rights:
+            return {"name": name, "records": _write_records(zone.name, rrsets)}
+
+        ignore = GrantSet({right.grant for right in rights})
+        listed: list[RRset] = []
+        omitted: list[str] = []
+        for rrset in until_cancelled(rrsets):
+            # A file with a DS is valid only with the NS records beside it.
+            is_needed = rrset.type == NS and zone.get(rrset.name, DS) and not ignore.covers(rrset.name, DS)
+            if ignore.covers(rrset.name, rrset.type) and not is_needed:
+                omitted.append(record_name(rrset.name, rrset.type))
+            else:
+                listed.append(rrset)
+        self.ignore_warnings.append(_describe_ignored(rights, omitted))
+        patterns = sorted({str(right.grant) for right in rights})
+        return {"name": name, "ignore": patterns, "records": _write_records(zone.name, listed)}
+
+    def _list_managed(self, zone: Zone) -> list[RRset]:
+        """Return the RRsets that a file can manage, in the order of a zone file."""
         rrsets: list[RRset] = []
         apex = ((zone.name, SOA), (zone.name, NS))
         for rrset in until_cancelled(zone.iter_rrsets()):
@@ -146,9 +186,7 @@ class _FileWriter:
                     "delegations and DNSSEC signals for zones that are not in it",
                     record_name(rrset.name, rrset.type),
                 )
-        rrsets.sort(key=lambda rrset: (rrset.type != SOA, sort_key(rrset.name), rrset.type))
-        lines = until_cancelled(iter_lines(rrsets, zone.name, whole_names=True))
-        return "".join(islice(lines, 1, None))  # without $ORIGIN, which the key "name" sets
+        return sorted(rrsets, key=lambda rrset: (rrset.type != SOA, sort_key(rrset.name), rrset.type))
 
     def add_services(self) -> None:
         """Add the services."""
@@ -220,7 +258,21 @@ class _FileWriter:
         warnings = [
             f"{what}: {', '.join(sorted(set(names)))}" for what, names in self.warnings.items() if names
         ]
-        return Export(text, warnings)
+        return Export(text, self.ignore_warnings + warnings)
+
+
+def _write_records(apex: Name, rrsets: list[RRset]) -> str:
+    lines = until_cancelled(iter_lines(rrsets, apex, whole_names=True))
+    return "".join(islice(lines, 1, None))  # without $ORIGIN, which the key "name" sets
+
+
+def _describe_ignored(rights: list[UpdateRight], omitted: list[str]) -> str:
+    patterns = ", ".join(sorted({f'"{right.grant}" for {right.holder}' for right in rights}))
+    if not omitted:
+        return f"the file ignores {patterns}; no RRset is left out yet"
+    return (
+        f"the file ignores {patterns}, so it lacks {pluralize(len(omitted), 'RRset')}: {format_some(omitted)}"
+    )
 
 
 def _service_table(state: State, service: Service, known_zones: set[Name]) -> Table:

@@ -115,6 +115,8 @@ def export(session: Session, zone: str | None) -> None:
     The file has the zones, records, services and other objects that qdns apply manages.
     It has no keys or tokens, but health checks are printed in full. Warnings name what the file lacks.
 
+    Names that routers and DHCP servers update with their own token or TSIG key go into the zone's ignore list.
+
     The command then tests the file with qdns plan. Exit code 3 if it is refused, and 12 if there are differences.
     """
     exported = decode(ExportedFile, session.client.get_slow("/v1/export", zone=zone))

@@ -242,7 +242,7 @@ class Plan(msgspec.Struct, frozen=True):
     digest: str
     """Digest of the differences."""
     ignored: tuple[RRset, ...] = ()
-    """The RRsets that stay only because of ``ignore``. They are no differences, so they may change before the commit."""
+    """The RRsets that stay only because of ``ignore``. They are not in the digest, so they may change meanwhile."""
 
 
 class PlanBuilder:

@@ -88,7 +88,7 @@ def load(text: str) -> Config:
 def desired_by(text: str) -> DesiredState:
     config = load(text)
     defaults = config.service_defaults if config.sets_service_defaults else None
-    return DesiredState(config.zones, config.services, config.objects, defaults)
+    return DesiredState(config.zones, config.services, config.objects, defaults, config.ignore)
 
 
 def applied_to_empty_cluster(text: str, source: State) -> State:

@@ -1,9 +1,11 @@
 """ddclient and inadyn update a node over HTTPS, with the configurations of the documentation."""
 
+import base64
 import hashlib
 import re
 import shutil
 import subprocess
+import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +20,8 @@ from tests.support.single_node import Node
 
 HOME = "home.example.com"
 TOKEN = new_token_secret("router", is_short=True)
+PIPELINE_TOKEN = new_token_secret("pipeline")
+KEY_SECRET = base64.b64encode(b"the secret of the DHCP server's key").decode()
 CONFIG = """
 [[nodes]]
 name = "ns1"
@@ -38,6 +42,14 @@ tls = {{ cert = "api.pem", key = "file:api.key", ca = "ca.pem" }}
 name = "router"
 sha256 = "{sha256}"
 scopes = ["records:write zone=example.com name=home.example.com type=A,AAAA"]
+[[api.tokens]]
+name = "pipeline"
+token = "file:pipeline.token"
+scopes = ["write"]
+[[tsig]]
+name = "dhcp"
+secret = "file:dhcp.secret"
+grant = ["*.lan.example.com A"]
 """
 pytestmark = [
     pytest.mark.live,
@@ -59,6 +71,8 @@ def fixture_node(tmp_path: Path) -> Iterator[Node]:
     write_private(tmp_path / "ca.pem", ca.certificate.decode())
     write_private(tmp_path / "api.pem", pair.certificate.decode())
     write_private(tmp_path / "api.key", pair.key.decode())
+    write_private(tmp_path / "pipeline.token", PIPELINE_TOKEN)
+    write_private(tmp_path / "dhcp.secret", KEY_SECRET)
     write_private(
         tmp_path / "cluster.toml",
         CONFIG.format(raft=free_port(), dyndns=free_port(), api=api, dns=dns, sha256=digest),
@@ -105,6 +119,55 @@ def test_ddclient(node: Node, tmp_path: Path) -> None:
     assert "good" in update("2001:db8::7")
     node.wait_answer(HOME, "AAAA", {"2001:db8::7"})
     node.wait_answer(HOME, "A", {"192.0.2.7"})
+
+
+@pytest.mark.skipif(not shutil.which("nsupdate"), reason="nsupdate is missing")
+def test_dynamic_names_survive_an_export_and_two_applies(node: Node, tmp_path: Path) -> None:
+    def report_address(address: str) -> None:
+        config = tmp_path / "ddclient.conf"
+        write_private(config, documented_config("ddclient", tmp_path, TOKEN))
+        run("ddclient", "-daemon=0", "-file", config, "-cache", tmp_path / address, "-use=ip", f"-ip={address}")
+        node.wait_answer(HOME, "A", {address})
+
+    def register(host: str, address: str) -> None:
+        script = tmp_path / "update"
+        script.write_text(f"server 127.0.0.1 {node.dns}\nzone example.com\nadd {host} 60 A {address}\nsend\n")
+        run("nsupdate", "-y", f"hmac-sha256:dhcp:{KEY_SECRET}", script)
+        node.wait_answer(host, "A", {address})
+
+    def qdns(*words: str) -> str:
+        access = [
+            "--api",
+            node.url.replace("http:", "https:"),
+            "--ca",
+            "ca.pem",
+            "--token-file",
+            "pipeline.token",
+        ]
+        command = [sys.executable, "-m", "node", *words, *access]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def apply_with_record(exported: str, label: str) -> None:
+        text = exported.replace("@ 3600 IN NS", f"{label} 60 IN A 192.0.2.9\n@ 3600 IN NS")
+        (tmp_path / "dns.toml").write_text(text)
+        qdns("apply", "-f", "dns.toml", "--yes")
+        node.wait_answer(f"{label}.example.com", "A", {"192.0.2.9"})
+
+    report_address("192.0.2.7")
+    register("printer.lan.example.com", "10.0.0.7")
+    exported = qdns("export")
+
+    report_address("192.0.2.8")
+    apply_with_record(exported, "first")
+    register("laptop.lan.example.com", "10.0.0.8")
+    apply_with_record(exported, "second")
+
+    node.wait_answer(HOME, "A", {"192.0.2.8"})
+    node.wait_answer("printer.lan.example.com", "A", {"10.0.0.7"})
+    node.wait_answer("laptop.lan.example.com", "A", {"10.0.0.8"})
+    node.wait_answer("first.example.com", "A", set())
 
 
 def test_inadyn(node: Node, tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable
-from itertools import product
+from itertools import islice, product
 from typing import NamedTuple
 
 from node.state.model.token_scopes import CHALLENGES
@@ -10,6 +10,7 @@ from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.zone.grant import Grant
 from node.zone.name import Name, is_within, iter_ancestors
+from node.zone.rrset import NS
 
 
 class UpdateRight(NamedTuple):
@@ -22,8 +23,12 @@ class UpdateRight(NamedTuple):
     """The zone that the right is limited to."""
 
 
+def _find_closest_zone(state: State, ancestors: Iterable[Name]) -> Name | None:
+    return next((name for name in ancestors if name in state.zones), None)
+
+
 class DynamicNames:
-    """The rights to change records, except those for ACME challenges, which ``qdns apply`` keeps anyway."""
+    """The rights to change records, except those for ACME challenges, whose TXT records ``qdns apply`` keeps anyway."""
 
     def __init__(self, state: State, rights: Iterable[UpdateRight]) -> None:
         self._by_zone: dict[Name | None, list[UpdateRight]] = defaultdict(list)
@@ -33,9 +38,19 @@ class DynamicNames:
                 continue
             domain = right.grant.domain
             # Of all zones, not only the client's: it must not learn the names in a child zone from the parent's file.
-            closest_zone = next((name for name in iter_ancestors(domain) if name in state.whole.zones), None)
+            closest_zone = _find_closest_zone(state.whole, iter_ancestors(domain))
             self._by_zone[right.zone or closest_zone].append(right)
             self._by_domain[right.zone, domain].append(right)
+            if right.zone is None and closest_zone is not None:
+                self._add_delegation(state.whole, right, closest_zone)
+
+    def _add_delegation(self, state: State, right: UpdateRight, child: Name) -> None:
+        """Give the parent zone the right to the NS and DS of a child, or an apply would revert a key rollover."""
+        parent = _find_closest_zone(state, islice(iter_ancestors(child), 1, None))
+        grant = right.grant.for_delegation(child)
+        # Without NS records, a client that may read only the parent must not learn of the child.
+        if parent is not None and grant is not None and state.zones[parent].get(child, NS):
+            self._by_zone[parent].append(right._replace(grant=grant))
 
     def list_narrow_rights(self, apex: Name) -> list[UpdateRight]:
         """Return the rights in a zone whose fixed part is below its apex."""

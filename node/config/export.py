@@ -60,6 +60,7 @@ _BROAD_RIGHT_WARNING = (
     "qdns apply would revert the updates of {holder}, whose pattern is too broad to be ignored; "
     "move the names that it updates from records to ignore in these zones"
 )
+_LISTED_NS_WARNING = "qdns apply would revert updates of these NS records, which stay in the file because their DS records need them"
 _PLACEHOLDER_SECRET = "env:QDNS_PLACEHOLDER"  # noqa: S105 - a reference to no secret
 _PLACEHOLDER_CREDENTIALS = {
     "services": ["*"],
@@ -151,12 +152,13 @@ class _FileWriter:
         listed: list[RRset] = []
         omitted: list[str] = []
         for rrset in until_cancelled(rrsets):
-            # A file with a DS is valid only with the NS records beside it.
-            is_needed = rrset.type == NS and zone.get(rrset.name, DS) and not ignore.covers(rrset.name, DS)
-            if ignore.covers(rrset.name, rrset.type) and not is_needed:
-                omitted.append(record_name(rrset.name, rrset.type))
-            else:
+            if not ignore.covers(rrset.name, rrset.type):
                 listed.append(rrset)
+            elif rrset.type == NS and zone.get(rrset.name, DS) and not ignore.covers(rrset.name, DS):
+                listed.append(rrset)
+                self.warnings[_LISTED_NS_WARNING].append(plain(rrset.name))
+            else:
+                omitted.append(record_name(rrset.name, rrset.type))
         self.ignore_warnings.append(_describe_ignored(rights, omitted))
         patterns = sorted({str(right.grant) for right in rights})
         return {"name": name, "ignore": patterns, "records": _write_records(zone.name, listed)}

@@ -172,7 +172,8 @@ def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
                 suggestion=f'write the full name, such as "home.{plain(apex)} A"',
             )
     ignored = GrantSet(zone.ignore)
-    listed = [(name, type_) for name, type_ in zone.places if ignored.covers(name, type_)]
+    zone_settings = ((apex, SOA), (apex, NS))  # a zone whose other records are all ignored still lists these
+    listed = [key for key in zone.places if key not in zone_settings and ignored.covers(*key)]
     if listed:
         name, type_ = listed[0]
         message = (

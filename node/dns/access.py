@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from node.dns.tsig import key_text
 from node.util.addresses import Network, is_in
 from node.zone.grant import Grant
-from node.zone.name import Name, iter_ancestors, iter_labels, to_text
-from node.zone.rrset import ANY, DS, KEY_TYPES, NS, type_to_text
+from node.zone.name import Name, iter_ancestors, to_text
+from node.zone.rrset import ANY, KEY_TYPES, type_to_text
 
 LOOPBACK: tuple[Network, ...] = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
 
@@ -58,8 +58,8 @@ class Access:
             # this zone.
             if len(home) <= len(zone):
                 grants.append(grant)
-            elif types := frozenset(type_ for type_ in (NS, DS) if grant.covers(home, type_)):
-                grants.append(Grant(tuple(iter_labels(home)), types))
+            elif delegation := grant.for_delegation(home):
+                grants.append(delegation)
         return Access({key: tuple(grants)})
 
     def update_problem(self, key: Name, name: Name, type_: int) -> str | None:

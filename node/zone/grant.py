@@ -6,7 +6,7 @@ from functools import cached_property
 from itertools import takewhile, zip_longest
 
 from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels, plain
-from node.zone.rrset import type_from_text, type_to_text
+from node.zone.rrset import DS, NS, type_from_text, type_to_text
 
 
 @dataclass(frozen=True)
@@ -32,11 +32,18 @@ class Grant:
 
     def covers(self, name: Name, type_: int) -> bool:
         """Return whether this RRset may be changed; type 255 means all types at the name."""
-        return (not self.types or type_ in self.types) and self.covers_name(name)
+        return self.covers_type(type_) and self.covers_name(name)
+
+    def covers_type(self, type_: int) -> bool:
+        """Return whether this type may be changed at the names of the pattern."""
+        return not self.types or type_ in self.types
 
     def covers_name(self, name: Name) -> bool:
         """Return whether any type at this name may be changed."""
-        labels = tuple(iter_labels(name))
+        return self.covers_labels(tuple(iter_labels(name)))
+
+    def covers_labels(self, labels: tuple[bytes, ...]) -> bool:
+        """Like ``covers_name``, for a caller that compares one name with many grants."""
         if b"**" not in self.pattern:
             return _fits(labels, self.pattern)
         place = self.pattern.index(b"**")
@@ -45,6 +52,11 @@ class Grant:
         if len(rest) < len(end):
             return False
         return _fits(labels[:place], front) and _fits(rest[len(rest) - len(end) :], end)
+
+    def for_delegation(self, apex: Name) -> "Grant | None":
+        """Return the part of the grant that holds in the parent of a zone: its NS and DS. None if it covers neither."""
+        types = frozenset(type_ for type_ in (NS, DS) if self.covers(apex, type_))
+        return Grant(tuple(iter_labels(apex)), types) if types else None
 
     def reaches(self, apex: Name) -> bool:
         """Return whether the pattern matches any name at or below this one."""
@@ -67,8 +79,9 @@ class GrantSet:
 
     def covers(self, name: Name, type_: int) -> bool:
         """Return whether one of the grants covers this RRset."""
+        labels = tuple(iter_labels(name))
         return any(
-            grant.covers(name, type_)
+            grant.covers_type(type_) and grant.covers_labels(labels)
             for domain in iter_ancestors(name)
             for grant in self._by_domain.get(domain, ())
         )

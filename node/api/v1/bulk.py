@@ -40,11 +40,10 @@ from node.state.all_kinds import KINDS
 from node.state.apply.worse_answers import find_worse_answers, make_refusal
 from node.state.changes import plan as wire
 from node.state.changes.check_changes import show_paths
-from node.state.changes.plan import Plan, TooManyDifferences, make_plan, record_name
+from node.state.changes.plan import Plan, TooManyDifferences, make_plan
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.staging import split_steps
 from node.state.changes.undo import find_differences
-from node.state.event_values import format_some
 from node.state.machine import apply_entry, bad_name, over_budget_hint
 from node.state.memory import MEMORY_HINT, added_bytes
 from node.state.model.command import ENTRY_BYTES_MAX, BatchCommand, Command, Entry, Purpose, Step, ZoneSettings
@@ -59,7 +58,7 @@ from node.state.zone_view import with_followers
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
-from node.zone.name import plain, to_text
+from node.zone.name import plain
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -331,7 +330,7 @@ def plan_row(plan: Plan, index: int, identity: Identity) -> PlanRow:
         index=index,
         plan=plan.digest,
         changes=[change_row(difference, identity) for difference in until_cancelled(plan.differences)],
-        counts=PlanCounts(**counts, ignored=len(plan.ignored)),
+        counts=PlanCounts(**counts, ignored=plan.ignored_count),
     )
 
 
@@ -412,17 +411,7 @@ def post_plan(context: ApiContext, request: Request) -> Response:
     plan_request = _read(request)
     state = context.state()
     plan = _plan(plan_request, state)
-    try:
-        tried = try_plan(plan, state, request, context)
-    except Problem as problem:
-        # The refusal may be about a record that is neither in the file nor among the differences.
-        words = set(problem.detail.split())
-        kept = [record_name(rrset.name, rrset.type) for rrset in plan.ignored if to_text(rrset.name) in words]
-        if kept:
-            problem.detail += f"; ignore keeps {format_some(kept)}"
-            problem.hint = problem.hint or "delete what is in the way with qdns record remove, or change ignore"
-        raise
-    return json_response(tried, state.index)
+    return json_response(try_plan(plan, state, request, context), state.index)
 
 
 @Route(

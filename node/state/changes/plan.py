@@ -50,7 +50,7 @@ from node.state.state import State, has_publisher, is_signed_elsewhere
 from node.util.text import and_more, pluralize
 from node.zone.grant import Grant, GrantSet, grant_from_text
 from node.zone.lease import SUBTREE
-from node.zone.name import Name, iter_ancestors, iter_labels, plain, sort_key
+from node.zone.name import Name, is_within, iter_ancestors, iter_labels, plain, sort_key
 from node.zone.rrset import (
     AAAA,
     NS,
@@ -181,6 +181,8 @@ def _require_cheap_patterns(ignore: Iterable[tuple[Name, str]], pause: Callable[
     for zone, text in ignore:
         pause()
         domain = grant_from_text(text).domain
+        if not is_within(domain, zone):  # such as **.org, which costs as much as a pattern at the apex
+            domain = zone
         counts[zone, domain] += 1
         if counts[zone, domain] > PATTERNS_PER_DOMAIN_MAX:
             raise BadPlanRequest(
@@ -241,8 +243,8 @@ class Plan(msgspec.Struct, frozen=True):
     steps: tuple[Step, ...]
     digest: str
     """Digest of the differences."""
-    ignored: tuple[RRset, ...] = ()
-    """The RRsets that stay only because of ``ignore``. They are not in the digest, so they may change meanwhile."""
+    ignored_count: int = 0
+    """Number of RRsets that stay only because of ``ignore``. They are not in the digest."""
 
 
 class PlanBuilder:
@@ -262,7 +264,7 @@ class PlanBuilder:
         self.prune = prune
         self.differences: list[PlanDifference] = []
         self.steps: list[Step] = []
-        self.ignored: list[RRset] = []
+        self.ignored_count = 0
         self._leased = {(key.zone, key.name, key.type) for key in state.leases}
 
     def add(
@@ -334,7 +336,7 @@ class PlanBuilder:
         for difference in self.differences:
             self.pause()
             digest.update(msgspec.json.encode(difference))
-        return Plan(tuple(self.differences), tuple(self.steps), digest.hexdigest(), tuple(self.ignored))
+        return Plan(tuple(self.differences), tuple(self.steps), digest.hexdigest(), self.ignored_count)
 
     def append(self, difference: PlanDifference) -> None:
         """Add a difference. Raises ``TooManyDifferences``."""
@@ -456,14 +458,14 @@ def _is_as_desired(present: RRset, desired: RRset) -> bool:
 def _list_unnamed(
     builder: PlanBuilder, zone: Zone, given: Container[tuple[Name, int]], ignore: GrantSet
 ) -> list[RRset]:
-    """Return the RRsets to delete, and add to the plan those that ``ignore`` keeps."""
+    """Return the RRsets to delete, and count those that ``ignore`` keeps."""
     gone = []
     for rrset in zone.iter_rrsets():
         builder.pause()
         if (rrset.name, rrset.type) in given or not is_from_operator(builder, zone.name, rrset):
             continue
         if ignore.covers(rrset.name, rrset.type):
-            builder.ignored.append(rrset)
+            builder.ignored_count += 1
         else:
             gone.append(rrset)
     if len(gone) > DIFFERENCES_MAX:

@@ -177,6 +177,16 @@ def test_names_in_a_child_zone_are_not_in_the_table_of_its_parent(cluster: FakeC
     assert "lan" not in str(export(cluster, "client")).replace("plan", "")
 
 
+@pytest.mark.parametrize("grant", ["**.lan.example.org", "lan.example.org NS DS"])
+def test_key_of_a_child_zone_keeps_its_ds_in_the_parent(cluster: FakeCluster, grant: str) -> None:
+    add_records(cluster, f"lan NS ns1.example.org.\nlan DS 1 13 2 {'ab' * 32}\n")
+    do(cluster, PutZone(CHILD, SETTINGS))
+    add_key(cluster, grant)
+    exported = export(cluster, query="?zone=example.org")
+    assert patterns_of(exported) == {"example.org": ["lan.example.org NS DS"]}
+    assert "abab" not in exported["text"].lower()
+
+
 def test_key_that_the_node_cannot_read_gets_a_warning(cluster: FakeCluster) -> None:
     do(cluster, TSIG_KEY.put(SealedTable("tsig", "key", b"sealed", "hmac-sha256")))
     assert "cannot read the grants of all TSIG keys" in export(cluster)["warnings"][0]
@@ -188,7 +198,9 @@ def test_file_stays_valid_if_it_refers_to_ignored_names(cluster: FakeCluster) ->
     add_records(cluster, f"child NS pc.lan\nchild DS 1 13 2 {'ab' * 32}\n")
     do(cluster, PutService(service("pc.lan.example.org")))
     do(cluster, PutService(replace(service("192.0.2.1"), fqdn=from_text("www.lan.example.org"))))
-    text = export(cluster)["text"]
+    exported = export(cluster)
+    assert any(warning.endswith("DS records need them: child.example.org") for warning in exported["warnings"])
+    text = exported["text"]
     assert "198.51.100.7" not in text
     assert 'fqdn = "www.lan.example.org"' in text
 

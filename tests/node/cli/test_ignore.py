@@ -47,6 +47,13 @@ def test_listed_rrset_is_written_with_a_warning(cluster: FakeCluster, run_comman
     assert cluster.state.zones[ZONE].get(HOME.name, A) == record("home", A, "192.0.2.1")
 
 
+def test_zone_with_only_dynamic_records_gets_no_warning() -> None:
+    table = (
+        '[[zones]]\nname = "example.org"\nignore = ["**.example.org"]\nrecords = "@ 60 NS ns1.example.net."\n'
+    )
+    assert loads(LISTEN + table, {}).warnings == ()
+
+
 @pytest.mark.parametrize(
     "rest",
     [
@@ -63,7 +70,7 @@ def test_refusal_names_the_ignored_rrset_in_the_way(
     before = cluster.state
     Path("dns.toml").write_text(ZONE_TABLE + IGNORE + rest)
     (applied,) = run_commands("apply -f dns.toml --yes")
-    assert "ignore keeps home.example.org A" in applied.err
+    assert "home.example.org" in applied.err
     assert "printer" not in applied.err
     assert cluster.state is before
 

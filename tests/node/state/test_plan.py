@@ -224,7 +224,7 @@ IGNORE = ((ZONE, "home.example.org A AAAA"), (ZONE, "*.lan.example.org"))
 def test_ignored_rrsets_are_not_deleted(rrset: RRset, *, is_ignored: bool, prune: bool) -> None:
     state = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(rrset),)))
     plan = make_plan(state, decode(encode(file_with(ignore=IGNORE))).desired, prune=prune)
-    assert plan.ignored == ((rrset,) if is_ignored else ())
+    assert plan.ignored_count == int(is_ignored)
     assert [difference.change for difference in plan.differences] == ([] if is_ignored else ["removed"])
 
 
@@ -238,7 +238,7 @@ def test_listed_rrset_is_written_although_it_is_ignored() -> None:
     state = apply_all(SEEDED, ChangeZone(ZONE, (PutRRset(record("a", A, "192.0.2.7")),)))
     desired = file_with(ignore=((ZONE, "**"),))
     assert lines(state, desired) == ["~ record a.example.org A 60 192.0.2.7 -> 60 192.0.2.1"]
-    assert make_plan(state, desired).ignored == ()
+    assert make_plan(state, desired).ignored_count == 0
 
 
 def test_update_of_an_ignored_rrset_does_not_fail_a_plan() -> None:
@@ -255,6 +255,7 @@ def test_update_of_an_ignored_rrset_does_not_fail_a_plan() -> None:
     [
         ("**.{}.**", 1, "more than one label"),
         ("n{}.*.example.org", 101, "more than 100 patterns whose fixed part is example.org"),
+        ("n{}.**.org", 101, "more than 100 patterns whose fixed part is example.org"),
         ("n{}.example.org", 20_001, "more than 20,000 patterns"),
     ],
 )

@@ -11,6 +11,9 @@ from node.responses.status import ClusterStatus
 from node.util.addresses import host_of, join, port_of
 from node.util.egress import is_own_address
 
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104
+"""For each wildcard address, where its own machine reaches it."""
+
 
 def find_node(status: ClusterStatus, name: str) -> NodeStatus:
     """Return the row of a node. Raises ``Failure``."""
@@ -40,13 +43,16 @@ def is_own_node_behind_nat(session: Session, node: NodeStatus) -> bool:
 
     The internal address alone does not tell: the first machines of two private networks may both have 10.0.0.4.
     """
-    if node.nat is None or not is_own_address(node.nat.internal_address):
+    if node.nat is None:
         return False
     try:
         own = configured_node(session.settings.config, session.environ)
     except Failure:  # a user who has logged in need not be able to read the configuration
         return False
-    return own is not None and own.url == node.api
+    # The name comes first, because a replica reports any URL and address that it likes.
+    if own is None or own.name != node.name:
+        return False
+    return own.url == node.api and is_own_address(node.nat.internal_address)
 
 
 def dns_server(session: Session, node: NodeStatus) -> str:
@@ -54,7 +60,10 @@ def dns_server(session: Session, node: NodeStatus) -> str:
 
     If the node listens on all addresses, the host of its API is used.
     """
-    server = node.dns[0] if is_own_node_behind_nat(session, node) else external_dns_addresses(node)[0]
+    if is_own_node_behind_nat(session, node):
+        host = host_of(node.dns[0])
+        return join(_LOOPBACK.get(host, host), port_of(node.dns[0]))
+    server = external_dns_addresses(node)[0]
     host, _, port = server.rpartition(":")
     if host not in ("0.0.0.0", "[::]"):  # noqa: S104
         return server

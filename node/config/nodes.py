@@ -12,7 +12,6 @@ from node.config.parse import ConfigDraft
 from node.config.schema import NodeTable, Root
 from node.config.toml import Path as KeyPath
 from node.util.addresses import API_PORT, host_of, is_any, is_assigned, is_host_name, is_loopback, join, port_of
-from node.util.egress import is_own_address
 from node.util.text import pluralize
 
 RAFT_PORT, DNS_PORT = 7300, 53
@@ -66,27 +65,22 @@ def _listen_host(table: NodeTable) -> str:
     """
     host = host_of(table.raft)
     if not is_host_name(host):
-        return _internal_address(table.raft, table.bind or table.raft) or host
+        return nat_address(table.raft, table.bind or table.raft) or host
     if table.bind is not None:
         return host_of(table.bind)
     return "127.0.0.1" if is_loopback(host) else "0.0.0.0"  # noqa: S104
 
 
-def _internal_address(raft: str, bind: str) -> str | None:
-    """Return the one IP address on which a node listens, if the others reach it at another IP address."""
+def nat_address(raft: str, bind: str) -> str | None:
+    """Return the IP address to which NAT forwards a node's Raft address, or None. Both arguments are ``host:port``.
+
+    A ``bind`` on loopback belongs to a tunnel or a proxy for Raft. The node's other listeners must not follow it there.
+    """
     internal = host_of(bind)
     external = host_of(raft)
-    if is_host_name(external) or is_any(internal) or internal == external:
+    if is_host_name(external) or is_any(internal) or is_loopback(internal) or internal == external:
         return None
     return internal
-
-
-def is_behind_nat(node: Node) -> bool:
-    """Check whether packets for the Raft address of this machine's node arrive at another address, that of ``bind``.
-
-    If the machine has both addresses, nothing is translated, and what listens on ``bind`` is private on purpose.
-    """
-    return _internal_address(node.raft, node.bind) is not None and not is_own_address(host_of(node.raft))
 
 
 def default_data_dir(environ: Mapping[str, str]) -> Path:

@@ -17,6 +17,7 @@ from node.responses.field_types import Row
 from node.responses.node_status import (
     CertificateRow,
     Consistency,
+    NatMapping,
     NodeState,
     NodeStatus,
     ProberStatus,
@@ -31,6 +32,7 @@ from node.state.model.command import Member
 from node.state.node_tags import decode
 from node.state.state import State, ZoneView, count_rrsets, is_served
 from node.util.cancellation import until_cancelled
+from node.util.egress import is_own_address
 from node.util.faults import faults
 from node.zone.name import plain
 from node.zone.zone import sort_names
@@ -65,7 +67,7 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
         version=context.version,
         started_at=format_time(context.started_at_ms),
         dns=list(context.dns.server.addresses),
-        nat=context.nat,
+        nat=_nat_in_effect(context.nat),
         format=context.state().format,
         reads_format=context.reads_format,
         config_hashes=dict(context.file.config_hashes),
@@ -224,6 +226,11 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
             for zone in zones
         ],
     )
+
+
+def _nat_in_effect(nat: NatMapping | None) -> NatMapping | None:
+    """A machine that has both addresses translates nothing. What listens on the internal one is private on purpose."""
+    return None if nat is None or is_own_address(nat.external_address) else nat
 
 
 def readable_row(state: State, node: NodeStatus) -> NodeStatus:

@@ -146,7 +146,7 @@ class NodeContext:
     raft_address: str | None = None
     """Raft address of this node, from its configuration; None in development mode."""
     nat: NatMapping | None = None
-    """None unless this node is behind NAT."""
+    """The addresses of this node if its configuration puts it behind NAT."""
     renewal: RenewalSettings | None = None
     """None unless the cluster has an online CA."""
     file: FileSettings = field(default_factory=FileSettings)

@@ -151,7 +151,7 @@ def _prepare(session: Session, move: Move, status: ClusterStatus) -> None:
         *_quorum_steps(others),
         OperatorStep(f"Stop {name}. On its machine:", ["systemctl stop quorumdns"]),
         OperatorStep(
-            f"Give the machine the address {new}. For another machine, install quorumdns there and move {HOME} and the "
+            f"{_describe_new_address(move)} For another machine, install quorumdns there and move {HOME} and the "
             "data directory (/var/lib/quorumdns) to it. Never start the old copy again."
         ),
         *_certificate_steps(session, move, status),
@@ -174,6 +174,15 @@ def _prepare(session: Session, move: Move, status: ClusterStatus) -> None:
     else:
         headline = f"{name} runs at {old}. To move it to {new}:"
     _show(session, headline, steps, is_done=False)
+
+
+def _describe_new_address(move: Move) -> str:
+    if move.node.nat is None:
+        return f"Give the machine the address {move.new}."
+    return (
+        f"Forward the address {move.new} to the machine. If its private address is no longer "
+        f"{move.node.nat.internal_address}, replace that address in {HOME}/{CONFIG_NAME} too."
+    )
 
 
 def _substitution(old: str, new: str) -> str:

@@ -258,10 +258,12 @@ def _query_node(
     """Query one node; errors are in the row. Raises ``Failure`` for an invalid name or type."""
     row: Json = {"node": node.name, "serial": None}
     if node.dns:
-        return row | send_query(
-            dns_server(session, node), name, type_, session.timeout_s, tcp=tcp, client=client
-        )
-    if node.error:
+        try:
+            server = dns_server(session, node)
+            return row | send_query(server, name, type_, session.timeout_s, tcp=tcp, client=client)
+        except (ValueError, OverflowError):  # a replica reports any address that it likes
+            error = "its DNS address is not valid"
+    elif node.error:
         error = node.error
     elif node.state == "connected":  # its status was not requested
         error = "its DNS address is unknown; ask a voter"

@@ -212,7 +212,7 @@ class Installation:
     def show_dns_addresses(self, out: Printer) -> None:
         """Print all DNS addresses of the node, because the operator may not expect the public ones."""
         addresses = check_config(self.config_path.read_text(), self.directory).node.dns
-        out.line(f"The node's DNS addresses: {', '.join(addresses)}; see [dns] listen in {self.config_path}.")
+        out.line(f"The node listens for DNS on {', '.join(addresses)}; see [dns] listen in {self.config_path}.")
 
     def show_control(self, out: Printer) -> None:
         """Print where the running node answers, and how it is stopped and started."""

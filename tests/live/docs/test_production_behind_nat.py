@@ -139,6 +139,8 @@ def test_production_behind_nat(regions: Regions) -> None:
     assert [row["rcode"] for row in answers] == ["NOERROR"] * 3
     assert f"others reach {Lab.address(3)} at 192.0.2.3" in regions.succeed(1, "node show ns3")
 
+    assert "Forward the address 192.0.2.33" in regions.qdns(1, "node move ns3 192.0.2.33").stdout
+
     regions.succeed(1, "catalog create catalog.invalid")
     secondary = regions.succeed(1, "catalog config catalog.invalid --software bind")
     assert set(re.findall(r"([\d.]+) port 53", secondary)) == set(map(public_address, NODES))

@@ -7,6 +7,7 @@ import pytest
 
 from node.cluster.peers import PeerAnswer
 from node.monitoring.context import Token
+from node.responses.node_status import NatMapping
 from node.state.model.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster
@@ -188,3 +189,12 @@ def test_node_runs_at_another_address(cluster: FakeCluster, configured: str, com
     assert problem["text"] == f"ns1 runs at {configured}, but the list of members has 127.0.0.1:7300"
     assert command.split() == problem["next"]
     assert (status["nodes"][0]["raft"], status["nodes"][0]["configured_raft"]) == ("127.0.0.1:7300", configured)
+
+
+@pytest.mark.parametrize(("external", "is_reported"), [("192.0.2.1", True), ("127.0.0.1", False)])
+def test_nat_is_reported_unless_the_machine_has_both_addresses(
+    cluster: FakeCluster, external: str, is_reported: bool
+) -> None:
+    status = Api(cluster, nat=NatMapping("10.0.0.4", external)).call("GET", "/v1/status").json()
+    expected = {"internal_address": "10.0.0.4", "external_address": external} if is_reported else None
+    assert status["nodes"][0]["nat"] == expected

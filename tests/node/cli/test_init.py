@@ -166,7 +166,7 @@ def test_wrong_options_for_this_machine(qdns: Qdns, words: tuple[str, ...], mess
 def test_dns_addresses_are_printed_before_the_start(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.cli.commands.init.more_dns_addresses", lambda *_: ["11.0.0.1:53"])
     result = qdns("init", "--out", ".", "--name", "ns1", "--address", "127.0.0.9", "--no-start")
-    assert "DNS addresses: 127.0.0.9:53, 11.0.0.1:53;" in result.out
+    assert "listens for DNS on 127.0.0.9:53, 11.0.0.1:53;" in result.out
 
 
 def test_first_node_behind_nat(qdns: Qdns) -> None:

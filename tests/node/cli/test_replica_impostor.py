@@ -19,8 +19,10 @@ from node.cli.client import Client
 from node.cli.commands.backup import backup_fetch
 from node.cli.commands.doctor import check_dns, check_nodes
 from node.cli.commands.join import ContactVoter
+from node.cli.commands.query import _query_node
 from node.cli.decoding import decode
 from node.cli.errors import Failure
+from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
 from node.util.join_token import JoinTokenText, ca_certificates, pin_of
 from raft.consensus.clocks import wall_clock_ms
@@ -118,3 +120,10 @@ def test_doctor_continues_after_invalid_addresses_of_a_replica(dns: str) -> None
         ("DNS of r1", "critical"),
         ("DNS of r2", "critical"),
     ]
+
+
+@pytest.mark.parametrize("dns", ["0.0.0.0:53", "a..b:53", "127.0.0.1:99999", "x"])
+def test_query_reports_an_invalid_address_of_a_replica(dns: str) -> None:
+    replica = NodeStatus("r1", member_role="replica", api="https://a..b:7380", dns=[dns])
+    row = _query_node(Mock(timeout_s=1.0), replica, "example.org", "A", None, tcp=False)
+    assert row["error"] != ""

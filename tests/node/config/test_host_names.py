@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.config.nodes import UnknownNode, choose, is_behind_nat
+from node.config.nodes import UnknownNode, choose, nat_address
 from node.daemon.settings import node_settings
 from tests.node.config.helpers import accepted, errors_of
 from tests.support.secrets import CLUSTER_SECRET
@@ -51,22 +51,22 @@ def test_node_with_a_name_listens_without_a_lookup(keys: str, host: str, api: st
 
 
 @pytest.mark.parametrize(
-    ("keys", "host", "has_nat"),
+    ("keys", "host", "internal"),
     [
-        ('raft = "192.0.2.1:7300"\nbind = "10.0.0.4:7300"', "10.0.0.4", True),
-        ('raft = "[2001:db8::1]:7300"\nbind = "[fd00::4]:7300"', "[fd00::4]", True),
-        ('raft = "192.0.2.1:7300"', "192.0.2.1", False),
-        ('raft = "192.0.2.1:7300"\nbind = "192.0.2.1:7301"', "192.0.2.1", False),
-        ('raft = "192.0.2.1:7300"\nbind = "0.0.0.0:7300"', "192.0.2.1", False),
-        ('raft = "ns1:7300"\nbind = "10.0.0.4:7300"', "10.0.0.4", False),
-        ('raft = "127.0.0.8:7300"\nbind = "127.0.0.9:7300"', "127.0.0.9", False),  # the machine has both
+        ('raft = "192.0.2.1:7300"\nbind = "10.0.0.4:7300"', "10.0.0.4", "10.0.0.4"),
+        ('raft = "[2001:db8::1]:7300"\nbind = "[fd00::4]:7300"', "[fd00::4]", "fd00::4"),
+        ('raft = "192.0.2.1:7300"', "192.0.2.1", None),
+        ('raft = "192.0.2.1:7300"\nbind = "192.0.2.1:7301"', "192.0.2.1", None),
+        ('raft = "192.0.2.1:7300"\nbind = "0.0.0.0:7300"', "192.0.2.1", None),
+        ('raft = "ns1:7300"\nbind = "10.0.0.4:7300"', "10.0.0.4", None),
+        ('raft = "192.0.2.1:7300"\nbind = "127.0.0.1:7301"', "192.0.2.1", None),  # a tunnel
     ],
 )
-def test_node_listens_where_nat_forwards_to(keys: str, host: str, has_nat: bool) -> None:
+def test_node_listens_where_nat_forwards_to(keys: str, host: str, internal: str | None) -> None:
     node = accepted(f'{SHARED}[[nodes]]\nname = "n1"\n{keys}\n', ENVIRON).node
     assert node.dns == (f"{host}:53",)
     assert node.api_listen == f"{host}:7380"
-    assert is_behind_nat(node) == has_nat
+    assert nat_address(node.raft, node.bind) == internal
 
 
 def test_only_localhost_needs_no_secret() -> None:

@@ -49,7 +49,7 @@ def _cluster(session: Session) -> LocalCluster:
 def up(session: Session, with_demo: bool, detach: bool) -> int:
     """Start all nodes.
 
-    Waits until they are ready, and stops them at Ctrl-C.
+    Waits until they are ready, and stops them at Ctrl-C or when the terminal closes.
 
     If all nodes are on this machine and the configuration names no [encryption] secret, one is created beside their data.
     """
@@ -66,8 +66,9 @@ def up(session: Session, with_demo: bool, detach: bool) -> int:
             _show_started(session, nodes, ready, service, detach=False)
             nodes.watch(lambda text: _print(session, text), lambda: bool(interrupts))
         finally:
-            _print(session, "stopping")
-            nodes.stop()
+            nodes.stop()  # before any output, which fails if the terminal or the pipe is closed
+    if interrupts != [signal.SIGHUP]:
+        _print(session, "stopped")
     return ExitCode.INTERRUPTED if interrupts == [signal.SIGINT] else ExitCode.DONE
 
 

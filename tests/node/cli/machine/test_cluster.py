@@ -283,23 +283,27 @@ def test_node_that_ignores_sigterm_is_killed(
     assert pids(cluster) == [None, None]
 
 
-@pytest.mark.parametrize(("which", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0), (signal.SIGHUP, 0)])
-def test_signal_stops_all_nodes_in_foreground(
-    which: signal.Signals, code: int, cluster: LocalCluster, folder: Path
-) -> None:
+def start_in_foreground(folder: Path, output: int, *wrapper: str) -> "subprocess.Popen[str]":
     script = (
         "import sys; from node.cli import main; from node.cli.machine import local_cluster;"
         f"local_cluster.NODE_COMMAND = {STUB!r}; sys.exit(main.main(['cluster', 'up']))"
     )
-    root = str(Path(__file__).parents[4])
-    with subprocess.Popen(
-        [sys.executable, "-c", script],
+    environ = {key: value for key, value in os.environ.items() if key != "PYTHONUNBUFFERED"}
+    return subprocess.Popen(
+        [*wrapper, sys.executable, "-c", script],
         cwd=folder,
-        env={key: value for key, value in os.environ.items() if key != "PYTHONUNBUFFERED"}
-        | {"PYTHONPATH": root},
-        stdout=subprocess.PIPE,
+        env=environ | {"PYTHONPATH": str(Path(__file__).parents[4])},
+        stdin=output,
+        stdout=output,
         text=True,
-    ) as foreground:
+    )
+
+
+@pytest.mark.parametrize(("which", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0), (signal.SIGHUP, 0)])
+def test_signal_stops_all_nodes_in_foreground(
+    which: signal.Signals, code: int, cluster: LocalCluster, folder: Path
+) -> None:
+    with start_in_foreground(folder, subprocess.PIPE) as foreground:
         try:
             assert foreground.stdout is not None
             lines = iter(foreground.stdout.readline, "")
@@ -313,6 +317,36 @@ def test_signal_stops_all_nodes_in_foreground(
             assert next(lines) == "  ns1 is running again\n"
             foreground.send_signal(which)
             assert code == foreground.wait(DEADLINE_S)
+        finally:
+            foreground.kill()
+    assert pids(cluster) == [None, None]
+
+
+def test_closing_the_terminal_stops_all_nodes(cluster: LocalCluster, folder: Path) -> None:
+    window, terminal = os.openpty()
+    # The kernel sends SIGHUP only to a process that has this terminal as its controlling one.
+    with start_in_foreground(folder, terminal, "setsid", "--ctty") as foreground:
+        try:
+            os.close(terminal)
+            with os.fdopen(window) as screen:
+                assert any("Ctrl-C stops everything" in line for line in screen)
+                assert None not in pids(cluster)
+            code = foreground.wait(DEADLINE_S)
+        finally:
+            foreground.kill()
+    assert pids(cluster) == [None, None]
+    assert code == 0
+
+
+def test_ctrl_c_stops_all_nodes_if_it_has_also_ended_the_reader(cluster: LocalCluster, folder: Path) -> None:
+    """This happens in ``qdns cluster up | tee log``."""
+    with start_in_foreground(folder, subprocess.PIPE) as foreground:
+        try:
+            assert foreground.stdout is not None
+            assert any("Ctrl-C stops everything" in line for line in foreground.stdout)
+            foreground.stdout.close()
+            foreground.send_signal(signal.SIGINT)
+            foreground.wait(DEADLINE_S)
         finally:
             foreground.kill()
     assert pids(cluster) == [None, None]

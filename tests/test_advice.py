@@ -177,6 +177,10 @@ ADVICE = {
         ["failures/clusters/files.py:volume_changed"],
         ["docs/reference/storage.md:Disks", "raft/storage/journal.py:_open"],
     ),
+    "reset the demo": Advice(
+        ["docs/test_readme.py:test_edited_zones_take_effect_only_after_a_reset"],
+        ["README.md:Three nodes on one machine"],
+    ),
     "restore one zone": Advice(
         ["dnssec/test_signed_cluster.py:test_a_deleted_zone_comes_back_from_a_backup"],
         [

@@ -24,6 +24,7 @@ from node.responses.status import ClusterStatus
 
 FOLLOW_S = 0.2
 LOG_LINES = 20
+STORED_DATA_NOTE = "using the stored data, not the zones in the file; to compare them: qdns plan"
 
 
 @click.group(
@@ -51,11 +52,16 @@ def up(session: Session, with_demo: bool, detach: bool) -> int:
 
     Waits until they are ready, and stops them at Ctrl-C or when the terminal closes.
 
+    The zones and services in the configuration only fill an empty cluster. After you edit them, run qdns plan and
+    qdns apply.
+
     If all nodes are on this machine and the configuration names no [encryption] secret, one is created beside their data.
     """
     nodes = _cluster(session)
     if with_demo and not nodes.is_whole:
         raise usage("--with-demo needs a cluster with all nodes on this machine", "qdns dev --with-demo")
+    if nodes.ignores_seed():
+        _print(session, session.out.commands(STORED_DATA_NOTE))
     with _interrupts() as interrupts:
         with nodes.locked():
             ready, service = _start(nodes, lambda: bool(interrupts), with_demo=with_demo)

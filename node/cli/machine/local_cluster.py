@@ -244,11 +244,13 @@ class LocalCluster:
         may_send_token: bool = False,
         is_whole: bool = False,
         names_secret: bool = False,
+        has_seed: bool = False,
     ) -> None:
         """``ca`` verifies the API certificates; by default the system's CA certificates do."""
         self.is_whole = is_whole
         """Whether all nodes of the cluster are on this machine."""
         self._names_secret = names_secret
+        self._has_seed = has_seed
         self._may_send_token = may_send_token
         self._ca = ca
         self.members = tuple(members)
@@ -297,6 +299,12 @@ class LocalCluster:
         if any(member.data_dir.exists() for member in self.members):
             return f"warning: created {paths[0]}. If the existing data was encrypted with another secret, put that one there"
         return ""
+
+    def ignores_seed(self) -> bool:
+        """Return whether the file has zones or other objects that have no effect, because a node has data."""
+        from node.config.nodes import is_data_of
+
+        return self._has_seed and any(is_data_of(member.name, member.data_dir) for member in self.members)
 
     def start_web_servers(self) -> None:
         self.web_servers.start(_code_directory(), self._environ)
@@ -463,6 +471,7 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
         may_send_token=is_named,
         is_whole=is_whole,
         names_secret=bool(config.tables_of(config.node.name).encryption.secret),
+        has_seed=bool(config.zones or config.services or config.objects),
     )
 
 

@@ -79,6 +79,21 @@ def test_three_nodes_have_a_secret_and_add_the_demo_to_existing_data(trial: Shel
     assert (ROOT / "cluster.toml").read_text() == (tmp_path / "cluster.toml").read_text()
 
 
+def test_edited_zones_take_effect_only_after_a_reset(trial: Shell, tmp_path: Path) -> None:
+    dig = "dig +short mail.demo.test @127.0.0.1 -p 9000"
+    assert "stored data" not in trial("qdns cluster up --detach")
+    trial("qdns cluster down; sed -i s/192.0.2.25/192.0.2.26/ cluster.toml")
+
+    assert re.search("stored data.*: qdns plan", trial("qdns cluster up --detach"))
+    assert trial(dig) == "192.0.2.25\n"
+    assert "192.0.2.26" in trial("qdns plan || test $? = 12")
+
+    (reset,) = blocks(README, "sh", heading="Three nodes on one machine")
+    trial(f"export TMPDIR={tmp_path}\n{reset}")
+    assert "stored data" not in trial("qdns cluster up --detach")
+    assert trial(dig) == "192.0.2.26\n"
+
+
 def test_one_node_adds_the_demo_to_existing_data_and_prints_only_failovers(
     trial: Shell, tmp_path: Path
 ) -> None:

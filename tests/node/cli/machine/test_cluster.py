@@ -97,6 +97,19 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert qdns("cluster", "down").out == "no node was running\n"
 
 
+@pytest.mark.parametrize("has_zone", [False, True])
+def test_up_names_plan_if_stored_data_replaces_zones_of_the_file(
+    qdns: Qdns, folder: Path, monkeypatch: pytest.MonkeyPatch, has_zone: bool
+) -> None:
+    monkeypatch.setattr("node.config.nodes.is_data_of", lambda name, _: name == "ns2")
+    path = folder / "cluster.toml"
+    if has_zone:
+        path.write_text(path.read_text() + '[[zones]]\nname = "a.test"\nnameservers = ["ns.example.net"]\n')
+    result = qdns("cluster", "up", "--detach", "-c", "cluster.toml")
+    assert result.code == 0
+    assert ("qdns -c cluster.toml plan" in result.out) is has_zone
+
+
 def test_up_creates_one_secret_that_each_node_finds(qdns: Qdns, folder: Path) -> None:
     path = folder / "cluster.toml"
     written = path.read_text()

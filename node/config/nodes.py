@@ -17,6 +17,8 @@ from node.util.text import pluralize
 RAFT_PORT, DNS_PORT = 7300, 53
 NO_OWN_ADDRESS = "no-own-address"
 """The code of the only configuration error that can go away without a change to the file."""
+NO_IDENTITY = "no-identity"
+"""The code of the error that several nodes match this machine, or that the named one does not exist."""
 _JOURNAL_HEAD_BYTES = 8192
 
 
@@ -97,7 +99,7 @@ class UnknownNode(Exception):
     """Either no node in the file matches this machine, or several do."""
 
     def __init__(
-        self, message: str, suggestion: str, *, is_named: bool = False, code: str = "no-identity"
+        self, message: str, suggestion: str, *, is_named: bool = False, code: str = NO_IDENTITY
     ) -> None:
         self.code = code
         self.suggestion = suggestion
@@ -177,7 +179,7 @@ def choose(
     raise UnknownNode(
         f"cannot tell which node this is: {count} an address of this machine: {candidates}",
         f"set LOCAL_NODE={name}, or use qdns run --node {name}",
-        code="no-identity" if matches else NO_OWN_ADDRESS,
+        code=NO_IDENTITY if matches else NO_OWN_ADDRESS,
     )
 
 

@@ -64,7 +64,8 @@ def check_configuration(session: Session) -> "tuple[Config | None, list[CheckRes
     from node.cli.machine.certificate_check import certificate_problems
     from node.cli.stored_login import running_dev_urls
     from node.config.errors import ConfigError
-    from node.config.reader import load
+    from node.config.nodes import NO_IDENTITY
+    from node.config.reader import are_all_here, load
 
     is_named = session.settings.config is not None or bool(session.environ.get("CONF"))
     dev_urls = running_dev_urls(session.environ)
@@ -90,6 +91,8 @@ def check_configuration(session: Session) -> "tuple[Config | None, list[CheckRes
             diagnostic.suggestion,
         )
         for diagnostic in diagnostics
+        # If all nodes run on this machine, as in a trial, each gets its name at its start.
+        if not (diagnostic.code == NO_IDENTITY and are_all_here(config.nodes))
     ]
     return config, results or [CheckResult("configuration", "ok", f"{path} is valid")]
 

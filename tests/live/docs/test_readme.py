@@ -64,6 +64,11 @@ def test_three_nodes_on_one_machine(trial: Shell, tmp_path: Path) -> None:
     assert re.search(r"stopped .*ns1\.log.*exit 4", status(), re.DOTALL)
 
 
+def test_doctor_finds_no_problem_in_the_three_nodes(trial: Shell) -> None:
+    trial("qdns cluster up --with-demo --detach")
+    wait_until(lambda: trial("qdns doctor; echo exit $?").endswith("exit 0\n"), "qdns doctor exits with 0")
+
+
 @pytest.mark.safety
 def test_three_nodes_have_a_secret_and_add_the_demo_to_existing_data(trial: Shell, tmp_path: Path) -> None:
     trial("qdns cluster up --detach")

@@ -2,6 +2,7 @@
 
 import json
 import os
+import secrets
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -142,6 +143,22 @@ def test_clocks_are_checked_without_a_token(serve: Serve, offset_s: float, verdi
     client = Client((node.url,), token=None, timeout_s=30, environ={})
     _, clock = check_nodes(Mock(client=client), None, status)
     assert (clock.verdict, clock.text) == (verdict, f"{text} the cluster's time")
+
+
+@pytest.mark.parametrize(("third_host", "verdict"), [("127.0.0.3", "ok"), ("192.0.2.77", "warning")])
+def test_machine_with_all_nodes_needs_no_node_name(
+    qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch, third_host: str, verdict: str
+) -> None:
+    monkeypatch.setenv("QDNS_API", free_url)
+    monkeypatch.setenv("RAFT_SECRET", secrets.token_hex(32))
+    text = '[cluster]\nsecret = "env:RAFT_SECRET"\n[raft]\ndata_dir = "data/{node}"\n'
+    for number, host in enumerate(("127.0.0.1", "127.0.0.2", third_host)):
+        text += f'[[nodes]]\nname = "ns{number}"\nraft = "{host}:7300"\napi = "http://127.0.0.1:738{number}"\n'
+    Path("cluster.toml").write_text(text)
+
+    (row,) = [row for row in json.loads(qdns("doctor", "--json").out) if row["subject"] == "configuration"]
+    assert row["verdict"] == verdict, row["text"]
+    assert ("cannot tell which node" in row["text"]) is (verdict == "warning")
 
 
 def test_doctor_with_invalid_configuration(qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch) -> None:

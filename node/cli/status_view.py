@@ -12,6 +12,7 @@ from node.health.endpoint_texts import STATES, shown_state, words_of
 from node.responses.node_status import NodeStatus
 from node.responses.problem_summary import (
     cluster_health,
+    count_running,
     describe_services,
     describe_zones,
     merge_problems,
@@ -74,11 +75,6 @@ def _role(row: NodeStatus) -> str:
     """Return leader, follower or candidate, or for a node that does not vote, joining or replica."""
     member_role = "joining" if row.member_role == "learner" else row.member_role
     return or_dash(row.role) if member_role == "voter" else member_role
-
-
-def count_running(nodes: Iterable[NodeStatus]) -> int:
-    """Count the nodes that are ready, answer without a leader, or are connected with an unknown status."""
-    return sum(node.state in ("ready", "outdated", "connected") for node in nodes)
 
 
 def split_replicas(nodes: Sequence[NodeStatus]) -> tuple[list[NodeStatus], list[NodeStatus]]:

@@ -20,7 +20,7 @@ from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.probe.history import uptime_percent
 from node.responses.field_types import Row
-from node.responses.problem_summary import SERVICE_FAILURES, merge_problems
+from node.responses.problem_summary import SERVICE_FAILURES, count_running, merge_problems
 from node.responses.problems import StatusProblem
 from node.responses.services import EndpointRow, ServiceSummary
 from node.responses.status import ClusterStatus
@@ -93,6 +93,7 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
             part="home",
             command="qdns status",
             status=status,
+            count_running=count_running,
             range=chosen,
             traffic=summarize(charted),
             last_hour=summarize(last_hour),

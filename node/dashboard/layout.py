@@ -32,6 +32,7 @@ from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
 from node.util.text import format_duration, format_seconds
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
+from raft.status import RaftStatus
 
 if TYPE_CHECKING:
     import jinja2
@@ -393,6 +394,12 @@ def _environment() -> "jinja2.Environment":
     return environment
 
 
+def _count_voters_up(raft: RaftStatus) -> int:
+    """Count the voters that are connected and have not halted, without asking them."""
+    is_own_up = raft.node in raft.voters and raft.halt is None
+    return is_own_up + sum(peer.connected and peer.halt is None for peer in raft.peers)
+
+
 def render_page(
     template: str, context: ApiContext, request: Request, *, part: str, command: str, **values: Any
 ) -> Response:
@@ -411,7 +418,7 @@ def render_page(
         "has_leader": raft.has_quorum and raft.leader is not None,
         "frozen": frozen,
         "behind": context.behind_reason(),
-        "nodes_up": (raft.node in raft.voters) + sum(peer.connected for peer in raft.peers),
+        "nodes_up": _count_voters_up(raft),
         "nodes_total": len(raft.voters),
         "failing_services": count_failing_services(state),
         "zone_badges": partial(zone_badges, context.delegations, state),

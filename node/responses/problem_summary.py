@@ -104,6 +104,11 @@ def _without_replicas(nodes: Iterable[NodeStatus]) -> list[NodeStatus]:
     return [node for node in nodes if node.member_role != "replica"]
 
 
+def count_running(nodes: Iterable[NodeStatus]) -> int:
+    """Count the nodes that are ready, answer without a leader, or are connected with an unknown status."""
+    return sum(node.state in ("ready", "outdated", "connected") for node in nodes)
+
+
 def reported_leader(nodes: Iterable[NodeStatus]) -> str | None:
     """Return the leader of the nodes that have a quorum. A node that is behind knows of none itself."""
     following = [node for node in _without_replicas(nodes) if node.quorum and node.leader]

@@ -76,6 +76,31 @@ def test_client_of_some_zones_does_not_learn_why_a_node_has_halted(api: Api) -> 
     assert replace(api.context, has_zone_view=True).behind_reason().endswith("It has halted.")
 
 
+@pytest.mark.parametrize(
+    ("state", "frozen", "tile"),
+    [
+        ("ready", "", "Nodes up 3 ns1"),
+        ("halted", "", "Nodes up 2 of 3 ns1"),
+        ("behind", "", "Nodes up 2 of 3 ns1"),
+        ("halted", "ns1 has no quorum", "Reachable nodes 3 ns1"),
+    ],
+)
+def test_home_counts_the_nodes_that_work(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, state: str, frozen: str, tile: str
+) -> None:
+    monkeypatch.setattr(Peers, "ask", returning(peers(cluster, state=state)))
+    api = Api(cluster, peer_urls=URLS, dns__freshness__frozen_reason=lambda: frozen)
+    assert tile in text(api.get("/").text)
+
+
+def test_sidebar_does_not_count_halted_nodes(api: Api) -> None:
+    assert "3 nodes up" in text(api.get("/zones").text)
+    api.cluster.replica = replace(api.cluster.replica, peers=(Peer("ns2"), Peer("ns3", halt=DISK_FULL)))
+    assert "2 of 3 nodes up" in text(api.get("/zones").text)
+    lose_leader(api.cluster, halt=DISK_FULL)
+    assert "1 of 3 nodes up" in text(api.get("/zones").text)
+
+
 def test_frozen_votes_are_not_green(cluster: FakeCluster) -> None:
     page = Api(decided(cluster), dns__freshness__frozen_reason=lambda: "ns1 has no quorum").get(SERVICE).text
     assert "ns1 was up ns2 was up ns3 was up" in text(page)

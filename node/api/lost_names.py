@@ -4,7 +4,6 @@ Each of these is a *cut*: the zone above keeps its records there, but no longer 
 resolved before the write and does not afterwards. Names that the write deletes are not listed: the client asked for that.
 """
 
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import islice, takewhile
 
@@ -37,11 +36,7 @@ _RECORD_TEXTS = {
     NS: "the delegation of {cut} takes {names}; they resolve only if its name servers have them",
     DNAME: "the DNAME at {cut} takes {names}; they resolve only if they exist below its target",
 }
-_COPY_ADVICE = (
-    "to create it with their records, run qdns zone export {zone} new.zone, "
-    "keep only the $ORIGIN line and the records of {cut} in that file, add NS records for that name, "
-    "and run qdns zone import {cut} new.zone"
-)
+_COPY_ADVICE = 'to keep them, follow the steps under "Names that a new zone hides" in docs/reference/zones.md'
 _WILDCARD_ADVICE = "to keep them, give both the records of the wildcard in {zone} that has answered for them"
 
 Cuts = dict[Name, str]
@@ -117,9 +112,7 @@ def _iter_warnings(
     for cut, names in sorted(lost.items()):
         listed = f"{pluralize(len(names), 'name')} of {plain(apex)} out of DNS: {format_some(sorted(names))}"
         advice = _COPY_ADVICE if old.nodes.get(cut, NO_NODE).is_visible else _WILDCARD_ADVICE
-        # A name may have any character, and the advice is pasted into a shell.
-        advice = advice.format(cut=shlex.quote(plain(cut)), zone=shlex.quote(plain(apex)))
-        yield cuts[cut].format(cut=plain(cut), names=listed, advice=advice)
+        yield cuts[cut].format(cut=plain(cut), names=listed, advice=advice.format(zone=plain(apex)))
     if len(below) > CHECKED_NAMES_MAX:
         yield f"this may take more names of {plain(apex)} out of DNS: only {CHECKED_NAMES_MAX:,} were checked"
 

@@ -243,14 +243,6 @@ def test_the_form_asks_first(api: Api, fields: dict[str, str]) -> None:
     assert TEAM in api.cluster.state.zones
 
 
-def test_commands_of_the_advice_quote_the_names(cluster: FakeCluster) -> None:
-    above, cut = from_text("a|b.example"), from_text("`id`.a|b.example")
-    cluster.do(PutZone(above, SETTINGS, (address(cut),)))
-    (warning,) = losses_of(cluster, PutZone(cut, SETTINGS))
-    assert "qdns zone export 'a|b.example' new.zone" in warning
-    assert "qdns zone import '`id`.a|b.example' new.zone" in warning
-
-
 def test_dry_run_of_a_batch_that_leaves_no_zone_for_the_names(api: Api) -> None:
     above, cut = from_text("lab.example"), from_text("team.lab.example")
     api.cluster.do(PutZone(above, SETTINGS, (address(cut),)))

@@ -9,6 +9,7 @@ from node.cli.errors import ExitCode
 from node.dns.lookup import lookup
 from node.zone.name import from_text
 from node.zone.rrset import A
+from tests.docs.commands import ROOT
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
 
@@ -50,16 +51,20 @@ def test_a_terminal_asks_for_the_name(
 
 def test_the_advice_keeps_the_names(run_commands: RunCommands, cluster: FakeCluster) -> None:
     advice = run_commands(f"{CREATE} --dry-run")[0].err
-    export, import_ = re.findall(r"run qdns ([^,\n]+)", advice)
+    ((heading, page),) = re.findall(r'the steps under "(.+)" in (\S+)', advice)
+    section = (ROOT / page).read_text().partition(f"### {heading}\n")[2].partition("\n#")[0]
+    steps = section.partition("\n1. ")[2].replace("example.com", "example.org")
+    export, import_, delegate, delete = re.findall(r"`qdns ([^`]+)`", steps)
 
     run_commands(export)
     file = Path(export.split()[-1])
     kept = [line for line in file.read_text().splitlines() if "team" in line or line.startswith("$ORIGIN")]
-    file.write_text("\n".join([*kept, "team NS ns.example.net."]))
-    (imported,) = run_commands(f"{import_} --yes")
+    file.write_text("\n".join([*kept, "team NS ns1.example.net."]))
+    results = run_commands(f"{import_} --yes", delegate, f"{delete} --yes")
 
-    assert "out of DNS" not in imported.err
-    assert TEAM in cluster.state.zones, imported.err
+    assert [result.code for result in results] == [0, 0, 0]
+    assert [result.err for result in results if "out of DNS" in result.err] == []
+    assert TEAM in cluster.state.zones
     assert wiki_resolves(cluster)
 
 

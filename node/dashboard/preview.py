@@ -133,9 +133,10 @@ def propose_or_preview(
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
     changes, events, can_undo = list[PlanChange](), list[EventRow](), True
     if not lines:
-        after = state_after(context.state(), proposal.command, request, context)
+        visible = context.state()
+        after = state_after(visible, proposal.command, request, context)
         losses = find_losses(after, [proposal.command], context)
-        warnings = chain(losses, iter_check_warnings(after.zones, proposal.command))
+        warnings = chain(losses, iter_check_warnings(visible, visible, after, proposal.command))
         notes = [*notes, *(f"Warning: {text}." for text in islice(warnings, 10))]
         entry = find_entry(after.audit, after.index)
         can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing

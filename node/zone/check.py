@@ -490,6 +490,12 @@ class _StoredZoneCheck(_ZoneCheck):
         # Any NS record of the zone can make an address glue. A large zone gets the benefit of the doubt.
         return self._zone.record_count > SEARCHED_NAMES_MAX or super()._is_server(name)
 
+    def names_server(self, name: Name) -> bool:
+        """Return whether an NS record has this target. In a large zone, only those at and above the name count."""
+        if self._zone.record_count <= SEARCHED_NAMES_MAX:
+            return name in self._server_names
+        return any(NS in self.names.get(cut, {}) and self._serves(cut, name) for cut in iter_ancestors(name))
+
 
 class SpotCheck:
     """Collects the problems of single RRsets in ``zones``, until it has done ``SPOT_STEPS_MAX`` steps."""
@@ -517,6 +523,16 @@ class SpotCheck:
         for rrset in node.plain if node is not None else ():
             if rrset.type == type_ and not rrset.disabled and self._admit(rrset):
                 self._findings += self._check_of(apex).check_rrset(rrset)
+
+    def is_glue(self, apex: Name, name: Name, type_: int, subzone: Name) -> bool:
+        """Return whether an RRset has the addresses of a name server of a zone, or of its subzone.
+
+        The subzone counts because an operator may add the glue before the delegation.
+        """
+        if type_ not in (A, AAAA):
+            return False
+        servers = self._zones[subzone].get(subzone, NS) if subzone in self._zones else None
+        return (servers is not None and name in _targets_of(servers)) or self._check_of(apex).names_server(name)
 
     def check_references(self, targets: Mapping[Name, Name]) -> None:
         """Check the records that point to these names, each of which is given with its zone."""

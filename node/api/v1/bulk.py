@@ -271,7 +271,7 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
     row.answers = _find_answers(state, last, applied, request, context)
     request.warnings += find_losses(applied.state, (*staging, last), context)
     request.warnings += iter_lost_override_warnings(before, applied.state, plan.steps)
-    check_outcome(applied.state, (*staging, last), request, context)
+    request.warnings += iter_check_warnings(context.state(), before, applied.state, *staging, last)
     return row
 
 
@@ -279,16 +279,6 @@ def find_losses(after: State, commands: Iterable[Command], context: ApiContext) 
     """Return the warnings about names that would stop resolving, given the State after a dry run of these commands."""
     visible = context.state()
     return describe_lost_names(visible, visible, after, commands, after.index)
-
-
-def check_outcome(after: State, commands: Iterable[Command], request: Request, context: ApiContext) -> None:
-    """Add to the warnings of a dry run what the zone check finds after its commands, in the zones of the client."""
-    visible = context.state()
-    if isinstance(visible, ZoneView):
-        readable = {apex: after.zones[apex] for apex in visible.readable if apex in after.zones}
-        request.warnings += iter_check_warnings(readable, *commands)
-    else:
-        request.warnings += iter_check_warnings(after.zones, *commands)
 
 
 def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> DryRunOutcome:

@@ -18,6 +18,7 @@ from node.state.model.command_types import PutRRset
 from node.state.state import Accepted, State, ZoneView
 from node.state.zone_view import update_view
 from node.util.cancellation import NeedsThread, run_briefly
+from node.zone import check
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import CNAME, DNAME, NS, A, RRset, make_rrset
 from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster
@@ -265,3 +266,81 @@ def test_plan_of_a_limited_client_tells_nothing_about_a_zone_further_down(api: A
 
     response = plans.post(api, "/v1/plan", desired, limited_client(api, "example.org"))
     assert LOST_WIKI in warnings_of(response)
+
+
+RRSETS = "/v1/zones/example.org/rrsets"
+HIDDEN = "the zone team.example.org hides these records of example.org"
+ADDRESS = {"rdatas": ["192.0.2.2"]}
+
+
+@pytest.fixture(name="subzone", params=["without a delegation", "delegated"])
+def _subzone(api: Api, request: pytest.FixtureRequest) -> None:
+    assert api.put("/v1/zones/team.example.org", json={"nameservers": ["ns.team.example.org"]}).is_success
+    if request.param == "delegated":
+        api.cluster.do(put(make_rrset(TEAM, NS, 60, [ELSEWHERE])))
+
+
+@pytest.mark.usefixtures("subzone")
+@pytest.mark.parametrize("query", ["", "?dry_run=true"])
+@pytest.mark.parametrize(
+    ("place", "body", "is_hidden"),
+    [
+        ("wiki.team.example.org/A", ADDRESS, True),
+        ("team.example.org/A", ADDRESS, True),
+        ("ns.team.example.org/TXT", {"rdatas": ['"no glue"']}, True),
+        ("lab.team.example.org/NS", {"rdatas": ["ns.example.net."]}, True),
+        ("steam.example.org/A", ADDRESS, False),
+        ("ns.team.example.org/A", ADDRESS, False),
+        ("team.example.org/NS", {"rdatas": ["ns2.example.net."]}, False),
+    ],
+)
+def test_write_to_a_name_of_a_subzone(
+    api: Api, place: str, body: dict[str, Any], is_hidden: bool, query: str
+) -> None:
+    warnings = warnings_of(api.put(f"{RRSETS}/{place}{query}", json=body))
+    assert (f"{place.partition('/')[0]}: {HIDDEN}" in warnings) is is_hidden
+    assert "never" not in warnings  # the zone check would say the same in other words
+
+
+@pytest.mark.usefixtures("subzone")
+def test_ds_of_the_delegation_gets_no_warning(api: Api) -> None:
+    api.cluster.do(put(make_rrset(TEAM, NS, 60, [ELSEWHERE])))
+    response = api.put(f"{RRSETS}/team.example.org/DS", json={"rdatas": [f"1 13 2 {'ab' * 32}"]})
+    assert "hides" not in warnings_of(response)
+
+
+@pytest.mark.usefixtures("subzone")
+def test_deletions_and_writes_to_the_subzone_itself_get_no_warning(api: Api) -> None:
+    path = f"{RRSETS}/wiki.team.example.org/A"
+    assert HIDDEN in warnings_of(api.put(path, json={"rdatas": ["192.0.2.1", "192.0.2.2", "192.0.2.3"]}))
+
+    assert warnings_of(api.call("PATCH", path, json={"remove": ["192.0.2.3"]})) == ""
+    assert warnings_of(api.put(path, json=ADDRESS)) == ""  # the dashboard deletes one record this way
+    assert warnings_of(api.call("DELETE", path)) == ""
+    assert warnings_of(api.put("/v1/zones/team.example.org/rrsets/wiki.team.example.org/A", json=ADDRESS)) == ""
+
+
+@pytest.mark.usefixtures("subzone")
+@pytest.mark.parametrize(("cut", "searched_names_max"), [("lab.example.org", 2_000), ("team.example.org", 0)])
+def test_glue_in_a_subzone_gets_no_warning_even_in_a_large_zone(
+    api: Api, monkeypatch: pytest.MonkeyPatch, cut: str, searched_names_max: int
+) -> None:
+    monkeypatch.setattr(check, "SEARCHED_NAMES_MAX", searched_names_max)
+    api.cluster.do(put(make_rrset(from_text(cut), NS, 60, [WIKI])))
+    assert warnings_of(api.put(f"{RRSETS}/wiki.team.example.org/A", json=ADDRESS)) == ""
+    assert HIDDEN in warnings_of(api.put(f"{RRSETS}/db.team.example.org/A", json=ADDRESS))
+
+
+@pytest.mark.usefixtures("subzone")
+@pytest.mark.parametrize("path", ["/v1/plan", "/v1/apply"])
+@pytest.mark.parametrize(
+    ("readable", "hider"),
+    [(["example.org"], "another zone"), (["example.org", "team.example.org"], "the zone team.example.org")],
+)
+def test_hidden_names_share_a_warning_that_names_only_a_readable_zone(
+    api: Api, path: str, readable: list[str], hider: str
+) -> None:
+    rrsets = tuple(address(from_text(f"h{number}.team.example.org")) for number in range(6))
+    desired = DesiredState(zones=(PutZone(ZONE, SETTINGS, rrsets),))
+    warnings = warnings_of(plans.post(api, path, desired, limited_client(api, *readable)))
+    assert f".team.example.org and 2 more: {hider} hides these records of example.org" in warnings

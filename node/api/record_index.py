@@ -18,8 +18,17 @@ from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import own_rrsets
 from node.state.state import State
 from node.util.cancellation import TimeLimitExceeded, require_thread, start_work, until_cancelled
+from node.util.text import has_any
 from node.util.threads import start_thread
-from node.zone.name import Name, iter_labels, plain, relative_text, sort_key
+from node.zone.name import (
+    Name,
+    iter_labels,
+    plain,
+    relative_text,
+    search_spellings,
+    sort_key,
+    try_encode_labels,
+)
 from node.zone.rrset import (
     ALIAS,
     CNAME,
@@ -258,22 +267,25 @@ class RecordList:
 
     def search(self, text: str, type_: int | None) -> "Matches":
         """Find the records of a type, or of all, that have each word of the text in name, data or comment."""
-        words = text.lower().split(maxsplit=WORDS_MAX - 1)
-        spellings = [(word, self._as_short_name(word)) for word in dict.fromkeys(words)]
+        words = text.split(maxsplit=WORDS_MAX - 1)
+        spellings = list({self._spellings_of(word) for word in words})
         numbers = [_matching_lines(block, spellings, type_) for block in until_cancelled(self._blocks)]
         return Matches(self._source, list(zip(self._blocks, numbers, strict=True)))
 
     def iter_names(self, words: Sequence[str], or_types: Collection[int] = ()) -> Iterator[Name]:
         """Yield in order the names with a line that has all words, or that is of one of these types."""
-        spellings = [(word, "") for word in words]
+        spellings = [frozenset([word]) for word in words]
         for block in until_cancelled(self._blocks):
             numbers = set(_matching_lines(block, spellings, None))
             for type_ in or_types:
                 numbers.update(_matching_lines(block, [], type_))
             yield from dict.fromkeys(block.owners[number] for number in sorted(numbers))
 
+    def _spellings_of(self, word: str) -> frozenset[str]:
+        return search_spellings(word) | {self._as_short_name(try_encode_labels(word).lower())}
+
     def _as_short_name(self, word: str) -> str:
-        """Return the indexed form of a word that ends in part of the zone's name.
+        """Return the indexed form of a word that ends in part of the zone's name, and other words as they are.
 
         For example, ``mail.exam`` becomes ``mail`` followed by a tab.
         """
@@ -281,7 +293,7 @@ class RecordList:
         if word in (zone_text, zone_text[:-1]):
             return "@\t"
         short_name = cut_zone_name(word, zone_text)
-        return f"{short_name}\t" if short_name != word else ""
+        return f"{short_name}\t" if short_name != word else word
 
 
 def cut_zone_name(word: str, zone_text: str) -> str:
@@ -292,21 +304,19 @@ def cut_zone_name(word: str, zone_text: str) -> str:
     return word
 
 
-def _matching_lines(block: _Block, spellings: list[tuple[str, str]], type_: int | None) -> Sequence[int]:
-    for word, short_name in spellings:
-        if word not in block.text and not (short_name and short_name in block.text):
-            return ()
+def _matching_lines(block: _Block, spellings: list[frozenset[str]], type_: int | None) -> Sequence[int]:
+    """Return the numbers of the lines of a type that have each word in one of its spellings."""
+    if not all(has_any(block.text, of_word) for of_word in spellings):
+        return ()
 
     numbers: Sequence[int] = range(len(block.types))
     if type_ is not None and block.types.count(type_) < len(numbers):
         numbers = [number for number, line_type in enumerate(block.types) if line_type == type_]
 
     lines = block.text.split("\n") if spellings else []
-    for word, short_name in spellings:
-        if short_name:
-            numbers = [number for number in numbers if word in lines[number] or short_name in lines[number]]
-        else:
-            numbers = [number for number in numbers if word in lines[number]]
+    for of_word in spellings:
+        # A call of ``has_any`` for each line would be several times slower.
+        numbers = sorted({number for spelling in of_word for number in numbers if spelling in lines[number]})
     return numbers
 
 

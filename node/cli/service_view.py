@@ -29,6 +29,7 @@ from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, Overri
 from node.responses.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
 from node.responses.status import ClusterStatus
 from node.util.text import format_duration, format_wait, pluralize
+from node.zone.name import fold_name
 
 T = TypeVar("T")
 _KEYS_IN_WORDS = (
@@ -104,7 +105,7 @@ def parts(status: ClusterStatus) -> dict[str, str]:
 
 def is_about(event: EventRow, fqdn: str) -> bool:
     """Check whether an event is about a service."""
-    return event.data.get("service", "").rstrip(".") == fqdn.rstrip(".").lower()
+    return event.data.get("service", "").rstrip(".") == fold_name(fqdn)
 
 
 def is_shown(event: EventRow, *, with_votes: bool) -> bool:

@@ -18,6 +18,7 @@ from node.cli.errors import usage
 from node.cli.output import FORMATS, Column, Printer, write_stderr
 from node.cli.write_state import Writes
 from node.util.lean_imports import import_requests
+from node.zone.name import fold_name
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -203,7 +204,7 @@ class Session:
         if not sys.stdin.isatty():
             raise usage("confirmation needs a terminal", "add --yes")
         typed = click.prompt(f"Type {name} to {action} {name}", err=True, default="", show_default=False)
-        if typed.strip().rstrip(".").lower() != name.rstrip(".").lower():
+        if fold_name(typed.strip()) != fold_name(name):
             raise usage("the name does not match")
 
     def show_list(

@@ -18,6 +18,7 @@ from node.cli.writes import show_answers
 from node.responses.imports import ImportReport
 from node.util.progress import show_progress
 from node.util.text import pluralize
+from node.zone.name import try_encode_labels
 
 if TYPE_CHECKING:
     from node.zone.files.zone_file import ZoneFileContents
@@ -86,7 +87,7 @@ def zone_of(path: Path, text: str, given: str | None, *, warns: bool = False) ->
             write_stderr(
                 f"warning: the zone name {name} is taken from the file name; use --zone to set another"
             )
-    return name.rstrip(".") or "."
+    return try_encode_labels(name).rstrip(".") or "."
 
 
 def zone_of_file_name(name: str) -> str | None:

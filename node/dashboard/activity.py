@@ -21,7 +21,8 @@ from node.state.state import Event, State, event_matches
 from node.state.texts.sentences import describe_event
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
-from node.zone.name import plain
+from node.util.text import has_any
+from node.zone.name import plain, search_spellings
 
 LINES_SHOWN = 50
 EVENTS_SHOWN = 100
@@ -62,12 +63,12 @@ def _activity_page(context: ApiContext, request: Request) -> Response:
     state, topic = context.state(), request.query.get("topic", "")
     if topic not in TOPICS:
         raise Problem("bad_request", f"topic={topic} is none of {', '.join(filter(None, TOPICS))}")
-    words = request.query.get("q", "").strip().lower()
+    spellings = search_spellings(request.query.get("q", "").strip())
 
     def is_wanted(cause: Event) -> bool:
         # An undo or a configuration file can be about any topic.
         is_general = cause.kind in ("change.undone", "configuration.applied") and topic != "health"
-        has_words = _mentions(cause, words) or _names_record(state, cause.index, words)
+        has_words = _mentions(cause, spellings) or _names_record(state, cause.index, spellings)
         return has_words and (is_general or topic in ("", _topic_of(cause)))
 
     lines: list[ActivityLine] = []
@@ -105,13 +106,13 @@ def _topic_of(event: Event) -> str:
     return _TOPICS_OF_NOUNS.get(event.kind.partition(".")[0], "cluster")
 
 
-def _mentions(event: Event, words: str) -> bool:
-    return words in f"{event.subject} {event.actor} {event.reason}".lower()
+def _mentions(event: Event, spellings: frozenset[str]) -> bool:
+    return has_any(f"{event.subject} {event.actor} {event.reason}".lower(), spellings)
 
 
-def _names_record(state: State, index: int, words: str) -> bool:
+def _names_record(state: State, index: int, spellings: frozenset[str]) -> bool:
     entry = find_readable_entry(state, index)
-    return entry is not None and any(words in plain(name) for name, _ in entry.rrsets)
+    return entry is not None and any(has_any(plain(name), spellings) for name, _ in entry.rrsets)
 
 
 def _can_undo(state: State, index: int) -> bool:
@@ -127,7 +128,8 @@ def get_events(context: ApiContext, request: Request) -> Response:
 
 def _events_page(context: ApiContext, request: Request) -> Response:
     state, kind = context.state(), request.query.get("kind", "").strip()
-    patterns, words = read_patterns(kind), request.query.get("q", "").strip().lower()
+    patterns = read_patterns(kind)
+    spellings = search_spellings(request.query.get("q", "").strip())
     shown: list[Event] = []
     older = None
     # A page ends between two log entries, because the link to the next one names an entry.
@@ -135,7 +137,7 @@ def _events_page(context: ApiContext, request: Request) -> Response:
         if len(shown) >= EVENTS_SHOWN or count == ENTRIES_READ_MAX:
             older = index + 1
             break
-        matches = (event for event in events if _mentions(event, words) and event_matches(event, patterns))
+        matches = (event for event in events if _mentions(event, spellings) and event_matches(event, patterns))
         shown += (event for event in matches if kind or not is_routine(state, event))
     return render_page(
         "events.html.j2",

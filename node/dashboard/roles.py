@@ -6,7 +6,9 @@ from dataclasses import dataclass
 from node.api.context import ApiContext
 from node.api.http.http_types import Request
 from node.api.http.problem_details import invalid_body
+from node.api.v1.tokens import normalize_scopes
 from node.state.model.token_scopes import SCOPES_MAX, covers, zones_of
+from node.util.text import split_lines
 from node.zone.name import plain
 
 ZONES_MAX = 2_000
@@ -87,11 +89,10 @@ def read_scopes(request: Request) -> tuple[str, ...]:
     """Read the fields of a role picker. Raises ``Problem``."""
     word = request.form.get("role", _CUSTOM)
     if word == _CUSTOM:
-        lines = request.form.get("scopes", "").splitlines()
-        scopes = tuple(" ".join(line.split()) for line in lines if line.strip())
-        if not scopes:
-            raise invalid_body([("/scopes", "enter at least one scope")])
-        return scopes
+        lines = split_lines(request.form.get("scopes", ""))
+        if not 1 <= len(lines) <= SCOPES_MAX:
+            raise invalid_body([("/scopes", f"enter at least one scope, and at most {SCOPES_MAX}")])
+        return normalize_scopes(lines)
     if request.form.get("where") != "some":
         return (word,)
     zones = request.form_lists.get("zones", ())

@@ -60,8 +60,8 @@ from node.state.endpoints import (
 from node.state.preference import describe_idle_preference
 from node.state.state import Event, ServiceState, find_service_targets, published_addresses
 from node.util.fields import Field, options, to_data
-from node.util.text import format_duration, split_list
-from node.zone.name import plain, to_text
+from node.util.text import format_duration, has_any, split_list
+from node.zone.name import plain, search_spellings, to_text
 
 PAGE_SIZE = 50
 LINES_MAX = 6
@@ -89,7 +89,8 @@ def list_services(context: ApiContext, request: Request) -> Reply:
 
 def _list_page(context: ApiContext, request: Request) -> Response:
     services = context.state().services
-    words, wanted_state = request.query.get("q", "").lower().split(), request.query.get("state", "")
+    words = [search_spellings(word) for word in request.query.get("q", "").split()]
+    wanted_state = request.query.get("state", "")
     if wanted_state not in ("", "failing", *_STATES):
         raise Problem("bad_request", f"state must be failing or one of {', '.join(_STATES)}")
     wanted_states = {"": _STATES, "failing": _STATES[:2]}.get(wanted_state, (wanted_state,))
@@ -137,14 +138,14 @@ def _state_of(stored: ServiceState) -> str:
     return "overridden" if overridden or stored.maintenance else "up"
 
 
-def _matches(name: str, stored: ServiceState, words: Sequence[str]) -> bool:
+def _matches(name: str, stored: ServiceState, words: Sequence[frozenset[str]]) -> bool:
     if not words:
         return True
     texts = [name]
     for endpoint, _ in iter_endpoints(stored):
         texts += (endpoint.key, endpoint.name, endpoint.site, *endpoint.tags)
     text = " ".join(texts).lower()
-    return all(word in text for word in words)
+    return all(has_any(text, spellings) for spellings in words)
 
 
 def _answer(stored: ServiceState) -> str:

@@ -65,7 +65,7 @@ async def _show(
     context: ApiContext, request: Request, zone: Name | None, service: str = "", **values: Any
 ) -> Response:
     state, chosen = context.state(), read_range(request)
-    name = service or read_name_pattern(request).strip().removesuffix(".")
+    name = service or read_name_pattern(request).removesuffix(".")
     tables = _CLUSTER_TABLES if zone is None else _ZONE_TABLES
     if name:  # the clients of a name are kept only by zone
         tables = {"Top names": ("name", "")} if zone is None else _NAME_TABLES

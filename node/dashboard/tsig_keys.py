@@ -18,6 +18,7 @@ from node.dashboard.preview import call_api, show_after
 from node.responses.field_types import Row
 from node.responses.tsig import TsigTestResult
 from node.util.fields import keys_of
+from node.zone.name import try_encode_labels
 
 PATH = "/settings/tsig"
 _SECRET_BYTES = {"hmac-sha384": 48, "hmac-sha512": 64}
@@ -67,7 +68,7 @@ def post_key(context: ApiContext, request: Request) -> Reply:
         return redirect_after(call_api(put_tsig, context, request, values, body), PATH, f"Key {name} added.")
     algorithm = body.get("algorithm", keys_of(TsigTable)["algorithm"].default)
     body["secret"] = base64.b64encode(secrets.token_bytes(_SECRET_BYTES.get(algorithm, 32))).decode()
-    created = {"name": name, "algorithm": algorithm, "secret": body["secret"]}
+    created = {"name": try_encode_labels(name), "algorithm": algorithm, "secret": body["secret"]}
     proposal = call_api(put_tsig, context, request, values, body)
     return show_after(proposal, request, partial(_render_keys, context, created=created))
 

@@ -23,7 +23,7 @@ from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import AuditEntry, State, is_read_only
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, plain, to_text, try_encode_labels
 from node.zone.zone import Zone, sort_names
 
 AUDIT_ENTRIES_READ = 20_000
@@ -40,7 +40,8 @@ def list_zones(context: ApiContext, request: Request) -> Response:
 
 def _zones_page(context: ApiContext, request: Request) -> Response:
     state, text = context.state(), request.query.get("q", "").strip()
-    names = [name for name in until_cancelled(state.zones) if not text or text.lower() in to_text(name)]
+    part = try_encode_labels(text).lower()
+    names = [name for name in until_cancelled(state.zones) if not part or part in to_text(name)]
     paging = read_page(request.query, len(names))
     shown = list(islice(sort_names(until_cancelled(names), _alphabetic_key), paging.start, paging.end))
     changes = _last_changes(state, shown)

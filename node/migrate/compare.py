@@ -38,7 +38,7 @@ from node.responses.zones import ZoneRow
 from node.util.progress import show_progress
 from node.util.text import and_more, pluralize
 from node.zone.files.zone_file import open_text, parse
-from node.zone.name import ROOT, Name, from_text
+from node.zone.name import ROOT, Name, from_text, try_encode_labels
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -185,7 +185,7 @@ def compare(
     if address is None:
         raise usage(f"{server} is not a server address", "qdns compare 192.0.2.53")
 
-    zone_names = zones or tuple(
+    zone_names = tuple(try_encode_labels(zone) for zone in zones) or tuple(
         row.zone or "." for row in session.client.read_items(ZoneRow, "/v1/zones") if row.is_served
     )
     if not zone_names:

@@ -5,6 +5,7 @@ lock, and their cache would be filled by clients.
 """
 
 import re
+from collections.abc import Iterable
 
 _UNPRINTABLE = re.compile(
     r"[\x00-\x1f\x7f-\xa0\xad\u0600-\u0605\u061c\u06dd\u070f\u0890-\u0891\u08e2\u1680\u180e"
@@ -74,6 +75,11 @@ def split_list(text: str) -> list[str]:
 def split_lines(text: str) -> list[str]:
     """Return the lines that somebody typed, without the empty ones and without blanks around them."""
     return [line.strip() for line in text.splitlines() if line.strip()]
+
+
+def has_any(text: str, parts: Iterable[str]) -> bool:
+    """Return whether the text contains one of the parts."""
+    return any(part in text for part in parts)
 
 
 def is_printable(text: str) -> bool:

@@ -10,7 +10,7 @@ from node.util.text import Glob, split_list
 from node.util.validation import Listed, Text
 from node.zone.budget import scan
 from node.zone.field_types import DomainName, ServerAddress
-from node.zone.name import NAME_BYTES_MAX, Name, parent, plain
+from node.zone.name import NAME_BYTES_MAX, Name, parent, plain, try_encode_labels
 from node.zone.rrset import PTR, TXT, RRset
 from node.zone.zone import Replacement, Zone
 
@@ -30,8 +30,14 @@ def read_pattern(text: str) -> str:
     return pattern
 
 
+def _read_international_pattern(text: str) -> str:
+    """Like ``read_pattern``, which also checks log entries, and therefore must not use IDNA."""
+    names = text.removeprefix("!")
+    return read_pattern(text.removesuffix(names) + try_encode_labels(names))
+
+
 def _read_groups(table: dict[str, str]) -> tuple[tuple[str, str], ...]:
-    return tuple((read_pattern(pattern), group) for pattern, group in table.items())
+    return tuple((_read_international_pattern(pattern), group) for pattern, group in table.items())
 
 
 def _typed_groups(text: str) -> dict[str, str]:
@@ -62,7 +68,7 @@ class Catalog(Spec, frozen=True):
         ),
     ]
     zones: Annotated[
-        tuple[Annotated[str, Text(read_pattern, str)], ...],
+        tuple[Annotated[str, Text(_read_international_pattern, str)], ...],
         Listed,
         Typed("PATTERN"),
         Key(

@@ -18,6 +18,7 @@ TEXT_CHARACTERS_MAX = 1_024
 ROOT = Name(b"\x00")
 
 _PLAIN = re.compile(rb"[A-Za-z0-9_*-]+")
+_LABEL = re.compile(r"(?:\\.|[^.])+")
 _SPECIAL = frozenset(b'."\\();@$')
 
 
@@ -37,10 +38,36 @@ def from_text(text: str, origin: Name | None = None) -> Name:
         raise BadName("a name cannot be empty")
     if text == ".":
         return ROOT
-    require_short_text(text)
-    labels, absolute = _split(text)
+    labels, absolute = _split(encode_labels(text))
     tail = ROOT if absolute or origin is None else origin
     return from_labels([*labels, *iter_labels(tail)])
+
+
+def encode_labels(text: str) -> str:
+    """Return a name or a pattern with A-labels (RFC 5891) for its labels outside ASCII. Raises ``BadName``.
+
+    The result depends on the version of idna, so convert a name before it is written to the log.
+    """
+    require_short_text(text)
+    return text if text.isascii() else _LABEL.sub(_encode_label, text)
+
+
+def try_encode_labels(text: str) -> str:
+    """Like ``encode_labels``, but return a text that cannot be converted as it is."""
+    try:
+        return encode_labels(text)
+    except BadName:
+        return text
+
+
+def fold_name(text: str) -> str:
+    """Return a typed name or pattern for comparison with stored ones: A-labels, lower case, and no final dot."""
+    return try_encode_labels(text).lower().rstrip(".")
+
+
+def search_spellings(word: str) -> frozenset[str]:
+    """Return a word of a search in lower case, both as a comment and as a name would have it."""
+    return frozenset((word.lower(), try_encode_labels(word).lower()))
 
 
 def require_short_text(text: str) -> None:
@@ -198,9 +225,7 @@ def _parent_key(name: bytes) -> tuple[bytes, ...]:
 
 
 def _split(text: str) -> tuple[list[bytes], bool]:
-    """Split text into labels; return also whether it ended with a dot."""
-    if not text.isascii():
-        return _split_international(text)
+    """Split ASCII text into labels; return also whether it ended with a dot."""
     if "\\" not in text:
         plain_labels = text.removesuffix(".").encode().split(b".")
         if all(plain_labels):  # the loop below reports an empty one
@@ -226,15 +251,15 @@ def _split(text: str) -> tuple[list[bytes], bool]:
     return labels, absolute
 
 
-def _split_international(text: str) -> tuple[list[bytes], bool]:
-    """Split a name with U-labels (RFC 5891)."""
+def _encode_label(match: re.Match[str]) -> str:
     import idna  # noqa: PLC0415 - the collector uses this module, and has only the standard library
 
-    absolute = text.endswith(".")
+    label = match[0]
     try:
-        return [idna.encode(label, uts46=True) for label in text.removesuffix(".").split(".")], absolute
+        # IDNA is only for host names, and would refuse labels such as _dmarc and *.
+        return label if label.isascii() else idna.encode(label, uts46=True).decode()
     except (idna.IDNAError, UnicodeError) as error:
-        raise BadName(f"{text!r} cannot be written with internationalised labels: {error}") from None
+        raise BadName(f"{label!r} is not a valid international label: {error}") from None
 
 
 def _require_label(label: bytearray, text: str) -> bytes:
@@ -247,15 +272,13 @@ def _unescape(text: str, position: int) -> tuple[int, int]:
     """Read what follows a backslash: three digits or one character (RFC 1035 section 5.1)."""
     digits = text[position : position + 3]
     if digits[:1].isdigit():
-        if len(digits) < 3 or not digits.isascii() or not digits.isdigit() or int(digits) > 255:
+        if len(digits) < 3 or not digits.isdigit() or int(digits) > 255:
             raise BadName(
                 f"{text!r}: a backslash must be followed by one character, or by three digits up to 255"
             )
         return int(digits), position + 3
     if not digits:
         raise BadName(f"{text!r} ends with a backslash")
-    if ord(digits[0]) > 127:
-        raise BadName(f"{text!r}: a character outside ASCII cannot be escaped")
     return ord(digits[0]), position + 1
 
 

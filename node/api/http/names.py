@@ -15,6 +15,7 @@ from node.zone.name import (
     TEXT_CHARACTERS_MAX,
     BadName,
     Name,
+    encode_labels,
     from_labels,
     from_text,
     iter_ancestors,
@@ -39,6 +40,15 @@ def read_name(text: str, origin: Name | None = None) -> Name:
         return from_text(text, origin) if text == "@" else from_text(text)
     except BadName as error:
         raise Problem("invalid", f"{text[:TEXT_CHARACTERS_MAX]!r} is not a valid name: {error}") from None
+
+
+def read_pattern(text: str) -> str:
+    """Read a pattern of names; return it in ASCII and in lower case. Raises ``Problem``."""
+    try:
+        return encode_labels(text).lower()
+    except BadName as error:
+        detail = f"{text[:TEXT_CHARACTERS_MAX]!r} is not a valid pattern: {error}"
+        raise Problem("invalid", detail, "write each international label in full, without * or ?") from None
 
 
 def require_zone_name(state: State, apex: Name) -> None:

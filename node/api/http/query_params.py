@@ -13,7 +13,7 @@ from msgspec import Struct
 from node.api.context import ApiContext
 from node.api.http.http_types import Request
 from node.api.http.json_encoding import as_dict
-from node.api.http.names import read_name
+from node.api.http.names import read_name, read_pattern
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
 from node.api.http.spec_rows import SPEC_IN_ROW
@@ -159,12 +159,12 @@ def read_flag(request: Request, key: str) -> bool | None:
 
 
 def read_name_pattern(request: Request) -> str:
-    """Read ``name`` in lower case, empty without it. Raises ``Problem``."""
-    text = request.query.get("name", "").lower()
+    """Read ``name`` in ASCII and in lower case, empty without it. Raises ``Problem``."""
+    text = request.query.get("name", "").strip()
     if len(text) > PATTERN_CHARACTERS_MAX:
         detail = f"name has {len(text)} characters; the limit is {PATTERN_CHARACTERS_MAX}"
         raise Problem("bad_request", detail, "use a shorter pattern")
-    return text
+    return read_pattern(text)
 
 
 def filter_by_name(request: Request, items: Iterable[T], name_of: Callable[[T], str]) -> list[T]:

@@ -35,11 +35,12 @@ from node.api.http.spec_rows import SPEC_IN_ROW
 from node.api.v1.responses import live_object_response, propose_write
 from node.responses.builders.kinds import object_row
 from node.responses.field_types import Index, Row
+from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.kinds import Kind, key_text
 from node.state.model.command import Command
 from node.state.state import TABLES, State
 from node.util.fields import Spec
-from node.zone.name import Name
+from node.zone.name import Name, fold_name
 
 Verb = Literal["list", "get", "put", "delete"]
 Indexes = Callable[[ApiContext, State], Mapping[Any, int]]
@@ -95,6 +96,8 @@ class KindRoutes:
         return key
 
     def _read_key(self, name: str) -> Any:
+        if self.kind is TSIG_KEY:  # its name is a domain name, but is stored as text
+            return fold_name(name)
         key_type, _ = TABLES[self.kind.table]
         return read_name(name) if key_type is Name else name
 

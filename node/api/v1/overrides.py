@@ -3,6 +3,7 @@
 import ipaddress
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from functools import lru_cache
 from typing import Annotated, Literal, TypeVar
 
 from msgspec import Meta
@@ -10,6 +11,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Proposal, Reply, Request, json_response
+from node.api.http.names import read_pattern
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import ALLOW_EMPTY, SHORT_BYTES_MAX, Route
@@ -38,7 +40,7 @@ from node.state.state import Accepted, EndpointState, ServiceState, State, find_
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.util.validation import Require
-from node.zone.name import plain
+from node.zone.name import plain, try_encode_labels
 from node.zone.zone import sort_names
 
 DURATION_S_MAX = 366 * 86_400
@@ -146,11 +148,18 @@ def matches_endpoint(endpoint: Endpoint, pattern: str) -> bool:
         return bool(endpoint.site) and Glob(value.lower()).matches(endpoint.site.lower())
     if "/" in pattern:
         return _is_in_network(endpoint.key, pattern)
+    key_glob, name_glob = _endpoint_globs(pattern)
+    return key_glob.matches(endpoint.key) or name_glob.matches(endpoint.name.lower())
+
+
+@lru_cache(maxsize=16)  # one pattern is compared with all endpoints, and IDNA is slow
+def _endpoint_globs(pattern: str) -> tuple[Glob, Glob]:
+    """Return the pattern for addresses and host names, which are in ASCII, and the one for display names."""
     try:
-        pattern = endpoint_key(pattern.removeprefix("[").removesuffix("]"))
+        key_pattern = endpoint_key(pattern.removeprefix("[").removesuffix("]"))
     except ValueError:
-        pattern = pattern.lower()
-    return any(map(Glob(pattern).matches, (endpoint.key, endpoint.name.lower())))
+        key_pattern = try_encode_labels(pattern).lower()
+    return Glob(key_pattern), Glob(pattern.lower())
 
 
 def _is_in_network(address: str, text: str) -> bool:
@@ -179,7 +188,7 @@ def _matching(services: list[ServiceState], pattern: str) -> Iterator[EndpointKe
             f"{pattern!r} is not a valid endpoint pattern",
             'write it like "www.example.org/192.0.2.*"',
         )
-    service_glob = Glob(service_pattern.lower().removesuffix("."))
+    service_glob = Glob(read_pattern(service_pattern).removesuffix("."))
     for stored in until_cancelled(services):
         if service_glob.matches(plain(stored.service.fqdn)):
             yield from (

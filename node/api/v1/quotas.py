@@ -24,7 +24,7 @@ from node.state.quota_limits import limits_of
 from node.state.shares import client_of
 from node.state.state import State
 from node.state.terms import QuotaKind
-from node.zone.name import plain
+from node.zone.name import plain, try_encode_labels
 
 _Limit = Annotated[int, Meta(ge=0, le=LIMIT_MAX)]
 
@@ -96,7 +96,7 @@ def _client_name(request: Request) -> str:
     name = request.values["client"]
     if client_of(name) != name:
         raise Problem("invalid", "the tokens of a user share the quota of the user", "name the user")
-    return name
+    return f"tsig:{try_encode_labels(name.removeprefix('tsig:'))}" if name.startswith("tsig:") else name
 
 
 def _propose(kind: QuotaKind, name: str, body: Body) -> Proposal:

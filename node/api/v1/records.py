@@ -4,7 +4,7 @@ from starlette.responses import Response
 
 from node.api.context import ApiContext
 from node.api.http.http_types import Reply, Request, json_response
-from node.api.http.names import named_zone, read_rdatas, read_type
+from node.api.http.names import named_zone, read_pattern, read_rdatas, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.http.request_body import read_model
 from node.api.http.routes import Route
@@ -58,7 +58,7 @@ def plan_records(state: State, body: RecordsBody) -> Plan:
             read_rdatas(type_, [text], zone, f"/{key}")[0] if type_ and text else None
             for key, text in (("data", body.data), ("new_data", body.new_data))
         )
-        selection = RecordSelection(zone, body.name.lower().removesuffix("."), type_, old)
+        selection = RecordSelection(zone, read_pattern(body.name).removesuffix("."), type_, old)
         return plan_change(state, selection, new, body.new_ttl, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error), "select fewer records: add a zone or a name") from None

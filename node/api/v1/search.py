@@ -28,8 +28,16 @@ from node.state.endpoints import current_selection, has_address_rows, iter_endpo
 from node.state.state import ServiceState, State, addresses_of, current_ttl, has_publisher
 from node.util.addresses import Network
 from node.util.cancellation import until_cancelled
-from node.util.text import PATTERN_CHARACTERS_MAX
-from node.zone.name import BadName, Name, from_text, iter_labels, plain, sort_key, to_text
+from node.util.text import PATTERN_CHARACTERS_MAX, has_any
+from node.zone.name import (
+    Name,
+    iter_labels,
+    plain,
+    search_spellings,
+    sort_key,
+    to_text,
+    try_encode_labels,
+)
 from node.zone.name_tree import NO_NODE, NameNode
 from node.zone.rrset import (
     AAAA,
@@ -72,10 +80,13 @@ class SearchQuery:
         ends = (self.network.network_address, self.network.broadcast_address) if self.network else ()
         self._first, self._last = [address.packed for address in ends] or (b"", b"")
         self.type, words = _take(words, _read_type)
-        self._words = [_ascii(word.lower()) for word in words]
+        self._words = [word.lower() for word in words]
+        self._spellings = [search_spellings(word) for word in words]
         # The quick filter ``may_match`` looks for one word only. A long one that is not a number matches the
         # fewest names.
-        self._longest = max(self._words, key=lambda word: (not word.isdigit(), len(word)), default="")
+        longest = max(words, key=lambda word: (not word.isdigit(), len(word)), default="")
+        self._longest = try_encode_labels(longest).lower()
+        self._longest_spellings = search_spellings(longest)
         self._part = max(self._longest.encode().split(b"."), key=len)
         """The longest label of that word. Dots cannot be searched: the wire format has lengths (RFC 1035 section 3.1)."""
         is_address_part = _ADDRESS.fullmatch(self._longest) is not None
@@ -84,7 +95,7 @@ class SearchQuery:
     def matches(self, text: str) -> bool:
         """Return whether the text has all words, apart from the address and the type."""
         text = text.lower()
-        return all(word in text for word in self._words)
+        return all(has_any(text, spellings) for spellings in self._spellings)
 
     def may_match(self, name: Name, node: NameNode) -> bool:
         """Return whether a name can have a match; a zone may have a million, so this is fast."""
@@ -96,7 +107,7 @@ class SearchQuery:
         if name.find(self._part) >= 0:
             return True
         for rrset in node.plain:
-            if rrset.comments and self._longest in " ".join(rrset.comment_texts).lower():
+            if rrset.comments and has_any(" ".join(rrset.comment_texts).lower(), self._longest_spellings):
                 return True
             if rrset.type in self._ignored_types:
                 continue
@@ -140,8 +151,9 @@ def _as_indexed(word: str, zone_text: str) -> str:
     """Return the part of a word that the index must have for a match; it can be empty.
 
     Its lines lack the zone's name, final dots, quotes and the remark "disabled". So ``mail.exam`` gives ``mail``.
+    A word outside ASCII gives nothing, because a line may have either of its spellings.
     """
-    if word in f".{zone_text}" or word in "disabled," or '"' in word or "\\" in word:
+    if not word.isascii() or word in f".{zone_text}" or word in "disabled," or '"' in word or "\\" in word:
         return ""
     return cut_zone_name(word, zone_text)
 
@@ -180,14 +192,6 @@ def _read_network(text: str) -> Network | None:
 
 def _overlaps(network: Network | None, other: Network) -> bool:
     return network is not None and network.version == other.version and network.overlaps(other)
-
-
-def _ascii(word: str) -> str:
-    """Return an internationalized name as the zone has it, other words unchanged."""
-    try:
-        return word if word.isascii() or "." not in word else plain(from_text(word))
-    except BadName:
-        return word
 
 
 def _reverse_address(name: Name) -> Network | None:

@@ -22,7 +22,7 @@ from node.responses.access import TokenStatus
 from node.responses.times import format_time
 from node.state.apply.tokens import DAY_MAX, TOKEN, find_token
 from node.state.model.command_types import ApiToken, RevokeUserTokens
-from node.state.model.token_scopes import SCOPES_MAX, Need, allows
+from node.state.model.token_scopes import SCOPES_MAX, Need, allows, normalize_scope
 from node.state.state import State
 
 EXPIRES_S_MAX = 10 * 365 * 86_400
@@ -166,8 +166,8 @@ def delete_token(context: ApiContext, request: Request) -> Proposal:
 
 
 def normalize_scopes(scopes: Iterable[str]) -> tuple[str, ...]:
-    """Return the scopes with single spaces between their words."""
-    return tuple(" ".join(scope.split()) for scope in scopes)
+    """Return the scopes as the log needs them."""
+    return tuple(normalize_scope(scope) for scope in scopes)
 
 
 def require_not_file_token(context: ApiContext, name: str) -> None:

@@ -15,6 +15,7 @@ from node.config.schema import TsigTable
 from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.state import State
+from node.zone.name import fold_name
 
 
 def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> Iterator[TsigKeyStatus]:
@@ -50,17 +51,17 @@ def put_tsig(context: ApiContext, request: Request) -> Proposal:
 @Route("PATCH", "/v1/tsig/{name}", TSIG_KEY.write_scope, has_secrets=True)
 def patch_tsig(context: ApiContext, request: Request) -> Proposal:
     """Change a TSIG key; the body has some of the keys of PUT."""
-    return patch_table(context, request, "tsig", request.values["name"].lower().rstrip("."))
+    return patch_table(context, request, "tsig", fold_name(request.values["name"]))
 
 
 @Route("DELETE", "/v1/tsig/{name}", TSIG_KEY.write_scope)
 def delete_tsig(context: ApiContext, request: Request) -> Proposal:
     """Delete a TSIG key."""
-    return delete_table(context, request, "tsig", request.values["name"].lower().rstrip("."))
+    return delete_table(context, request, "tsig", fold_name(request.values["name"]))
 
 
 @Route("POST", "/v1/tsig/{name}/test", "cluster:admin", returns=TsigTest)
 async def test_tsig(context: ApiContext, request: Request) -> Response:
     """Send a signed query to the push targets and primaries that use a TSIG key."""
-    servers = await check_tsig_key(context, request.values["name"].lower().rstrip("."))
+    servers = await check_tsig_key(context, fold_name(request.values["name"]))
     return json_response(TsigTest(context.node, servers), context.state().index)

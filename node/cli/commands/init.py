@@ -56,7 +56,7 @@ from node.util.addresses import (
 )
 from node.util.join_token import join_command
 from node.util.text import pluralize
-from node.zone.name import BadName, from_text
+from node.zone.name import BadName, fold_name, from_text
 from raft.identity import NodeIdentity
 from raft.network.certificates import key_pem
 from raft.network.tls import fingerprint
@@ -133,7 +133,7 @@ def new_cluster(cluster: str, nodes: Sequence[InitialNode], zones: Sequence[str]
             f"{', '.join(local)} has a loopback address; nodes on other machines cannot reach it",
             "use the address of each machine, or only 127.0.0.1, 127.0.0.2 ...",
         )
-    zone_names = tuple(dict.fromkeys(zone.rstrip(".").lower() for zone in zones))
+    zone_names = tuple(dict.fromkeys(fold_name(zone) for zone in zones))
     for zone in zone_names:
         for node in nodes:
             _check_name_server(node, zone)

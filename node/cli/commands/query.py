@@ -23,7 +23,7 @@ from node.responses.node_status import NodeStatus
 from node.responses.status import ClusterStatus
 from node.state.explanation_types import Line
 from node.util.addresses import host_of, port_of, read_plain
-from node.zone.name import BadName, from_text, to_text
+from node.zone.name import BadName, fold_name, from_text, to_text
 from node.zone.rrset import BadRdata, rdata_to_text, type_from_text, type_to_text
 
 
@@ -136,7 +136,7 @@ def explain(session: Session, name: str, type_: str | None, client: str | None) 
         kept = [
             endpoint
             for endpoint in explanation.endpoints
-            if address.lower() in (endpoint.address, endpoint.host)
+            if fold_name(address) in (endpoint.address, endpoint.host)
         ]
         if not kept:
             addresses = ", ".join(endpoint.address for endpoint in explanation.endpoints) or "none"
@@ -247,7 +247,7 @@ def _read_words(words: tuple[str, ...]) -> tuple[str, str | None]:
 
 
 def _zone_of(status: ClusterStatus, name: str) -> str | None:
-    plain_name = name.lower().rstrip(".")
+    plain_name = fold_name(name)
     enclosing = [row.zone for row in status.zones if f".{plain_name}".endswith(f".{row.zone}")]
     return max(enclosing, key=len, default=None)
 

@@ -27,6 +27,7 @@ from node.cli.output import Column, Json, Printer, field_column, report, write_s
 from node.cli.session import Session
 from node.cli.writes import write_options
 from node.util.text import format_seconds, format_wait
+from node.zone.name import BadName, fold_name, from_text, iter_labels, plain
 
 if TYPE_CHECKING:
     from node.cli.client import Client
@@ -145,7 +146,7 @@ def show_record(
         rrsets = [] if class_name else [*ordinary]
         # The API takes the name as a pattern, so *.example.org would match other names, too.
         for_classes = _iter_class_rrsets(client, zone, name, None, class_name)
-        rrsets += [rrset for rrset in for_classes if rrset.name == _dotted(name.lower())]
+        rrsets += [rrset for rrset in for_classes if rrset.name == f"{fold_name(name)}."]
     if not rrsets:
         raise Failure(f"{name} has no records", ExitCode.NOT_FOUND, hint="qdns record list")
     write_rrsets(session.out, rrsets)
@@ -435,8 +436,6 @@ def _path(zone: str | None, name: str, type_: str, class_name: str | None) -> st
 
 def _full_name(text: str, zone: str | None) -> str:
     """Return the name that a short one, such as ``www`` or ``@``, stands for in a zone. Raises ``Failure``."""
-    from node.zone.name import BadName, from_text, iter_labels, plain
-
     if not zone or not text or text.endswith("."):
         return text
     try:
@@ -484,7 +483,7 @@ def _zone_names(client: Client) -> list[str]:
 
 def _iter_of_name(client: Client, zone: str | None, name: str) -> Iterable[RRsetRow]:
     """Return the RRsets of a name in this zone, or else in its closest one."""
-    plain_name = name.lower().rstrip(".")
+    plain_name = fold_name(name)
     if zone:
         return _iter_rrsets(client, zone, plain_name, None)
     zones = _zone_names(client)

@@ -25,6 +25,7 @@ from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
 from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
+from node.zone.name import fold_name, try_encode_labels
 
 
 def _rights(row: TsigKeyStatus) -> str:
@@ -86,6 +87,7 @@ def create_tsig(session: Session, name: str, secret_file: Path | None, **options
         digest_bytes = hashlib.new(algorithm.removeprefix("hmac-")).digest_size
         body["secret"] = base64.b64encode(secrets.token_bytes(digest_bytes)).decode()
     secret = body["secret"]
+    name = try_encode_labels(name)  # the programs that read the printed key do not convert its name
     hint = f"qdns tsig delete {name}   or choose another name"
     reply = create(session, TSIG_KEY, name, body, hint=hint)
     if not session.out.is_for_people:
@@ -135,7 +137,7 @@ def _read_clause(text: str, path: Path, name: str) -> tuple[str, str]:
 
     key = parse_key(text, path)
     name_in_file = str(key.name).rstrip(".")
-    if name_in_file.lower() != name.lower().rstrip("."):
+    if name_in_file.lower() != fold_name(name):
         raise usage(
             f"the key in {path} is called {name_in_file}, not {name}", "both servers must use the same name"
         )

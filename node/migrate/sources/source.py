@@ -19,6 +19,7 @@ from node.cli.key_files import decode_text
 from node.cli.zone_files import FILE_BYTES_MAX, is_within_reach, resolve_links
 from node.zone.files.zone_file import Dialect, Include, ProblemKind, ZoneFilePosition, open_text
 from node.zone.files.zone_file_entries import IncludeLimit, TooManyIncludes
+from node.zone.name import fold_name
 
 SIGNED = "signed on the old server: import its key before you switch"
 """Note of a signed zone; left out if the cluster signs the zone."""
@@ -188,7 +189,7 @@ class SourceOptions:
 
 def plain_name(zone: str) -> str:
     """Return a zone's name in lower case without its final dot."""
-    return zone.lower().rstrip(".") or "."
+    return fold_name(zone) or "."
 
 
 def read_bytes(path: Path) -> bytes:

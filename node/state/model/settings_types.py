@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Annotated, Any, ClassVar, Self
 from urllib.parse import urlsplit
 
-from node.state.model.token_scopes import SCOPES_MAX, read_scope
+from node.state.model.token_scopes import SCOPES_MAX, normalize_scope, read_scope
 from node.util.addresses import is_loopback, is_server, parse_server, parse_url
 from node.util.fields import BadSpecKey, Key, Spec, Typed
 from node.util.text import split_lines
@@ -43,8 +43,9 @@ def _https_url(text: str) -> str:
 
 
 def _scope(text: str) -> str:
-    read_scope(text)
-    return " ".join(text.split())
+    scope = normalize_scope(text)
+    read_scope(scope)
+    return scope
 
 
 ScopeText = Annotated[str, Parse(_scope)]

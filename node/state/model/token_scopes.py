@@ -4,11 +4,12 @@ An invalid scope grants nothing.
 """
 
 import functools
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
 from node.zone.grant import Grant, grant_from_text
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, from_text, plain, try_encode_labels
 from node.zone.rrset import TXT, type_from_text, type_to_text
 
 CHARACTERS_MAX = 300
@@ -31,6 +32,7 @@ _CONDITIONS = {
     "records:write": ("zone", "name", "type"),
     "heartbeat": ("zone", "name"),
 }
+_NAME_VALUE = re.compile(r"(?<= zone=| name=)[^ ]+")
 CHALLENGES = Grant((b"_acme-challenge", b"**"), frozenset({TXT}))
 
 
@@ -86,6 +88,12 @@ class Scope:
             and self.names in (None, other.names)
             and (not self.types or (bool(other.types) and other.types <= self.types))
         )
+
+
+def normalize_scope(text: str) -> str:
+    """Return a typed scope as the log needs it: with single spaces between its words, and with names in ASCII."""
+    # A valid scope has at most one zone and one name. The count limits the work for others.
+    return _NAME_VALUE.sub(lambda match: try_encode_labels(match[0]), " ".join(text.split()), count=2)
 
 
 def read_scope(text: str) -> Scope:

@@ -13,6 +13,7 @@ from node.health.check import Check
 from node.health.hosts import Basis, HostState
 from node.health.service import Service
 from node.state import snapshot
+from node.state.apply.catalogs import catalog_problem
 from node.state.apply.leases import describe_lease
 from node.state.apply.settings import SETTINGS
 from node.state.apply.tokens import TOKEN
@@ -23,7 +24,9 @@ from node.state.state import Accepted, Refused
 from node.util import stable_msgpack
 from node.util.addresses import is_loopback, parse_server
 from node.util.text import is_printable, one_line
+from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
+from node.zone.name import from_text
 from node.zone.rrset import ALIAS, type_from_text, type_to_text
 from tests.node.state.conftest import WWW, ZONE, Cluster, rrset, seeded, service
 
@@ -99,6 +102,9 @@ def test_international_names_must_be_converted_before_the_log(cluster: Cluster) 
         settings = ClusterSettings((f"192.0.2.53:53 key:{name}",))
         assert isinstance(cluster.do(TOKEN.put(token, force=True)).result, expected)
         assert ("ASCII" in (SETTINGS.problem(settings) or "")) == (expected is Refused)
+        assert (catalog_problem(Catalog(from_text("catalog.invalid"), (name,))) is None) == (
+            expected is Accepted
+        )
 
 
 def test_printable_characters_are_those_of_python_or_new() -> None:

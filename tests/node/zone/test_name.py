@@ -54,6 +54,9 @@ def test_names_ignore_case() -> None:
         ("\\000\\255", b"\x02\x00\xff\x00"),
         ("\\\\.x", b"\x01\\\x01x\x00"),
         ("bücher.example", b"\x0dxn--bcher-kva\x07example\x00"),
+        ("_dmarc.Bücher.example", b"\x06_dmarc\x0dxn--bcher-kva\x07example\x00"),
+        ("*.a\\.b.ü", b"\x01*\x03a.b\x07xn--tda\x00"),
+        ("ü\u3002x", b"\x07xn--tda\x01x\x00"),
         ("*.x", b"\x01*\x01x\x00"),
     ],
 )
@@ -63,7 +66,20 @@ def test_text_to_wire(text: str, wire: bytes) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    ["", "..", "a..b", ".a", "a\\", "a\\25", "a\\256", "a\\é", "a" * 64, ".".join(["a" * 63] * 4), "bü..x"],
+    [
+        "",
+        "..",
+        "a..b",
+        ".a",
+        "a\\",
+        "a\\25",
+        "a\\256",
+        "a\\é",
+        "a" * 64,
+        ".".join(["a" * 63] * 4),
+        "bü..x",
+        "a\\.ü",
+    ],
 )
 def test_invalid_text_is_rejected(text: str) -> None:
     """RFC 1035 section 2.3.4."""

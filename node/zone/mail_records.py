@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from ipaddress import IPv4Network, IPv6Network
 from itertools import islice
+from typing import NamedTuple
 
 from node.zone.dnssec.signatures import Finding, Level
 from node.zone.name import iter_labels, plain
@@ -31,6 +32,43 @@ _DMARC_POLICIES = ("none", "quarantine", "reject")
 _DMARC_CHOICES = {"p": _DMARC_POLICIES, "sp": _DMARC_POLICIES, "adkim": ("r", "s"), "aspf": ("r", "s")}
 
 _Problems = Iterator[tuple[Level, str]]
+
+
+class SpfMechanism(NamedTuple):
+    """A valid mechanism of an SPF record (RFC 7208 section 5)."""
+
+    term: str
+    name: str
+    target: str
+    """The network of ``ip4`` and ``ip6``, or else a domain. Empty for the record's own name."""
+    ipv4_length: int
+    ipv6_length: int
+
+    @property
+    def allows(self) -> bool:
+        """Whether a sender that matches it passes."""
+        return not self.term.startswith(("-", "~", "?"))
+
+
+def read_spf_mechanisms(rrset: RRset) -> list[SpfMechanism]:
+    """Return the mechanisms of the SPF record in a TXT RRset, up to and including ``all``."""
+    record = next(filter(_SPF_START.match, map(_join_strings, rrset.rdatas)), "")
+    mechanisms = []
+    for term in record.lower().split()[1:]:
+        parts = _SPF_MECHANISM.fullmatch(term)
+        assert parts is not None  # it matches any text
+        name, argument = parts.groups()
+        if not _is_spf_mechanism(name, argument):
+            continue
+        lengths = _SPF_PREFIX_LENGTHS.search(argument)
+        assert lengths is not None  # both lengths are optional
+        target = argument[: lengths.start()] if name in ("a", "mx") else argument
+        ipv4_length = int(lengths[2] or 32)
+        ipv6_length = int(lengths[4] or 128)
+        mechanisms.append(SpfMechanism(term, name, target.removeprefix(":"), ipv4_length, ipv6_length))
+        if name == "all":
+            break
+    return mechanisms
 
 
 def iter_mail_findings(rrset: RRset) -> Iterator[Finding]:

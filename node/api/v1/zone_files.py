@@ -25,6 +25,7 @@ from node.api.http.names import named_zone, read_name, require_zone_name
 from node.api.http.problem_details import Problem, refusal_problem, translate_import_refusal
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
+from node.api.spf_findings import check_spf_senders
 from node.api.v1.bulk import try_commands
 from node.imports.zone_file import (
     FINDINGS_SHOWN_MAX,
@@ -137,6 +138,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     findings = check_zone(zone.iter_rrsets(), zone.name, pause, now_s=int(time.time()), zones=state.zones)
     findings = drop_needless_findings(state, zone.name, findings)
     findings += islice(iter_hint_findings(state, zone), FINDINGS_MAX)
+    findings += check_spf_senders(state, zone, pause)[:FINDINGS_MAX]
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
     findings += islice(_iter_empty_aliases(state, zone), FINDINGS_SHOWN_MAX)

@@ -1,7 +1,7 @@
 """What operators do to services: drain, force, maintenance, failover and refresh."""
 
 import ipaddress
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import lru_cache
 from typing import Annotated, Literal, TypeVar
@@ -19,6 +19,7 @@ from node.api.v1.responses import write_response
 from node.api.v1.services import find_service, read_address
 from node.api.waiting.caches import seconds_until_noticed
 from node.health.endpoint_texts import endpoint_labels
+from node.health.selection import WITHDRAWN
 from node.health.service import Endpoint, endpoint_key, endpoint_name, find_endpoint
 from node.health.terms import OverrideKind
 from node.responses.builders.services import maintenance_row, override_row
@@ -36,7 +37,7 @@ from node.state.endpoints import (
 from node.state.event_values import format_some
 from node.state.model.command import BatchCommand, Command
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
-from node.state.state import Accepted, EndpointState, ServiceState, State, find_service_targets
+from node.state.state import Accepted, EndpointState, ServiceState, State, addresses_of, find_service_targets
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.util.validation import Require
@@ -178,7 +179,8 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _matching(services: list[ServiceState], pattern: str) -> Iterator[EndpointKey]:
+def _split_pattern(pattern: str) -> tuple[Glob, str]:
+    """Return the parts of a pattern that select the services and their endpoints. Raises ``Problem``."""
     service_pattern, slash, endpoint_pattern = pattern.partition("/")
     if _is_address(pattern):
         service_pattern, slash, endpoint_pattern = "*", "/", pattern
@@ -188,7 +190,11 @@ def _matching(services: list[ServiceState], pattern: str) -> Iterator[EndpointKe
             f"{pattern!r} is not a valid endpoint pattern",
             'write it like "www.example.org/192.0.2.*"',
         )
-    service_glob = Glob(read_pattern(service_pattern).removesuffix("."))
+    return Glob(read_pattern(service_pattern).removesuffix(".")), endpoint_pattern
+
+
+def _matching(services: Iterable[ServiceState], pattern: str) -> Iterator[EndpointKey]:
+    service_glob, endpoint_pattern = _split_pattern(pattern)
     for stored in until_cancelled(services):
         if service_glob.matches(plain(stored.service.fqdn)):
             yield from (
@@ -304,7 +310,38 @@ def post_overrides(context: ApiContext, request: Request) -> Proposal:
     if body.action == "release":
         return _overrides_proposal(context, ClearOverrides(keys), keys)
     sites = _named_sites(context.state(), keys, body.endpoints) if body.action == "drain" else ()
+    if body.action != "force-up" and (missed := _find_missed(context.state(), keys, body.endpoints)):
+        request.warnings.append(
+            f"the same server stays in use where it lacks that name, tag or site: {format_some(missed)}; "
+            "select it by its address"
+        )
     return _set_overrides(context, without_covered(context.state(), keys), _KINDS[body.action], body, sites)
+
+
+def _find_missed(state: State, keys: Sequence[EndpointKey], patterns: list[str]) -> list[str]:
+    """Return the endpoints in the services of a pattern that have the address of one of its matches, but stay in use.
+
+    Each service has its own names and tags, so ``*/web1`` misses the server wherever it is not called web1.
+    """
+    same_servers: set[EndpointKey] = set()
+    for pattern in dict.fromkeys(patterns):
+        service_glob, _ = _split_pattern(pattern)
+        services = [stored for fqdn, stored in state.services.items() if service_glob.matches(plain(fqdn))]
+        addresses: set[str] = set()
+        for key in _matching(services, pattern):
+            addresses.update((key.address, *addresses_of(state.services[key.fqdn], key.address)))
+        for stored in until_cancelled(services):
+            same_servers.update(
+                EndpointKey(stored.service.fqdn, address) for address in addresses & _keys_in_use(stored)
+            )
+    missed = set(without_covered(state, [*keys, *same_servers])).difference(keys)
+    return sorted(f"{plain(key.fqdn)}/{key.address}" for key in missed)
+
+
+def _keys_in_use(stored: ServiceState) -> set[str]:
+    """Return the endpoints that are in DNS, or that their health checks can put there."""
+    withdrawn = {key for key, override in effective_overrides(stored).items() if override.kind in WITHDRAWN}
+    return {key for key, health in stored.endpoints if health.presence != "gone"} - withdrawn
 
 
 def _named_sites(state: State, keys: Sequence[EndpointKey], patterns: list[str]) -> tuple[str, ...]:

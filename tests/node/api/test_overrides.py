@@ -340,3 +340,42 @@ def test_push_target_with_only_an_alias_counts_for_the_service(api: Api) -> None
     assert find_mentions(SIX) == [False, False, False]
     api.cluster.do(ChangeZone(other, (PutRRset(alias),)))
     assert find_mentions(ONE) == [True, True, True]
+
+
+@pytest.mark.parametrize(
+    ("patterns", "action", "is_warned"),
+    [
+        (["*/web1"], "drain", True),
+        (["*/tag:rack7"], "force-down", True),
+        (["*/web1"], "force-up", False),
+        (["named.example.org/web1"], "drain", False),
+        (["named.example.org/web1", f"www.example.org/{TWO}"], "drain", False),
+        (["*/web1", f"www.example.org/{ONE}"], "drain", False),
+        ([f"*/{ONE}"], "drain", False),
+    ],
+)
+def test_server_that_stays_without_its_name(
+    api: Api, patterns: list[str], action: str, is_warned: bool
+) -> None:
+    _name_web1(api)
+    response = api.call("POST", "/v1/overrides", json={"endpoints": patterns, "action": action})
+    assert response.status_code == 200
+    assert ("stays in use" in response.headers.get("Qdns-Warning", "")) == is_warned
+
+
+def test_server_does_not_stay_where_it_is_drained_or_follows_a_pool(api: Api) -> None:
+    def warnings() -> str:
+        response = api.call("POST", "/v1/overrides", json={"endpoints": ["*/web1"], "action": "drain"})
+        return str(response.headers.get("Qdns-Warning", ""))
+
+    _name_web1(api)
+    api.cluster.do(PutService(service("named.example.org", fqdn=from_text("outer.example.org"))))
+    assert f"site: www.example.org/{ONE}; select it by its address" in warnings()
+    api.put(f"{WWW}/endpoints/{ONE}/drain")
+    assert "stays in use" not in warnings()
+
+
+def _name_web1(api: Api) -> None:
+    named = service(ONE, "192.0.2.99", fqdn=from_text("named.example.org"))
+    web1 = structs.replace(named.endpoints[0], name="web1", tags=("rack7",))
+    api.cluster.do(PutService(structs.replace(named, endpoints=(web1, named.endpoints[1]))))

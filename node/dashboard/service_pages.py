@@ -40,7 +40,7 @@ from node.dashboard.service_texts import (
     summarize_endpoint,
 )
 from node.health import combinations
-from node.health.endpoint_texts import endpoint_label
+from node.health.endpoint_texts import endpoint_label, label_with_address
 from node.health.service import Endpoint, IpAddress, Service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
@@ -271,6 +271,10 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
             test=test,
             pushes=pushes,
             voters=sorted(member.name for member in state.members),
+            drain_choices={
+                choice.address: label_with_address(choice.address, choice.name, choice.host)
+                for choice in row.endpoints
+            },
             drain_offer=find_drain_offer(state, request.identity, stored, request.query.get("drained", "")),
             undrain_offer=find_undrain_offer(state, request.identity, [request.query.get("undrained", "")]),
         )

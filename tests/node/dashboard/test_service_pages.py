@@ -401,6 +401,14 @@ def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api, kind: 
     assert ends_ms == [api.cluster.now_ms + 60_000, 0]
 
 
+def test_drain_dialog_shows_names(api: Api) -> None:
+    first, *others = stored(api).endpoints
+    api.cluster.do(PutService(replace(stored(api), endpoints=(replace(first, name="web1"), *others))))
+    page = api.get(SERVICE).text
+    assert '<option value="192.0.2.10">web1 (192.0.2.10)</option>' in page
+    assert '<option value="192.0.2.11">192.0.2.11</option>' in page
+
+
 def test_drain_everywhere_asks_before_it_empties_a_service(api: Api) -> None:
     api.cluster.do(PutService(replace(stored(api), fqdn=NEW, endpoints=stored(api).endpoints[:1])))
     send(api, SERVICE, action="drain", endpoint="192.0.2.10")

@@ -559,7 +559,10 @@ class Draft:
             after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
         except TooManyNames:
             detail = f"{to_text(zone.name)} is signed: change at most {CHANGED_NAMES_MAX // signer.name_weight} names at once"
-            hint = "make the change in parts; delete the names below an NS or DNAME before you add or remove it"
+            hint = (
+                "make the change in parts, or use qdns zone import, which replaces the whole zone with a file; "
+                "delete the names below an NS or DNAME before you add or remove it"
+            )
             self._refusal = self.refused("invalid", detail, hint)
             after = zone
         self._names_left = signer.names_left

@@ -132,6 +132,7 @@ def test_one_entry_signs_a_limited_number_of_names(nsec3: bool) -> None:
         result = cluster.do(command).result
         assert isinstance(result, Refused)
         assert f"at most {CHANGED_NAMES_MAX} names at once" in result.detail
+        assert "qdns zone import, which replaces the whole zone" in result.hint
         assert cluster.state.zones is before
     cluster.do(ChangeZone(ZONE, tuple(DeleteRRset(each.rrset.name, A) for each in below[:9])))
     assert isinstance(cluster.do(delete).result, Accepted)

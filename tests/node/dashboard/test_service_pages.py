@@ -555,3 +555,12 @@ def test_operator_of_one_zone_is_not_told_that_a_server_is_safe(
     assert "Your zones no longer need 192.0.2.10. Only your zones were checked" in text(page)
     assert "other.example" not in page
     assert "still published at www.other.example" in text(api.get(search, headers=bearer(ADMIN)).text)
+
+
+def test_drain_by_name_warns_of_other_services(api: Api) -> None:
+    first, *others = stored(api).endpoints
+    api.cluster.do(PutService(replace(stored(api), fqdn=NEW, endpoints=(replace(first, name="web1"), *others))))
+    done = commit(api, "/services", action="drain", endpoints="*/web1")
+    assert "www.example.org/192.0.2.10; select it by its address" in text(
+        api.get(done.headers["location"]).text
+    )

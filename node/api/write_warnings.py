@@ -40,7 +40,6 @@ from node.state.state import (
     EndpointState,
     ServiceState,
     State,
-    ZoneView,
     find_publisher,
     iter_events_after,
     iter_publishers,
@@ -59,7 +58,7 @@ from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.check import SpotCheck
 from node.zone.name import Name, iter_ancestors, plain, to_text
-from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DS, KEY_TYPES, NS, A, RRset, type_to_text
+from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, A, RRset, type_to_text
 from node.zone.zone import Zone
 
 _WILDCARD_LABEL = b"\x01*"
@@ -75,64 +74,26 @@ def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
                 yield f"{plain(rrset.name)} {type_to_text(rrset.type)}: {text}"
 
 
-def iter_check_warnings(visible: State, before: State, after: State, *commands: Command) -> Iterator[str]:
+def iter_check_warnings(zones: Mapping[Name, Zone], *commands: Command) -> Iterator[str]:
     """Yield what the zone check finds at the RRsets of applied commands, and at the records that point to them.
 
-    The warnings name only zones that the client who sees ``visible`` may read.
+    ``zones`` are those that the client may read.
     """
-    zones: Mapping[Name, Zone] = after.zones
-    if isinstance(visible, ZoneView):
-        zones = {apex: after.zones[apex] for apex in visible.readable if apex in after.zones}
-
     check, targets = SpotCheck(zones, raise_if_cancelled), {}
-    hidden_names: dict[str, list[str]] = {}
     for apex, name, type_ in (place for command in commands for place in iter_changed_rrsets(zones, command)):
         if apex not in zones:
             continue
-        raise_if_cancelled()
-        subzone = _find_subzone(after, apex, name, type_)
-        if subzone is None:
-            check.check_rrset(apex, name, type_)
-        elif not _is_deletion(before, zones[apex], name, type_) and not check.is_glue(
-            apex, name, type_, subzone
-        ):
-            hider = f"the zone {plain(subzone)}" if subzone in zones else "another zone"
-            hidden_names.setdefault(f"{hider} hides these records of {plain(apex)}", []).append(plain(name))
+        check.check_rrset(apex, name, type_)
         # The search is the expensive part. A name that has an address is a good target, and needs none.
         if type_ in (A, AAAA, ALIAS, CNAME, ANY) and not _has_address(zones[apex], name):
             targets[name] = apex
     if targets:
         check.check_references(targets)
-    for cause, names in hidden_names.items():
-        yield f"{format_some(list(dict.fromkeys(names)))}: {cause}, so add them there instead"
     for finding in check.findings:
         type_text = f" {type_to_text(finding.type)}" if finding.type else ""
         yield f"{plain(finding.name)}{type_text}: {finding.text}"
     if check.is_exhausted:
         yield "the change is too large to check all its records; run qdns zone check"
-
-
-def _find_subzone(state: State, apex: Name, name: Name, type_: int) -> Name | None:
-    """Return the subzone that hides an RRset of the zone ``apex``, even if the client may not read it."""
-    # The NS and DS records at the apex of a subzone are its delegation, which belongs to the zone above it.
-    names = iter_ancestors(name)
-    if type_ in (NS, DS):
-        next(names)
-    for ancestor in takewhile(lambda ancestor: len(ancestor) > len(apex), names):
-        # After a dry run on a view, only the view has the zones that the client has created or deleted.
-        is_in_view = isinstance(state, ZoneView) and ancestor in state.readable
-        if ancestor in (state if is_in_view else state.whole).zones:
-            return ancestor
-    return None
-
-
-def _is_deletion(before: State, zone: Zone, name: Name, type_: int) -> bool:
-    """Return whether a change has deleted or disabled records of an RRset, and has added none."""
-    new = zone.get(name, type_)
-    if new is None or new.disabled:
-        return True
-    old = before.zones[zone.name].get(name, type_) if zone.name in before.zones else None
-    return old is not None and not old.disabled and set(new.rdatas) < set(old.rdatas)
 
 
 def _has_address(zone: Zone, name: Name) -> bool:

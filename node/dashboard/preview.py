@@ -12,6 +12,7 @@ from node.api.auth.authorization import require_allowed
 from node.api.auth.check_permissions import require_permitted_checks
 from node.api.auth.confirmation import gives_access, missing_confirmation
 from node.api.context import ApiContext
+from node.api.hidden_names import iter_hidden_name_warnings
 from node.api.http.http_types import Handler, Proposal, Request
 from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import entry_change_rows, find_losses, state_after
@@ -133,10 +134,10 @@ def propose_or_preview(
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
     changes, events, can_undo = list[PlanChange](), list[EventRow](), True
     if not lines:
-        visible = context.state()
-        after = state_after(visible, proposal.command, request, context)
+        after = state_after(context.state(), proposal.command, request, context)
         losses = find_losses(after, [proposal.command], context)
-        warnings = chain(losses, iter_check_warnings(visible, visible, after, proposal.command))
+        hidden = iter_hidden_name_warnings(context.state(), context.state(), after, [proposal.command])
+        warnings = chain(losses, hidden, iter_check_warnings(after.zones, proposal.command))
         notes = [*notes, *(f"Warning: {text}." for text in islice(warnings, 10))]
         entry = find_entry(after.audit, after.index)
         can_undo = entry is not None and bool(entry.changes) and not read_changes(entry).missing

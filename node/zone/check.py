@@ -459,6 +459,7 @@ class _StoredZoneCheck(_ZoneCheck):
     def __init__(self, zone: Zone, pause: Callable[[], None], zones: Mapping[Name, Zone]) -> None:
         super().__init__(_EnabledRRsets(zone), zone.name, pause, zones)
         self._zone = zone
+        self._servers_by_cut: dict[Name, frozenset[Name]] = {}
 
     def check_rrset(self, rrset: RRset) -> Iterator[Finding]:
         """Yield the problems of an enabled RRset, and those of its name."""
@@ -494,7 +495,14 @@ class _StoredZoneCheck(_ZoneCheck):
         """Return whether an NS record has this target. In a large zone, only those at and above the name count."""
         if self._zone.record_count <= SEARCHED_NAMES_MAX:
             return name in self._server_names
-        return any(NS in self.names.get(cut, {}) and self._serves(cut, name) for cut in iter_ancestors(name))
+        return any(name in self.servers_at(cut) for cut in iter_ancestors(name))
+
+    def servers_at(self, cut: Name) -> frozenset[Name]:
+        """Return the targets of the NS records at a name. They are read once, as there may be a thousand."""
+        if cut not in self._servers_by_cut:
+            rrset = self._zone.get(cut, NS)
+            self._servers_by_cut[cut] = frozenset(_targets_of(rrset) if rrset and not rrset.disabled else ())
+        return self._servers_by_cut[cut]
 
 
 class SpotCheck:
@@ -531,8 +539,8 @@ class SpotCheck:
         """
         if type_ not in (A, AAAA):
             return False
-        servers = self._zones[subzone].get(subzone, NS) if subzone in self._zones else None
-        return (servers is not None and name in _targets_of(servers)) or self._check_of(apex).names_server(name)
+        is_own_server = subzone in self._zones and name in self._check_of(subzone).servers_at(subzone)
+        return is_own_server or self._check_of(apex).names_server(name)
 
     def check_references(self, targets: Mapping[Name, Name]) -> None:
         """Check the records that point to these names, each of which is given with its zone."""

@@ -21,6 +21,7 @@ from node.api.auth.confirmation import require_confirmation
 from node.api.auth.zone_access import identity_on
 from node.api.changed_answers import find_changed_answers
 from node.api.context import ApiContext
+from node.api.hidden_names import iter_hidden_name_warnings
 from node.api.http.field_limits import check_fields
 from node.api.http.http_types import SAFE_METHODS, Download, Identity, Proposal, Reply, Request, json_response
 from node.api.http.json_encoding import as_dict, encode
@@ -270,8 +271,9 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
     applied = _try_command(state, last, request, context)
     row.answers = _find_answers(state, last, applied, request, context)
     request.warnings += find_losses(applied.state, (*staging, last), context)
+    request.warnings += iter_hidden_name_warnings(context.state(), before, applied.state, (*staging, last))
     request.warnings += iter_lost_override_warnings(before, applied.state, plan.steps)
-    request.warnings += iter_check_warnings(context.state(), before, applied.state, *staging, last)
+    check_outcome(applied.state, (*staging, last), request, context)
     return row
 
 
@@ -279,6 +281,16 @@ def find_losses(after: State, commands: Iterable[Command], context: ApiContext) 
     """Return the warnings about names that would stop resolving, given the State after a dry run of these commands."""
     visible = context.state()
     return describe_lost_names(visible, visible, after, commands, after.index)
+
+
+def check_outcome(after: State, commands: Iterable[Command], request: Request, context: ApiContext) -> None:
+    """Add to the warnings of a dry run what the zone check finds after its commands, in the zones of the client."""
+    visible = context.state()
+    if isinstance(visible, ZoneView):
+        readable = {apex: after.zones[apex] for apex in visible.readable if apex in after.zones}
+        request.warnings += iter_check_warnings(readable, *commands)
+    else:
+        request.warnings += iter_check_warnings(after.zones, *commands)
 
 
 def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> DryRunOutcome:
@@ -297,6 +309,7 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
     assert applied is not None
     losses = find_losses(state, tried, context)
     request.warnings += losses
+    request.warnings += iter_hidden_name_warnings(context.state(), context.state(), state, tried)
     return DryRunOutcome(applied, answers, losses)
 
 

@@ -423,9 +423,7 @@ def name_problem(draft: Draft, definition: Service | Alias) -> Refused | None:
     if zone is None or _is_in_foreign_zone(draft, zone, definition):
         return None  # the service is only pushed to other servers
     if zone.name != definition.zone:
-        return draft.refused(
-            "invalid", f"{text} belongs to the zone {to_text(zone.name)}, not {to_text(definition.zone)}"
-        )
+        return draft.refused("invalid", f"{text} belongs to another zone, not {to_text(definition.zone)}")
     if is_read_only(draft.state, zone):
         return draft.refuse_read_only(zone.name)
     hidden_by = find_hiding_rrset(zone, definition.fqdn)

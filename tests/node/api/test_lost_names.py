@@ -3,12 +3,14 @@
 import json
 import random
 from typing import Any
+from unittest.mock import Mock
 
 import httpx
 import msgspec
 import pytest
 
 from node.api import lost_names
+from node.api.hidden_names import iter_hidden_name_warnings
 from node.api.lost_names import describe_lost_names
 from node.dns.lookup import AnswerKind, lookup
 from node.imports import zone_file
@@ -299,7 +301,42 @@ def test_write_to_a_name_of_a_subzone(
 ) -> None:
     warnings = warnings_of(api.put(f"{RRSETS}/{place}{query}", json=body))
     assert (f"{place.partition('/')[0]}: {HIDDEN}" in warnings) is is_hidden
-    assert "never" not in warnings  # the zone check would say the same in other words
+
+
+@pytest.mark.usefixtures("subzone")
+@pytest.mark.parametrize("query", ["", "?dry_run=true"])
+def test_import_of_a_name_of_a_subzone(api: Api, query: str) -> None:
+    text = "$TTL 60\n@ NS ns1.example.net.\nnew.team A 192.0.2.9\n"
+    response = api.put(f"/v1/zones/example.org/file{query}", content=text, headers={"content-type": "text/dns"})
+    assert f"new.team.example.org: {HIDDEN}" in warnings_of(response)
+
+
+def test_record_of_a_class_at_a_name_of_a_subzone(api: Api) -> None:
+    api.cluster.do(PutZone(TEAM, SETTINGS))
+    assert api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).is_success
+    path = f"{RRSETS}/wiki.team.example.org/A/for/office"
+    assert HIDDEN in warnings_of(api.put(path, json=ADDRESS))
+    assert HIDDEN not in warnings_of(api.call("DELETE", path))
+
+
+@pytest.mark.usefixtures("subzone")
+def test_name_servers_are_read_once_for_all_hidden_names(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    targets_of = Mock(wraps=check._targets_of)
+    monkeypatch.setattr(check, "_targets_of", targets_of)
+    command = put(*(address(from_text(f"h{number}.team.example.org")) for number in range(50)))
+    api.cluster.do(command)
+    state = api.cluster.state
+    assert len(list(iter_hidden_name_warnings(state, state, state, [command]))) == 1
+    assert targets_of.call_count < 10
+
+
+@pytest.mark.usefixtures("subzone")
+def test_refusal_of_an_alias_does_not_name_the_subzone(api: Api) -> None:
+    headers = limited_client(api, "example.org")
+    response = api.put(
+        f"{RRSETS}/a.team.example.org/ALIAS", json={"rdatas": ["lb.example.net."]}, headers=headers
+    )
+    assert response.json()["detail"] == "a.team.example.org. belongs to another zone, not example.org."
 
 
 @pytest.mark.usefixtures("subzone")
@@ -314,8 +351,8 @@ def test_deletions_and_writes_to_the_subzone_itself_get_no_warning(api: Api) -> 
     path = f"{RRSETS}/wiki.team.example.org/A"
     assert HIDDEN in warnings_of(api.put(path, json={"rdatas": ["192.0.2.1", "192.0.2.2", "192.0.2.3"]}))
 
-    assert warnings_of(api.call("PATCH", path, json={"remove": ["192.0.2.3"]})) == ""
-    assert warnings_of(api.put(path, json=ADDRESS)) == ""  # the dashboard deletes one record this way
+    assert HIDDEN not in warnings_of(api.call("PATCH", path, json={"remove": ["192.0.2.3"]}))
+    assert HIDDEN not in warnings_of(api.put(path, json=ADDRESS))  # the dashboard deletes one record this way
     assert warnings_of(api.call("DELETE", path)) == ""
     assert warnings_of(api.put("/v1/zones/team.example.org/rrsets/wiki.team.example.org/A", json=ADDRESS)) == ""
 

@@ -83,7 +83,7 @@ class _SpfCheck:
             is_listed = any(_is_in_network(address, network) for network in networks)
             return is_listed or any(_always_matches(address, mechanism, host) for mechanism, host in hosts)
 
-        for mechanism, host in hosts:
+        for mechanism, host in dict.fromkeys(hosts):
             if mechanism.allows and (
                 failing := [address for address in host.left_out if not is_matched(address)]
             ):
@@ -136,19 +136,19 @@ def _find_working(state: State, first: Publisher) -> set[str]:
         for key, row in scan(rows.items(), 2):
             if row.verdict != "down":
                 working.update(scan(addresses_of(publisher, key)))
-        for host in scan(publisher.hosts.values(), 2):
-            if (
-                host.publisher is not None
-                and host.publisher not in seen
-                and has_publisher(state, host.publisher)
-            ):
-                seen.add(host.publisher)
-                waiting.append(get_publisher(state, host.publisher))
+        # A fallback, such as the server of a sorry page, is not one of the service's servers.
+        fallbacks = publisher.service.fallback_keys if isinstance(publisher, ServiceState) else ()
+        for key, host in scan(publisher.hosts.items(), 2):
+            inner = host.publisher
+            if inner is not None and inner not in seen and key not in fallbacks and has_publisher(state, inner):
+                seen.add(inner)
+                waiting.append(get_publisher(state, inner))
     return working
 
 
 def _always_matches(address: str, mechanism: SpfMechanism, host: _Host) -> bool:
     """Return whether ``a`` or ``mx`` matches a sender with each answer for a host (RFC 7208 section 5.6)."""
+    charge(_STEPS_PER_COMPARISON)  # also for a host without addresses
     length = mechanism.ipv6_length if is_ipv6(address) else mechanism.ipv4_length
     answered = [other for other in scan(host.published, 1) if family_of(other) == family_of(address)]
     matches = {_is_in_network(address, f"{other}/{length}") for other in answered}

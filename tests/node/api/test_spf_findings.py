@@ -112,6 +112,22 @@ def test_drained_server_counts_until_it_is_down(api: Api) -> None:
     assert failing(api, "mx") == ""
 
 
+def test_servers_behind_a_fallback_do_not_count(api: Api) -> None:
+    put_service(api, "192.0.2.80", fqdn=from_text("sorry.example.org"))
+    fallback = (parse_endpoint("sorry.example.org"),)
+    put_service(api, PRIMARY, STANDBY, mode="active-standby", fallback=fallback, when_down="fallback")
+    assert failing(api, "mx") == STANDBY
+
+
+def test_work_is_limited_for_a_host_without_addresses(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spf_findings, "STEPS_MAX", 200)
+    put_service(api, PRIMARY, STANDBY)
+    state = api.cluster.state
+    empty = replace(state.services[MAIL], published=())
+    api.cluster.state = replace(state, services=state.services.set(MAIL, empty))
+    assert "too many SPF records and servers" in findings(api, "mx" + " a:mail.example.org" * 9)
+
+
 def test_work_is_limited(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(spf_findings, "STEPS_MAX", 200)
     put_service(api, PRIMARY, STANDBY, mode="active-standby")

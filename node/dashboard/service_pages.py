@@ -1,7 +1,7 @@
 """The list of services, the pages that show a service, and the actions of operators."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
@@ -59,6 +59,7 @@ from node.state.endpoints import (
 )
 from node.state.preference import describe_idle_preference
 from node.state.state import Event, ServiceState, find_service_targets, published_addresses
+from node.util.cancellation import until_cancelled
 from node.util.fields import Field, options, to_data
 from node.util.text import format_duration, has_any, split_list
 from node.zone.name import plain, search_spellings, to_text
@@ -89,13 +90,13 @@ def list_services(context: ApiContext, request: Request) -> Reply:
 
 def _list_page(context: ApiContext, request: Request) -> Response:
     services = context.state().services
-    words = [search_spellings(word) for word in request.query.get("q", "").split()]
+    words = {search_spellings(word) for word in request.query.get("q", "").split()}
     wanted_state = request.query.get("state", "")
     if wanted_state not in ("", "failing", *_STATES):
         raise Problem("bad_request", f"state must be failing or one of {', '.join(_STATES)}")
     wanted_states = {"": _STATES, "failing": _STATES[:2]}.get(wanted_state, (wanted_state,))
     matching = []
-    for fqdn, stored in services.items():
+    for fqdn, stored in until_cancelled(services.items()):
         name, state = plain(fqdn), _state_of(stored)
         if state in wanted_states and _matches(name, stored, words):
             matching.append((_STATES.index(state), natural_key(fqdn, from_left=True), name, fqdn))
@@ -138,7 +139,7 @@ def _state_of(stored: ServiceState) -> str:
     return "overridden" if overridden or stored.maintenance else "up"
 
 
-def _matches(name: str, stored: ServiceState, words: Sequence[frozenset[str]]) -> bool:
+def _matches(name: str, stored: ServiceState, words: Collection[frozenset[str]]) -> bool:
     if not words:
         return True
     texts = [name]

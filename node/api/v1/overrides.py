@@ -326,7 +326,11 @@ def _find_missed(state: State, keys: Sequence[EndpointKey], patterns: list[str])
     same_servers: set[EndpointKey] = set()
     for pattern in dict.fromkeys(patterns):
         service_glob, _ = _split_pattern(pattern)
-        services = [stored for fqdn, stored in state.services.items() if service_glob.matches(plain(fqdn))]
+        services = [
+            stored
+            for fqdn, stored in until_cancelled(state.services.items())
+            if service_glob.matches(plain(fqdn))
+        ]
         addresses: set[str] = set()
         for key in _matching(services, pattern):
             addresses.update((key.address, *addresses_of(state.services[key.fqdn], key.address)))

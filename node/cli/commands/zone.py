@@ -219,7 +219,7 @@ def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> Non
 
     def check(path: Path, given: str | None) -> None:
         name = str(path)
-        if path.is_file():
+        if what and path.is_file():  # without arguments, a file with a zone's name must not stand in for it
             rows = _check_file(path, given)
         else:
             rows = decode(ZoneCheck, session.client.get_slow(f"{_path(name)}/check")).items

@@ -218,6 +218,12 @@ def test_check(run_commands: RunCommands) -> None:
     assert json.loads(results[3].out)[0]["type"] == "NS"
 
 
+def test_check_of_all_zones_ignores_a_file_with_the_name_of_one(run_commands: RunCommands) -> None:
+    Path("example.org").touch()
+    (checked,) = run_commands("zone check")
+    assert "ns1.example.org. has no address" in checked.out
+
+
 def test_check_may_take_longer_than_the_timeout(
     run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -172,8 +172,10 @@ def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
                 suggestion=f'write the full name, such as "home.{plain(apex)} A"',
             )
     ignored = GrantSet(zone.ignore)
-    zone_settings = ((apex, SOA), (apex, NS))  # a zone whose other records are all ignored still lists these
-    listed = [key for key in zone.places if key not in zone_settings and ignored.covers(*key)]
+    # A zone whose records are all ignored still lists its SOA and NS. Only a pattern with that type can mean them.
+    with_types = GrantSet(pattern for pattern in zone.ignore if pattern.types)
+    zone_settings = ((apex, SOA), (apex, NS))
+    listed = [key for key in zone.places if (with_types if key in zone_settings else ignored).covers(*key)]
     if listed:
         name, type_ = listed[0]
         message = (

@@ -52,6 +52,8 @@ def test_zone_with_only_dynamic_records_gets_no_warning() -> None:
         '[[zones]]\nname = "example.org"\nignore = ["**.example.org"]\nrecords = "@ 60 NS ns1.example.net."\n'
     )
     assert loads(LISTEN + table, {}).warnings == ()
+    (warning,) = loads(LISTEN + table.replace("**.example.org", "example.org NS"), {}).warnings
+    assert "ignore matches example.org NS" in warning.message
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,8 @@ LIMITS = {
         "state.model.command_base:LIST_ITEMS_MAX": "Items of a list in these settings",
         "state.draft:CHANGED_NAMES_MAX": "Names in signed zones that one change can modify",
         "state.changes.plan:DIFFERENCES_MAX": "Differences that one `qdns apply` can apply",
+        "state.changes.plan:PATTERNS_MAX": "Patterns of [`ignore`](api.md#ignored-records) in one file",
+        "state.changes.plan:PATTERNS_PER_DOMAIN_MAX": "Patterns of `ignore` in one zone that have the same fixed part",
         "dns.update:RECORDS_MAX": "Records in one dynamic update (RFC 2136)",
         "compat.dyndns:HOSTS_MAX": "Host names in one DynDNS request from a router",
         "api.v1.zone_files:FILE_BYTES_MAX": "Size of a zone file",

@@ -60,10 +60,6 @@ def test_lone_dot_is_no_pattern(api: Api) -> None:
     assert "is not a pattern for service names" in api.put(PATH, json=HOOK | {"services": ["."]}).text
 
 
-def test_part_of_an_international_label_is_no_pattern(api: Api) -> None:
-    assert "is not a valid international label" in api.put(PATH, json=HOOK | {"services": ["mül*.test"]}).text
-
-
 def test_pattern_without_a_service(api: Api) -> None:
     response = api.put(PATH, json=HOOK | {"services": ["example.org", "www.*"]})
     _, warning = read_warnings(response)

@@ -55,6 +55,7 @@ def post_records(context: ApiContext, request: Request) -> Reply:
         back=(f"/records?{urlencode(selection)}", "Find and replace"),
         changes=changes[:CHANGES_SHOWN],
         count=len(changes),
+        write_warnings=request.warnings[:CHANGES_SHOWN],
         kept=[change for change in row.changes if change.change == "left"],
         sent={key: value for key, value in body.items() if value not in ("", None)} | {"plan": row.plan},
     )

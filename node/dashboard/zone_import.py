@@ -67,6 +67,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     if request.form["serial"] != str(plan.base_serial):
         raise Problem("precondition", f"{name} has changed since the preview", "preview the import again")
     notes = [*(f"Loss: {loss}" for loss in (*lost_names, *losses)), *upload.notes, *row.findings]
+    notes += (f"Warning: {warning}." for warning in request.warnings if warning not in lost_names)
     if row.diff_is_cut:
         notes.append("Only the first differences are shown.")
     proposal = Proposal(commands[-1], write_response, staging=tuple(commands[:-1]), purpose=Purpose("import"))

@@ -24,7 +24,7 @@ from node.zone import check
 from node.zone.name import Name, from_text, plain
 from node.zone.rrset import CNAME, DNAME, NS, A, RRset, make_rrset
 from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster
-from tests.support.api import plans, tokens
+from tests.support.api import forms, plans, tokens
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
 
@@ -309,6 +309,30 @@ def test_import_of_a_name_of_a_subzone(api: Api, query: str) -> None:
     text = "$TTL 60\n@ NS ns1.example.net.\nnew.team A 192.0.2.9\n"
     response = api.put(f"/v1/zones/example.org/file{query}", content=text, headers={"content-type": "text/dns"})
     assert f"new.team.example.org: {HIDDEN}" in warnings_of(response)
+
+
+def test_import_in_parts_that_deletes_a_hidden_name_gets_no_warning(api: Api) -> None:
+    api.cluster.do(put(address(WIKI)))
+    api.cluster.do(PutZone(TEAM, SETTINGS))
+    lines = [
+        json.dumps({"zone": zone, "file": "@ NS ns.example.net.\n"}) for zone in ("example.org", "other.test")
+    ]
+    response = api.put("/v1/zone-files", content="\n".join(lines))
+    assert api.cluster.state.zones[ZONE].get(WIKI, A) is None
+    assert HIDDEN not in warnings_of(response)
+
+
+def test_preview_of_find_and_replace_shows_hidden_names(api: Api) -> None:
+    api.cluster.do(put(make_rrset(WIKI, A, 60, [bytes([192, 0, 2, 1])])))
+    api.cluster.do(PutZone(TEAM, SETTINGS))
+    sent = forms.fields(api.get("/records"), type="A", data="192.0.2.1", new_data="192.0.2.5", step="preview")
+    assert HIDDEN in api.call("POST", "/records", data=sent).text
+
+
+def test_preview_of_a_zone_file_shows_hidden_names(api: Api) -> None:
+    api.cluster.do(PutZone(from_text("team.lab.example"), SETTINGS))
+    page = forms.send(api, "/new-zone", name="lab.example", file="@ NS ns.example.net.\nnew.team A 192.0.2.1\n")
+    assert "the zone team.lab.example hides these records of lab.example" in page.text
 
 
 def test_record_of_a_class_at_a_name_of_a_subzone(api: Api) -> None:

@@ -1,9 +1,9 @@
 """Warnings about records that are written to a zone although a subzone in the same cluster answers for their names."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from itertools import chain, takewhile
 
-from node.api.write_warnings import iter_changed_rrsets
+from node.api.write_warnings import iter_changed_rrsets, readable_zones
 from node.state.event_values import format_some
 from node.state.model.class_types import ChangeClassRRset
 from node.state.model.command import BatchCommand, Command
@@ -23,10 +23,7 @@ def iter_hidden_name_warnings(
 
     The warnings name only zones that the client who sees ``visible`` may read.
     """
-    zones: Mapping[Name, Zone] = after.zones
-    if isinstance(visible, ZoneView):
-        zones = {apex: after.zones[apex] for apex in visible.readable if apex in after.zones}
-
+    zones = readable_zones(visible, after)
     hidden_names: dict[str, list[str]] = {}
     check = SpotCheck(zones, raise_if_cancelled)
     for command in commands:

@@ -40,6 +40,7 @@ from node.state.state import (
     EndpointState,
     ServiceState,
     State,
+    ZoneView,
     find_publisher,
     iter_events_after,
     iter_publishers,
@@ -72,6 +73,13 @@ def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
         for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
             for text in _iter_rrset_warnings(state, step.zone, rrset):
                 yield f"{plain(rrset.name)} {type_to_text(rrset.type)}: {text}"
+
+
+def readable_zones(visible: State, after: State) -> Mapping[Name, Zone]:
+    """Return the zones after a write that the client who sees ``visible`` may read."""
+    if isinstance(visible, ZoneView):
+        return {apex: after.zones[apex] for apex in visible.readable if apex in after.zones}
+    return after.zones
 
 
 def iter_check_warnings(zones: Mapping[Name, Zone], *commands: Command) -> Iterator[str]:

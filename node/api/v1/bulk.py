@@ -31,7 +31,7 @@ from node.api.http.routes import ALLOW_EMPTY, Route, find_route
 from node.api.lost_names import describe_lost_names
 from node.api.v1.models import BatchBody, BatchOperation
 from node.api.v1.responses import write_response
-from node.api.write_warnings import iter_check_warnings, iter_lost_override_warnings
+from node.api.write_warnings import iter_check_warnings, iter_lost_override_warnings, readable_zones
 from node.health.service import Service, host_names, service_problem
 from node.responses.builders.zones import settings_row
 from node.responses.field_types import Row
@@ -285,12 +285,7 @@ def find_losses(after: State, commands: Iterable[Command], context: ApiContext) 
 
 def check_outcome(after: State, commands: Iterable[Command], request: Request, context: ApiContext) -> None:
     """Add to the warnings of a dry run what the zone check finds after its commands, in the zones of the client."""
-    visible = context.state()
-    if isinstance(visible, ZoneView):
-        readable = {apex: after.zones[apex] for apex in visible.readable if apex in after.zones}
-        request.warnings += iter_check_warnings(readable, *commands)
-    else:
-        request.warnings += iter_check_warnings(after.zones, *commands)
+    request.warnings += iter_check_warnings(readable_zones(context.state(), after), *commands)
 
 
 def try_commands(commands: Iterable[Command], request: Request, context: ApiContext) -> DryRunOutcome:

@@ -60,7 +60,10 @@ _BROAD_RIGHT_WARNING = (
     "qdns apply would revert the updates of {holder}, whose pattern is too broad to be ignored; "
     "move the names that it updates from records to ignore in these zones"
 )
-_LISTED_NS_WARNING = "qdns apply would revert updates of these NS records, which stay in the file because their DS records need them"
+_LISTED_NS_WARNING = (
+    "qdns apply would revert updates of these NS records, "
+    "which stay in the file because their DS records need them"
+)
 _PLACEHOLDER_SECRET = "env:QDNS_PLACEHOLDER"  # noqa: S105 - a reference to no secret
 _PLACEHOLDER_CREDENTIALS = {
     "services": ["*"],

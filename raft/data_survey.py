@@ -57,7 +57,8 @@ class DataSurveyor:
 
         During loading, a large cluster would look empty.
         """
-        committed, applied_index = self._core.members.committed, self._core.engine.applied_index
+        committed = self._core.members.committed
+        applied_index = self._core.engine.applied_index
         if committed is None or applied_index < self._stored_commit_index:
             return None
         zones, rrsets = self._settings.count_data()

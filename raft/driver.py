@@ -427,14 +427,17 @@ class Driver:
     def _note_status(self) -> None:
         """Update the status: at once for a new leader, term or halt, and otherwise at a limited rate."""
         assert self._status_builder is not None
-        now, key = now_s(), self._status_key()
+        now = now_s()
+        key = self._status_key()
         age_s = now - self._status_s
         self._is_status_outdated = key != self._status_of
         if age_s < (STATUS_S if self._is_status_outdated else TICK_S) and key[:4] == self._status_of[:4]:
             return
         if key[:3] != self._status_of[:3]:
             self._log_election()
-        self._status_s, self._status_of, self._is_status_outdated = now, key, False
+        self._status_s = now
+        self._status_of = key
+        self._is_status_outdated = False
         repair = RepairStatus() if self.repair is None else self.repair.status
         self.status = self._status_builder.build(
             self.compaction,

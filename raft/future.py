@@ -126,7 +126,8 @@ class RequestDeadlines:
 
     def end(self) -> None:
         """Resolve all open requests: the node stops."""
-        due, self._due = self._due, []
+        due = self._due
+        self._due = []
         for _, _, future, _, at_end in due:
             future.set_result(at_end)
         self._set_timer()

@@ -274,11 +274,13 @@ class MembershipLog:
 
         The removal of an earlier node with the same name does not count.
         """
-        has_joined, removed_at = False, None
+        has_joined = False
+        removed_at = None
         for index, membership in self._entries:
             member = membership.member(name)
             if member is not None and member.data_dir_id == directory:
-                has_joined, removed_at = True, None
+                has_joined = True
+                removed_at = None
             elif member is None and has_joined and removed_at is None and index <= until:
                 removed_at = index
         return removed_at

@@ -62,7 +62,8 @@ class RaftNode:
 
     def stop(self, timeout_s: float = 5.0) -> None:
         """Transfer leadership, sync the journal, and end the thread."""
-        loop, thread = self._loop, self._thread
+        loop = self._loop
+        thread = self._thread
         if loop is None or thread is None or not thread.is_alive():
             return
         self._call(lambda driver: driver.stop(time.monotonic() + timeout_s / 2))
@@ -133,7 +134,8 @@ class RaftNode:
 
     def _take_calls(self, loop: asyncio.AbstractEventLoop, driver: Driver) -> None:
         with self._lock:
-            calls, self._calls = self._calls, []
+            calls = self._calls
+            self._calls = []
         for call in calls:
             try:
                 call(driver)
@@ -161,7 +163,8 @@ class RaftNode:
         try:
             loop.set_exception_handler(driver.handle_loop_error)
             driver.open()
-            self._driver, self._loop = driver, loop
+            self._driver = driver
+            self._loop = loop
             self._started.set_result(None)
             await driver.run()
         finally:

@@ -149,7 +149,8 @@ class StateComparison:
 
     def _witnesses(self) -> set[str]:
         """Return the other voters whose digests can arrive: they are connected, have not halted, and need no snapshot themselves."""
-        engine, members = self._core.engine, self._core.members
+        engine = self._core.engine
+        members = self._core.members
         return {
             str(node.id)
             for node in members.voters & self._core.halts.working_peers

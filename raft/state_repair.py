@@ -126,7 +126,8 @@ class StateRepair:
         if self._chosen_source is not None:
             voters = self._core.members.voters & self._core.halts.working_peers
             return [node for node in voters if node.id == self._chosen_source]
-        program, programs = self._compaction.state_program, self._comparison.programs
+        program = self._compaction.state_program
+        programs = self._comparison.programs
         if program is None:
             return []
         return [node for node in self._majority() if programs.get(str(node.id)) == program]
@@ -181,7 +182,9 @@ class StateRepair:
     # --- leadership ----------------------------------------------------------------------------------
 
     def _avoid_leadership(self) -> None:
-        engine, election, now = self._core.engine, self._core.election, now_s()
+        engine = self._core.engine
+        election = self._core.election
+        now = now_s()
         is_diverged = self._needs_repair
         election.stands_aside = (
             is_diverged and now - self._had_leader_s < LEADERLESS_TIMEOUTS * election.timeout_s()
@@ -257,7 +260,8 @@ class StateRepair:
             attempt.snapshot, attempt.until_s = result, now_s() + STALLED_S
 
     def _continue(self, attempt: _Attempt) -> None:
-        engine, source = self._core.engine, attempt.source
+        engine = self._core.engine
+        source = attempt.source
         if engine.role == LEADER:
             self._fail("this node had to become the leader, because no other node could")
         elif attempt.snapshot is not None and attempt.snapshot[0].last_index <= engine.commit_index:

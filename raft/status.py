@@ -164,7 +164,8 @@ class StatusBuilder:
         survey: DataSurvey,
         files: FileStatus,
     ) -> RaftStatus:
-        core, settings = self._core, self._settings
+        core = self._core
+        settings = self._settings
         self._note_ready()
         stalled_s = core.leadership.stalled_s()
         syncs_s = core.engine.log.recent_syncs_s
@@ -211,7 +212,8 @@ class StatusBuilder:
         )
 
     def _stuck_s(self, progress_s: float) -> float:
-        core, now = self._core, now_s()
+        core = self._core
+        now = now_s()
         has_other_reason = core.halts.reason or core.is_applying_paused or not self._has_quorum()
         if core.engine.applied_index >= core.known_commit_index or has_other_reason:
             self._behind_since_s = now
@@ -263,7 +265,9 @@ class StatusBuilder:
     def _peer(self, node: Node) -> PeerStatus:
         core = self._core
         heard = self._transport.last_contact(node)
-        name, address, tags = str(node.id), str(node.address), self._transport.tags_of(node)
+        name = str(node.id)
+        address = str(node.address)
+        tags = self._transport.tags_of(node)
         if tags:
             self._last_tags[name] = address, tags
         last_address, last_tags = self._last_tags.get(name, (address, {}))

@@ -45,7 +45,8 @@ def find_release_tag(full_version: str, tags: Iterable[str]) -> str | None:
 
 def record_histories() -> tuple[dict[str, Recorder], bytes]:
     """Return the histories by name, and a backup file."""
-    examples, keys = histories.record_examples(), histories.record_keys()
+    examples = histories.record_examples()
+    keys = histories.record_keys()
     backup_file = histories.make_backup(examples.snapshot_state)
     logs = {
         "examples": examples,
@@ -92,7 +93,8 @@ def main() -> None:
         "--replace", action="store_true", help="record again; refused if the version has a git tag"
     )
     arguments = parser.parse_args()
-    folder, tags = RELEASES / minor_version(version()), list_tags()
+    folder = RELEASES / minor_version(version())
+    tags = list_tags()
     if tags is None:
         parser.error("only the git tags tell whether this version is released: run this in a git clone")
     if tag := find_release_tag(version(), tags):

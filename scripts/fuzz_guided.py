@@ -129,7 +129,8 @@ def write_tables(folder: Path) -> int:
 
     def put_and_note(heap: Heap, data: bytes) -> int:
         offset = put_block(heap, data)
-        used, (size,) = layout.BLOCK_HEAD.size + len(data), layout.BLOCK_HEAD.unpack_from(heap.buffer, offset)
+        used = layout.BLOCK_HEAD.size + len(data)
+        (size,) = layout.BLOCK_HEAD.unpack_from(heap.buffer, offset)
         paddings.setdefault(heap, {})[offset] = struct.pack("=QQ", offset + used, size - used)
         return offset
 
@@ -145,11 +146,13 @@ def write_tables(folder: Path) -> int:
 
 def make_seeds(tables: int) -> Iterator[bytes]:
     """Yield an input for each table, name and type; entry point, policy and EDNS options are random."""
-    chance, apex = random.Random(1), from_text("example.org.")
+    chance = random.Random(1)
+    apex = from_text("example.org.")
     for table, label, type_ in product(range(tables), _LABELS, _TYPES):
         address = ipaddress.ip_address(chance.choice(_ADDRESSES))
         query = _make_query(from_text(label, apex), type_, str(address), chance)
-        entry_point, policy = chance.randrange(4), chance.randrange(256) & ~_IPV6
+        entry_point = chance.randrange(4)
+        policy = chance.randrange(256) & ~_IPV6
         if address.version == 6:
             policy |= _IPV6
         if entry_point >= _FIRST_STREAM:
@@ -177,7 +180,9 @@ def _valid_cookie(address: str, age_s: int) -> bytes:
 
 def run_fuzzer(folder: Path, compiler_options: Sequence[str], fuzzer_options: Sequence[str]) -> bool:
     """Build the target in a folder, run it, and return whether all inputs passed. A failing input stays there."""
-    tables, corpus, program = folder / "tables", folder / "corpus", folder / "reader"
+    tables = folder / "tables"
+    corpus = folder / "corpus"
+    program = folder / "reader"
     corpus.mkdir(parents=True, exist_ok=True)
     for number, data in enumerate(make_seeds(write_tables(tables))):
         (corpus / f"seed-{number}").write_bytes(data)

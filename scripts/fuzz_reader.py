@@ -122,7 +122,8 @@ def fuzz_readers(
         for seed in seeds
         if seed.endswith(b"\x80\0\0\0")
     ]
-    broken, both = 0, _Both(native)
+    broken = 0
+    both = _Both(native)
     for number in range(count):
         if number % _ANEW_EVERY == _ANEW_EVERY - 1:
             both = _Both(native)
@@ -167,10 +168,8 @@ class _Both:
         for line in self.capture.lines:
             line.samples.clear()
             line.dnstap.clear()
-        apex, name = (
-            from_text("example."),
-            from_text(chance.choice(("www.example.", "new.example.", "*.wild.example."))),
-        )
+        apex = from_text("example.")
+        name = from_text(chance.choice(("www.example.", "new.example.", "*.wild.example.")))
         rdatas = [chance.randbytes(4) for _ in range(chance.randrange(1, 5))]
         rrset = None if chance.random() < 0.2 else make_rrset(name, 1, 60, rdatas)
         zone = with_changes(self.twin.zones[apex], [Replacement(name, 1, rrset)], 2)
@@ -184,9 +183,7 @@ class _Both:
 
     def is_expected(self, query: bytes, address: bytes, response: bytes) -> bool:
         """Return whether ``respond`` gives this response in some rotation of addresses; empty means a dropped query."""
-        client, seen = (
-            QueryClient(str(ipaddress.ip_address(address)), "udp"),
-            view(self.twin.zones, self.settings),
-        )
+        client = QueryClient(str(ipaddress.ip_address(address)), "udp")
+        seen = view(self.twin.zones, self.settings)
         outcomes = (respond(query, client, seen, turn, _NOW_S) for turn in range(_TURNS_MAX))
         return any(response == (outcome.packet if isinstance(outcome, Send) else b"") for outcome in outcomes)

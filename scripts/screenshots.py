@@ -167,7 +167,8 @@ def send_queries(port: int, stopped: threading.Event) -> None:
 @contextmanager
 def demo_cluster(nodes: int, *, is_empty: bool) -> Iterator[str]:
     """Run a cluster, and yield the address of its dashboard."""
-    api_port, dns_port = free_port(), free_port()
+    api_port = free_port()
+    dns_port = free_port()
     url = f"http://127.0.0.1:{api_port}"
     with TemporaryDirectory() as folder, ExitStack() as stack, httpx.Client(base_url=url, timeout=30) as api:
         config = write_config(Path(folder), nodes, api_port, dns_port, has_zones=not is_empty)

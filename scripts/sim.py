@@ -97,7 +97,8 @@ def _tell_failure(seed: int, length_s: float, what: str) -> None:
 
 
 def _tell_sums(count: int, failed: int, workers: int, took_s: float, sums: Counter[str]) -> None:
-    rate, entries = count / took_s, sums["committed"] / took_s
+    rate = count / took_s
+    entries = sums["committed"] / took_s
     print(f"{count} seeds, {failed} failed, {took_s:.0f} s with {workers} workers")
     print(
         f"{rate:.1f} seeds/s, {entries:,.0f} committed writes/s, {sums['virtual_s'] / took_s:.1f} virtual s/s"

@@ -181,7 +181,8 @@ def _answer_of(rrset: RRset) -> _Answer:
 def _iter_differences(name: Name, before: _Answers, after: _Answers) -> Iterator[AnswerChange]:
     for type_, clients in before.keys() | after.keys():
         general = tuple(answers.get((type_, _ALL_CLIENTS), _Answer()) for answers in (before, after))
-        old, new = before.get((type_, clients), general[0]), after.get((type_, clients), general[1])
+        old = before.get((type_, clients), general[0])
+        new = after.get((type_, clients), general[1])
         if old != new and (clients == _ALL_CLIENTS or (old, new) != general):
             yield AnswerChange(
                 plain(name),
@@ -198,7 +199,8 @@ def _iter_hint_differences(before: State, after: State, zone: Name, name: Name) 
     if zone not in before.zones or zone not in after.zones:
         return
     for type_ in SVCB_TYPES:
-        old, new = before.zones[zone].get(name, type_), after.zones[zone].get(name, type_)
+        old = before.zones[zone].get(name, type_)
+        new = after.zones[zone].get(name, type_)
         if old is not None and new is not None and not new.disabled and auto_targets(name, new.rdatas):
             was, now = ({(type_, _ALL_CLIENTS): _answer_of(served_rrset(rrset))} for rrset in (old, new))
             yield from _iter_differences(name, was, now)

@@ -80,14 +80,16 @@ class QuickSteps:
         in_thread: Callable[[Request, Callable[[], T]], Awaitable[T]],
     ) -> T:
         """Return the result of work that may be started twice. Raises what ``work`` and ``in_thread`` raise."""
-        route, account = request.route, current_account.get()
+        route = request.route
+        account = current_account.get()
         is_trusted = route.scope is not None and not request.identity.has_small_budget
         # Forms show previews, which apply a command without any pause.
         if not is_trusted or route.is_form or len(request.body) > SHORT_BYTES_MAX:
             return await in_thread(request, work)
         key = route.method, route.pattern, step
         if self._is_quick.get(key) and (account is None or not account.wait_s()):
-            warning_count, began_s = len(request.warnings), time.perf_counter()
+            warning_count = len(request.warnings)
+            began_s = time.perf_counter()
             try:
                 return run_briefly(work, 2 * QUICK_STEP_S)
             except NeedsThread:

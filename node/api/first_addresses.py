@@ -57,7 +57,8 @@ async def add_first_addresses(
     Raises ``Problem`` for a loop, for too many ALIAS records, and if a name that has addresses now would lose them.
     """
     steps = list(command.steps) if isinstance(command, BatchCommand) else [command]
-    state, writable_zones = context.state().whole, whole_zones(identity.scopes)
+    state = context.state().whole
+    writable_zones = whole_zones(identity.scopes)
     if identity.has_small_budget:
         _require_few_aliases(state, steps)
 
@@ -280,7 +281,8 @@ def _leaves_gap(
         if not names:  # an IP address, a name of our own, or one that it already has
             return False
         addresses += results[names[0]].addresses or ()
-    zone, stored = state.zones.get(definition.zone), find_publisher(state, definition.fqdn)
+    zone = state.zones.get(definition.zone)
+    stored = find_publisher(state, definition.fqdn)
     present = set()
     if stored is not None:  # its zone may be on a push target only
         present = _record_types(published_addresses(stored))

@@ -73,7 +73,8 @@ def _iter_new_cuts(
         for apex, name, type_ in iter_changed_rrsets(after.zones, command):
             if type_ not in _RECORD_TEXTS:
                 continue
-            old, new = before.zones.get(apex, _NO_ZONE), after.zones.get(apex, _NO_ZONE)
+            old = before.zones.get(apex, _NO_ZONE)
+            new = after.zones.get(apex, _NO_ZONE)
             added_types = _served_types(new, name) - _served_types(old, name)
             # The delegation of a zone that this cluster already has changes no answer.
             if type_ in added_types and zone_for(before.zones, name, ANY) is old:
@@ -85,7 +86,8 @@ def _iter_warnings(
 ) -> Iterator[str]:
     """Yield the warnings about the new cuts in one zone."""
     require_thread()
-    old, new = before[apex], after[apex]
+    old = before[apex]
+    new = after[apex]
     below = list(islice(_iter_names_below(old, cuts), CHECKED_NAMES_MAX + 1))
     candidates = dict(below)
     glue: set[Name] = set()

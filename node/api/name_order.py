@@ -43,7 +43,8 @@ class NameOrder:
 
     def children(self, zone: Zone, name: Name) -> Iterator[Name]:
         """Yield the names directly below ``name``, passing over what lies below each of them."""
-        names, prefix = self._names(zone), sort_key(name)
+        names = self._names(zone)
+        prefix = sort_key(name)
         position = bisect_right(names, prefix, key=sort_key)
         while position < len(names):
             key = sort_key(names[position])

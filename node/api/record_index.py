@@ -182,7 +182,8 @@ class _Source:
 
     def lines_at(self, name: Name) -> list[_Line]:
         """Return what a filter searches. Only the name is followed by a tab."""
-        short_name, lines = relative_text(name, self.zone.name), []
+        short_name = relative_text(name, self.zone.name)
+        lines = []
         for record in self.records_at(name):
             comment = " ".join(record.comment.split())
             lines.append((name, record.rrset.type, f"{short_name}\t{record_text(record)} {comment}".lower()))
@@ -191,7 +192,8 @@ class _Source:
 
 def count_records(state: State, zone: Zone) -> int:
     """Return the length of a zone's list of records without building it. Another signer's signatures do not count."""
-    source, count = _Source(state, zone), zone.record_count
+    source = _Source(state, zone)
+    count = zone.record_count
     # Only at these names does the list differ from what is stored: it hides the SOA and the keys, and joins addresses.
     for name in until_cancelled({zone.name, *source.services, *zone.aliases}):
         node = zone.nodes.get(name)
@@ -240,7 +242,8 @@ def _changed_names(index: _Index, source: _Source) -> set[Name] | None:
 def _update(index: _Index, source: _Source, names: set[Name]) -> tuple[list[_Block], Counter[int]]:
     blocks, type_counts = list(index.blocks), index.type_counts.copy()  # other threads may read the old ones
     for name in until_cancelled(names):
-        key, new_lines = natural_key(name), source.lines_at(name)
+        key = natural_key(name)
+        new_lines = source.lines_at(name)
         position = max(0, bisect_right(blocks, key, key=lambda block: natural_key(block.owners[0])) - 1)
         block = blocks[position] if blocks else _Block((), (), "")
         lines = list(zip(block.owners, block.types, block.text.split("\n"), strict=False))

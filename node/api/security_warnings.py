@@ -76,7 +76,8 @@ def _iter_name_server_warnings(
 ) -> Iterator[str]:
     """Warn if a client can redirect zones beyond its rights by changing the addresses of their name servers."""
     zones_by_server, _ = context.delegations.name_servers(state)
-    servers, exposed = set(), set()
+    servers = set()
+    exposed = set()
     for server, zones in until_cancelled(zones_by_server.items()):
         home = find_apex(state, server)
         if home is None or not rights.covers_as_tenant(state, server):

@@ -45,7 +45,8 @@ def seal_table(keyring: Keyring, kind: SealedKind, data: Mapping[str, Any]) -> S
     except SecretError:
         raise invalid_body([_SECRET_FAULTS[data.get("type", kind)]]) from None
     # The previous version cannot use a table with a key that it does not know, even one that has its default.
-    needed, keys = format_of(table), keys_of(type(table))
+    needed = format_of(table)
+    keys = keys_of(type(table))
     known = {name: value for name, value in data.items() if keys[name].key.since <= needed}
     sealed = _encrypt(keyring, kind, table.name, purpose(kind, table.name), msgspec.json.encode(known), about)
     return msgspec.structs.replace(sealed, format=needed)
@@ -89,7 +90,8 @@ def seal_push_target(
 
     Without a token, the present one stays if it is for the same URL. Raises ``Problem``.
     """
-    token, old = data.get("token"), TARGET.find(state, data["name"])
+    token = data.get("token")
+    old = TARGET.find(state, data["name"])
     keeps_token = token is None and old is not None and bool(old.token)
     # The placeholder satisfies the check that such a target has a token.
     try:

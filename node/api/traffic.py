@@ -106,7 +106,8 @@ def _find_new_zones(state: State, question: TrafficQuestion) -> dict[str, int]:
 
 async def ask_nodes(context: ApiContext, question: TrafficQuestion, *, asks_replicas: bool = True) -> Traffic:
     """Return the traffic of the cluster. The caller limits the question to the client's zones."""
-    state, replicas = context.state(), context.cluster.status().replica_names
+    state = context.state()
+    replicas = context.cluster.status().replica_names
     question = msgspec.structs.replace(question, created_s=_find_new_zones(state, question))
     path = f"{NODE_PATH}?question={quote(msgspec.json.encode(question), safe=',:')}"
     own, answers = await asyncio.gather(

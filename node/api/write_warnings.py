@@ -87,7 +87,8 @@ def iter_check_warnings(zones: Mapping[Name, Zone], *commands: Command) -> Itera
 
     ``zones`` are those that the client may read.
     """
-    check, targets = SpotCheck(zones, raise_if_cancelled), {}
+    check = SpotCheck(zones, raise_if_cancelled)
+    targets = {}
     for apex, name, type_ in (place for command in commands for place in iter_changed_rrsets(zones, command)):
         if apex not in zones:
             continue
@@ -141,7 +142,8 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
                 texts = describe_families(stored, stored.published)
                 yield from (f"{plain(stored.service.fqdn)}: {text}" for text in texts)
 
-    unchecked, drained = [], []
+    unchecked = []
+    drained = []
     for event in takewhile(lambda event: event.index == index, iter_events_after(state, index - 1)):
         service = event.data.get("service", "")
         if service not in services:
@@ -173,7 +175,8 @@ def iter_lost_override_warnings(before: State, after: State, steps: Sequence[Com
     for step in steps:
         if isinstance(step, DeleteService):
             deleted = before.services[step.fqdn]
-            overrides, names = dict(deleted.overrides), endpoint_names([deleted])
+            overrides = dict(deleted.overrides)
+            names = endpoint_names([deleted])
             for key in sorted(overrides.keys() & without_override.keys()):
                 yield (
                     f"{names.get(key, key)} is {OVERRIDE_TEXTS[overrides[key].kind]} in {plain(step.fqdn)}, "
@@ -225,7 +228,8 @@ def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides
         return
     named = set(command.endpoints)
     for stored in filter(None, map(state.services.get, dict.fromkeys(key.fqdn for key in command.endpoints))):
-        fqdn, overrides = stored.service.fqdn, dict(stored.overrides)
+        fqdn = stored.service.fqdn
+        overrides = dict(stored.overrides)
         for address, health in stored.endpoints:
             override = overrides.get(health.host)
             is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
@@ -292,7 +296,8 @@ def iter_wildcard_warnings(
                 break  # one is enough, as the remedy is for the whole zone
 
     for publisher, wildcard in iter_fallthroughs(state, publishers):
-        zone, fqdn = publisher.zone, publisher.definition.fqdn
+        zone = publisher.zone
+        fqdn = publisher.definition.fqdn
         is_affected = (zone, fqdn) in written or (zone, wildcard) in written
         if is_affected and is_served_elsewhere(state, zone, wildcard, has_secondaries):
             yield f"{plain(fqdn)}: {describe_fallthrough(publisher, wildcard)}"

@@ -45,7 +45,8 @@ class _Network(client.ClientNetwork):
             raise errors.TimeoutError
         if not url.lower().startswith("https://"):  # RFC 8555 section 6.1
             raise AcmeError("the CA refers to a URL without HTTPS")
-        headers, body = options.get("headers"), options.get("data")
+        headers = options.get("headers")
+        body = options.get("data")
         response = fetch(method, url, _LIMITS, headers=headers, body=body, tls=self._tls)
         response.encoding = "utf-8"
         with contextlib.suppress(InvalidHeader):

@@ -69,7 +69,8 @@ class AcmeStore:
         path = self._certificate_path
         content = path.read_bytes()
         leaf = parse_certificates(content, str(path))[0]
-        begins_s, ends_s = leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
+        begins_s = leaf.not_valid_before_utc.timestamp()
+        ends_s = leaf.not_valid_after_utc.timestamp()
         renew_at_s = begins_s + (ends_s - begins_s) * 2 / 3 if content.startswith(self._heading) else 0.0
         return AcmeCertificate(
             ApiCertificate(CertificateFiles(path, path), "the dashboard"), renew_at_s, ends_s
@@ -81,7 +82,8 @@ class AcmeStore:
         An unusable certificate raises ``AcmeError`` or ``BadCertificate``, and the present one stays.
         """
         leaf = parse_certificates(chain_and_key, "the response of the CA")[0]
-        begins, ends = leaf.not_valid_before_utc, leaf.not_valid_after_utc
+        begins = leaf.not_valid_before_utc
+        ends = leaf.not_valid_after_utc
         if not begins.timestamp() - _CLOCK_SKEW_S_MAX <= now_s < ends.timestamp():
             raise AcmeError(f"the new certificate is valid from {begins} to {ends}, so a clock may be wrong")
         # OpenSSL refuses another key or a weak chain, but it reads only files.

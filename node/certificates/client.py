@@ -48,7 +48,8 @@ def peer_role(connection: ssl.SSLSocket) -> str:
 def refused_certificate(reason: str) -> ssl.SSLCertVerificationError:
     """Return the error that OpenSSL would give for a certificate that the application refuses."""
     error = ssl.SSLCertVerificationError(reason)
-    error.verify_code, error.verify_message = _X509_V_ERR_APPLICATION_VERIFICATION, reason
+    error.verify_code = _X509_V_ERR_APPLICATION_VERIFICATION
+    error.verify_message = reason
     return error
 
 

@@ -34,7 +34,8 @@ def expiry_fault(path: Path, purpose: str, now: dt.datetime) -> Fault | None:
         certificate = read_certificates(path)[0]
     except BadCertificate:
         return None  # ``Certificate.watch`` reports a file that cannot be loaded
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    ends = certificate.not_valid_after_utc
     if now > ends:
         text = f"the certificate of {purpose} expired on {ends:%Y-%m-%d}, so clients refuse it; renew {path}"
         return Fault("server_certificate_ends", "critical", text)

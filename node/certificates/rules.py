@@ -69,7 +69,8 @@ def suits(certificate: x509.Certificate, now: dt.datetime) -> bool:
 
 def is_due(certificate: x509.Certificate, time: ClusterTime) -> bool:
     """Return whether a certificate must be renewed because of its validity period."""
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    ends = certificate.not_valid_after_utc
     if not all(suits(certificate, now) for now in time.possible):
         return True
     return time.is_confirmed and ends - begins > _SPAN_MAX
@@ -77,7 +78,8 @@ def is_due(certificate: x509.Certificate, time: ClusterTime) -> bool:
 
 def next_validity(certificate: x509.Certificate, time: ClusterTime) -> Validity:
     """Return the dates for the successor of a certificate."""
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    ends = certificate.not_valid_after_utc
     if time.is_confirmed:
         fresh = Validity.starting(time.now, LIFETIME_DAYS)
         # It reaches back, so that a node whose clock is some days behind accepts it as it did the present one.
@@ -125,11 +127,9 @@ def issue_successor(
 
     Only an API certificate gets ``role`` and ``hosts``.
     """
-    identity, key, validity = (
-        identity_in(certificate),
-        certificate.public_key(),
-        next_validity(certificate, time),
-    )
+    identity = identity_in(certificate)
+    key = certificate.public_key()
+    validity = next_validity(certificate, time)
     if identity is not None:
         return certify_node(authority, identity, key, validity)
     try:

@@ -59,7 +59,9 @@ class Certificate:
             self._log(error)
             self._marks = marks
             return False
-        self.files, self._current, self._marks = new_files, fresh, marks
+        self.files = new_files
+        self._current = fresh
+        self._marks = marks
         for name in ("verify_mode", "minimum_version", "options", "num_tickets"):
             setattr(self.context, name, getattr(fresh, name))  # a connection takes them before ``_choose``
         self._log(None)

@@ -50,7 +50,8 @@ def wait_until_unused(
     Return the latest ``ServerUse`` of one of them. A dry run does not sleep, and returns the use with the longest
     wait. Raises ``Failure``, with ``published_code`` if a server is published or a service depends on it.
     """
-    slept_index, names = 0, ", ".join(servers)
+    slept_index = 0
+    names = ", ".join(servers)
     uses = [read_use(session, server) for server in servers]
     for use in uses:
         if use.obstacle == "unknown":

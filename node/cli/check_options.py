@@ -65,7 +65,8 @@ def pop_changed_check(present: Json, values: dict[str, Any]) -> Json | None:
 
 
 def _pop_options(values: dict[str, Any]) -> Json:
-    headers, body = values.pop("headers"), values.pop("body")
+    headers = values.pop("headers")
+    body = values.pop("body")
     given = given_keys({field.name: values.pop(field.name) for field in options(Check)})
     if headers:
         given["headers"] = _read_headers(headers)

@@ -207,7 +207,8 @@ def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
     The library's iterator is not used, because it decodes a record for each network: a million times for a few
     hundred countries.
     """
-    count, size = metadata.node_count, metadata.record_size
+    count = metadata.node_count
+    size = metadata.record_size
     ipv4 = None
     # The walk is depth first. An entry has a tree node, its first address, and the number of bits below it.
     waiting = [(0, 0, 128 if metadata.ip_version == 6 else 32)]
@@ -268,7 +269,8 @@ def _read_csv(path: Path, grouping: _Grouping) -> list[Range]:
 def _iter_rows(path: Path) -> Iterator[tuple[int, list[str]]]:
     """Yield the cells of each line with its number; the file may be compressed with gzip. Raises ``ValueError``."""
     opener = gzip.open if path.suffix == ".gz" else open
-    line, characters = 0, 0
+    line = 0
+    characters = 0
     try:
         with opener(path, "rt", encoding="utf-8-sig", errors="replace") as file:
             while text := file.readline(_LINE_CHARACTERS_MAX):
@@ -321,7 +323,9 @@ def _read_locations(blocks: Path, edition: str, by: str) -> dict[str, _Values]:
 def _read_rows(path: Path, grouping: _Grouping, locations: dict[str, _Values] | None) -> list[Range]:
     """Read lines that begin with ``NETWORK`` or ``FIRST,LAST``. A heading may say which column has the value."""
     ranges: list[Range] = []
-    columns, location_column, is_database = _Columns([], grouping.by), None, False
+    columns = _Columns([], grouping.by)
+    location_column = None
+    is_database = False
 
     for line, cells in _iter_rows(path):
         if line == 1 and not re.search("[.:0-9]", cells[0]):
@@ -370,12 +374,17 @@ def _read_row(cells: list[str], by: str, column: int | None) -> tuple[int, int, 
         )  # IP2Location has the network before the AS number
     elif "/" in cells[0] or not re.fullmatch("[0-9a-fA-F]*[.:][0-9a-fA-F.:]*", cells[1]):
         width, first, end, _ = network_range(ipaddress.ip_network(cells[0]), 0)
-        last, position = end - 1, 1 + offset
+        last = end - 1
+        position = 1 + offset
     else:
-        low, high = ipaddress.ip_address(cells[0]), ipaddress.ip_address(cells[1])
+        low = ipaddress.ip_address(cells[0])
+        high = ipaddress.ip_address(cells[1])
         if low.version != high.version or int(low) > int(high):
             raise ValueError(f"{low} to {high} is not an address range")
-        width, first, last, position = len(low.packed), int(low), int(high), 2 + offset
+        width = len(low.packed)
+        first = int(low)
+        last = int(high)
+        position = 2 + offset
     if column is not None:
         position = column
     return width, first, last + 1, "".join(cells[position : position + 1])

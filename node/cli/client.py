@@ -446,7 +446,8 @@ class Client:
             raise_invalid_lines(response)
             return dict(value_of("PUT", response))
 
-        waited_s, pause_s = 0.0, 0.25
+        waited_s = 0.0
+        pause_s = 0.25
         while True:
             try:
                 return self._first(send)
@@ -539,9 +540,11 @@ class Client:
             params = {**(params or {}), **self._write_params}
             headers = {**(headers or {}), **_reason_header(self._writes.reason)}
 
-        token, ca = self._token, self._ca
+        token = self._token
+        ca = self._ca
         if self._login is not None and any(url.startswith(f"{base}/") for base in self._login.urls):
-            token, ca = self._login.token, self._login.ca
+            token = self._login.token
+            ca = self._login.ca
         if token is not None:
             headers = {**(headers or {}), "Authorization": f"Bearer {token}"}
         # --ca has priority over the variables for all servers.

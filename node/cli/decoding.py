@@ -56,7 +56,8 @@ def _convert(shape: type[T], sent: Any) -> T:
 @functools.cache
 def _tolerant(annotation: Any) -> Any:
     """Return a type that accepts new values of a ``Literal``: ``list[Literal["up", "down"]]`` gives ``list[str]``."""
-    origin, arguments = get_origin(annotation), get_args(annotation)
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
     if origin is Literal:
         return type(arguments[0])
     if origin in (Union, UnionType):

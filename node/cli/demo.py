@@ -26,7 +26,8 @@ _OTHERS = "another qdns dev, or a trial cluster (qdns cluster down)"
 
 def require_dev_ports(dns_port: int, api_port: int) -> None:
     """Raise ``Failure`` if ``qdns dev`` cannot listen on these ports."""
-    dns, api = f"127.0.0.1:{dns_port}", f"127.0.0.1:{api_port}"
+    dns = f"127.0.0.1:{dns_port}"
+    api = f"127.0.0.1:{api_port}"
     facts = [
         *unavailable_addresses("DNS", [("udp", dns), ("tcp", dns)]),
         *unavailable_addresses("API", [("tcp", api)]),

@@ -27,13 +27,16 @@ def wait_for_endpoints(session: Session, places: Iterable[tuple[str, str]], inde
     get ready without an operator.
     """
     session.unconfirmed.clear()  # servers that were late for the write itself get another chance
-    started_s, zones, remarks = time.monotonic(), set(), []
+    started_s = time.monotonic()
+    zones = set()
+    remarks = []
     for fqdn, address in places:
         while True:
             reply = session.client.request(
                 "GET", f"/v1/services/{segment(fqdn)}", params={"min_index": str(index)}
             )
-            service, index = decode(ServiceRow, reply.value), max(index, reply.index)
+            service = decode(ServiceRow, reply.value)
+            index = max(index, reply.index)
             endpoint = next((row for row in service.endpoints if row.address == address), None)
             if endpoint is None:
                 raise _not_ready(service, address, "the service no longer has it")

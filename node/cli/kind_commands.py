@@ -107,7 +107,8 @@ class _GroupBuilder:
         @self._command("set", f"Change {self._one()}.", self.example, [self._name_argument(), *options])
         @write_options
         def set_object(session: Session, name: str, **given: Any) -> None:
-            path, keys = object_path(kind, name), require_changes(given_keys(given))
+            path = object_path(kind, name)
+            keys = require_changes(given_keys(given))
             row = session.client.get(path)
             body = changed_spec(kind, row, keys)
             reply = session.client.write("PUT", path, body, unchanged_since=row["index"])

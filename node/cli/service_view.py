@@ -68,7 +68,8 @@ def _override_end(endpoints: Sequence[ChangedEndpoint]) -> str | None:
 
 def maintenance_line(reply: MaintenanceChanged) -> str:
     """Return the result of a maintenance command."""
-    maintenance, service = reply.maintenance, reply.service
+    maintenance = reply.maintenance
+    service = reply.service
     dns_state = f"{reply.published} of {reply.endpoints} in DNS"
     if maintenance is None:
         return f"{service}: maintenance ended ({dns_state})"
@@ -192,7 +193,8 @@ def settings(service: ServiceRow, definition: ServiceKeys) -> list[str]:
     from node.util.fields import options
 
     lines = []
-    limit, failback = definition.flap_limit, definition.failback
+    limit = definition.flap_limit
+    failback = definition.failback
     if not isinstance(limit, bool):
         times = f"{pluralize(limit.changes, 'change')} within {limit.per}"
         lines.append(f"flapping  {times}: on hold until stable for {limit.hold}")
@@ -281,7 +283,8 @@ def _until(row: OverrideRow | HoldRow | MaintenanceRow) -> str:
 
 def override_lines(service: ServiceRow) -> list[str]:
     """Return the maintenance and the overrides of a service."""
-    lines, names = [], service.names
+    lines = []
+    names = service.names
     maintenance = service.maintenance
     if maintenance:
         what = "no automatic failover" if maintenance.active else f"from {clock(maintenance.from_at)}"

@@ -73,7 +73,8 @@ def make_options(fields: Iterable["Field"], *, is_change: bool = False) -> list[
         flag = field.flag
         if field.is_flag and is_change:
             word = flag.removeprefix("--no-").removeprefix("--")
-            flag, attributes = f"--{word}/--no-{word}", {"default": None}
+            flag = f"--{word}/--no-{word}"
+            attributes = {"default": None}
         elif field.is_flag:
             # The default None tells a flag that is not given from one that sets its key to False.
             attributes = {"is_flag": True, "flag_value": not field.default, "default": None}

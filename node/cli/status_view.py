@@ -91,7 +91,8 @@ def running_text(nodes: Sequence[NodeStatus]) -> str:
 
 
 def _running_share(nodes: Sequence[NodeStatus], noun: str) -> str:
-    running, total = count_running(nodes), pluralize(len(nodes), noun)
+    running = count_running(nodes)
+    total = pluralize(len(nodes), noun)
     return total if running == len(nodes) == 1 else f"{running} of {total}"
 
 
@@ -208,7 +209,8 @@ def service_columns(pushes: Iterable[TargetRow]) -> tuple[Column[ServiceSummary]
 
 def headline(status: ClusterStatus) -> str:
     """Return the state of the cluster in one line, after that of services with failures."""
-    cluster, nodes = status.cluster, f"{running_text(status.nodes)} running"
+    cluster = status.cluster
+    nodes = f"{running_text(status.nodes)} running"
     if starting := sum(node.state == "starting" for node in status.nodes):
         nodes += f", {starting} starting"
     others = " The cluster works without it." if status.behind else ""

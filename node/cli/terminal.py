@@ -58,9 +58,13 @@ class Terminal:
         margin = _MARGIN.match(text)
         assert margin is not None
         if _COMMAND.match(text):
-            words, ending, indent = _SHELL_WORD.findall(text), " \\", " " * (margin.end() + 2)
+            words = _SHELL_WORD.findall(text)
+            ending = " \\"
+            indent = " " * (margin.end() + 2)
         else:
-            words, ending, indent = _WORD.findall(text), "", margin[0] + "  "
+            words = _WORD.findall(text)
+            ending = ""
+            indent = margin[0] + "  "
         lines = words[:1]
         for word in words[1:]:
             if columns_of(lines[-1] + word + ending) <= self.width:

@@ -144,7 +144,8 @@ def is_within_reach(path: Path, folder: Path, root: Path | None = None) -> bool:
     The path must be below the folder or ``root`` after links are resolved. The folder may come from an
     untrusted source, whose zones must not publish other files of this machine.
     """
-    real_path, real_folder = resolve_links(path), resolve_links(folder)
+    real_path = resolve_links(path)
+    real_folder = resolve_links(folder)
     if real_path.is_relative_to(real_folder):
         return True
     if root is not None:

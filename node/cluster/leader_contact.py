@@ -52,7 +52,8 @@ class LeaderContact:
         self._boot_id = ""
         with contextlib.suppress(OSError):
             self._boot_id = BOOT_ID.read_text().strip()
-        self._monotonic_s, self._unix_s = time.monotonic(), time.time()
+        self._monotonic_s = time.monotonic()
+        self._unix_s = time.time()
         self._spans_boots = False
         """The machine has restarted since the contact."""
         self._has_failed = False

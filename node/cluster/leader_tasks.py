@@ -108,7 +108,8 @@ class LeaderTasks:
 
     async def _keep_schedule(self, node: str) -> None:
         """Start and end scheduled drains and maintenance, and correct times from a clock that was ahead."""
-        clock, is_changing = self._cluster.status().clock, True
+        clock = self._cluster.status().clock
+        is_changing = True
         now_ms = clock.now_ms()
         # A target that keeps changing always leaves work. Silent nodes must lose their votes all the same.
         end_s = self._monotonic_s() + _SCHEDULE_S_MAX
@@ -136,7 +137,8 @@ class LeaderTasks:
         clock = self._cluster.status().clock
         if not clock.is_agreed or self._monotonic_s() < self._next_expiry_s:
             return
-        now_ms, state = clock.now_ms(), self._cluster.state
+        now_ms = clock.now_ms()
+        state = self._cluster.state
         zones = sorted(zone for zone, former in state.former_records.items() if needs_expiry(former, now_ms))
         # A push target that fails still has these records, however long ago they were removed.
         for name, delivery in state.deliveries.items():
@@ -149,7 +151,8 @@ class LeaderTasks:
             await self._cluster.propose(command, actor=node, reason="scheduled")
 
     async def _drop_idle_imports(self, node: str) -> None:
-        now_s, imports = self._monotonic_s(), self._cluster.state.imports
+        now_s = self._monotonic_s()
+        imports = self._cluster.state.imports
         # Zones that are imported together share their ID up to the dot, and progress of one keeps all of them.
         newest: dict[str, int] = {}
         for id_, staged in imports.items():
@@ -174,7 +177,8 @@ class LeaderTasks:
         It waits only ``seed_delay_s`` for nodes that are not connected; one that is too old for the format stops with a
         message. Replicas do not count: one that is too old halts.
         """
-        state, peers = self._cluster.state, status.voting_peers
+        state = self._cluster.state
+        peers = status.voting_peers
         if state.seeded or state.restoring is not None:
             return
         if leading_s < self._settings.seed_delay_s and not all(peer.connected for peer in peers):

@@ -161,7 +161,8 @@ class LeaseAwareZones:
         if status.leader is not None and status.has_quorum and self._leader != (status.term, status.leader):
             self._leader = (status.term, status.leader)
             for lease in self._leases.values():  # all nodes start to measure again
-                lease.end_s, lease.is_old = now_s + lease.duration_s, False
+                lease.end_s = now_s + lease.duration_s
+                lease.is_old = False
         if not self._has_caught_up:
             self._mark_old()
             self._has_caught_up = status.ready
@@ -240,7 +241,8 @@ class LeaseAwareZones:
 
     def _read_lease(self, state: State, key: LeaseKey) -> list[tuple[Name, Name]]:
         """Start, renew or forget a lease; return (zone, name) where a limit ended."""
-        granted, lease = state.leases.get(key), self._leases.get(key)
+        granted = state.leases.get(key)
+        lease = self._leases.get(key)
         place = (key.zone, key.name)
         if granted is None or granted.ttl_s <= 0:
             if lease is None:
@@ -341,7 +343,8 @@ class LeaseAwareZones:
                 limit = lease.limit or 1  # only the log takes an address from a follower
                 for name in lease.names if key.type in (A, AAAA, CNAME, SUBTREE) else ():
                     limits[apex, name] = min(limit, limits.get((apex, name), limit))
-        before, self._followers = self._followers, find_follower_limits(state, limits)
+        before = self._followers
+        self._followers = find_follower_limits(state, limits)
         self._followed_index = state.index
         places = []
         for apex in before.keys() | self._followers.keys():

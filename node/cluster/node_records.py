@@ -53,7 +53,8 @@ async def follow_nodes(
 
     while True:
         await next_period(PERIOD_S)
-        status, state = cluster.status(), cluster.state
+        status = cluster.status()
+        state = cluster.state
         if status.has_quorum and state.index != checked_index:
             checked_index = state.index
             await mark_first_zone(cluster, has_tenant)
@@ -69,7 +70,8 @@ async def follow_nodes(
         if addresses == seen and periods < RESCAN_PERIODS:
             continue
 
-        seen, periods = addresses, 0
+        seen = addresses
+        periods = 0
         for server, command in await run_in_own_thread(follow_nodes, partial(plan_changes, state, addresses)):
             if not may_follow(state, command.zone, server, is_writable):
                 continue
@@ -112,7 +114,8 @@ def plan_changes(state: State, addresses: dict[str, str]) -> list[tuple[Name, Ch
 
 
 def _plan_change(record: NodeRecord, address: str) -> ChangeZone | None:
-    old, new = record.rrset, node_rrset(record.rrset.name, record.node, address)
+    old = record.rrset
+    new = node_rrset(record.rrset.name, record.node, address)
     present = addresses_in(old)
     conditions = [Prerequisite("rrset-equals", old.name, old.type, old.rdatas)]
     former_comment = node_comment(record.node, record.address)

@@ -32,7 +32,8 @@ def seal_secret(keyring: Keyring, provider: Oidc, secret: str) -> SealedTable:
 
 def read_client(state: State, keyring: Keyring) -> OidcClient | None:
     """Return the client, or None if single sign-on is off. Raises ``CannotDecrypt`` without a usable secret."""
-    provider, table = OIDC.get(state), OIDC_SECRET.get(state)
+    provider = OIDC.get(state)
+    table = OIDC_SECRET.get(state)
     if provider is None:
         return None
     if table is None:

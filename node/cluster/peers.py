@@ -97,7 +97,8 @@ class PeerDirectory:
 
     def urls(self) -> dict[str, str]:
         """Return the API URLs of the other nodes: as they announce them, else from the file or the State."""
-        state, status = self.cluster.state, self.cluster.status()
+        state = self.cluster.state
+        status = self.cluster.status()
         members = (*state.members, *(learner.member for learner in state.learners))
         urls = {member.name: self.configured_urls.get(member.name, member.api) for member in members}
         if not urls:  # the cluster is not seeded yet
@@ -165,7 +166,8 @@ class Peers:
             return {name: PeerAnswer(error="not asked: this node is stopping") for name in urls}
         if not urls:
             return {}
-        now_s, question = time.monotonic(), (path, frozenset(urls))
+        now_s = time.monotonic()
+        question = (path, frozenset(urls))
         asked_at_s, task = self._asked.get(question, (float("-inf"), None))
         if task is None or (task.done() and now_s - asked_at_s > CACHE_S):
             task = asyncio.create_task(self._ask_all(path, urls))

@@ -40,7 +40,8 @@ class ProposalBatch:
             self._turns_left -= 1
             loop.call_soon(self._submit_or_wait, until_s)
             return
-        submits, self._submits = self._submits, []
+        submits = self._submits
+        self._submits = []
         if self._target is None:
             _call_all(submits)
         elif not self._target.is_closed():

@@ -175,7 +175,8 @@ class Proposer:
             return write.policy.unknown or QUEUE_FULL
 
     async def _retry(self, write: _Write, entry: Entry) -> Outcome:
-        policy, started_s = write.policy, _now_s()
+        policy = write.policy
+        started_s = _now_s()
         remaining_s = policy.timeout_s
         while True:
             # ``since`` must stay as it was once a try may be in the log, or its forgotten result would go unnoticed.

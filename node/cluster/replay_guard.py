@@ -103,7 +103,8 @@ class CheckpointWriter:
 
     async def _run(self) -> None:
         while not self._is_stopping.is_set():
-            state, work_s = self._state(), 0.0
+            state = self._state()
+            work_s = 0.0
             if state.index != self._written:
                 work_s = await run_in_own_thread(self._path, partial(self._write, state))
             del state  # an old State must not stay in memory during the wait
@@ -124,7 +125,8 @@ class CheckpointWriter:
                 logger.warning("checkpoint.failed", file=str(self._path), detail=error.strerror)
             self._has_failed = True
         else:
-            self._written, self._has_failed = state.index, False
+            self._written = state.index
+            self._has_failed = False
         return time.thread_time() - started_s
 
 
@@ -225,9 +227,11 @@ def _replay(
 
 
 def _differs(settings: RaftSettings, checkpoint: Checkpoint) -> RaftError:
-    own, former = program_id(), checkpoint.program
+    own = program_id()
+    former = checkpoint.program
     if checkpoint.libraries not in ("", _libraries()):
-        own, former = f"{own} with {_libraries()}", f"{former} with {checkpoint.libraries}"
+        own = f"{own} with {_libraries()}"
+        former = f"{former} with {checkpoint.libraries}"
     return RaftError(
         f"This version ({own}) reads the data in {settings.data_dir} differently than version "
         f"{former} did, so confirmed changes could be lost: run that version and report this bug. "

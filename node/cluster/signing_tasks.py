@@ -105,7 +105,8 @@ class SigningTasks:
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]]) -> None:
         while True:
-            has_more, begun_s = False, self._monotonic_s()
+            has_more = False
+            begun_s = self._monotonic_s()
             try:
                 has_more = await work()
             except Exception:
@@ -124,14 +125,16 @@ class SigningTasks:
     def _due(self, time_of: Callable[[_Progress], float]) -> list[tuple[Name, _Progress]]:
         """Return the signed zones that are due. A new signing step or a clock jump can make a zone due at once."""
         signing: Mapping[Name, ZoneSigning] = self._cluster.state.signing if self._is_leader() else {}
-        now_s, wall_s = self._monotonic_s(), self._wall_s()
+        now_s = self._monotonic_s()
+        wall_s = self._wall_s()
         for zone in [zone for zone in self._zones if zone not in signing]:
             del self._zones[zone]
 
         due = []
         for zone, present in signing.items():
             progress = self._zones.get(zone)
-            is_ahead, is_late = present.is_ahead_of(wall_s), _is_late(present, wall_s)
+            is_ahead = present.is_ahead_of(wall_s)
+            is_late = _is_late(present, wall_s)
             if (
                 progress is None
                 or progress.step != (present.index, present.next_s)
@@ -139,7 +142,8 @@ class SigningTasks:
                 or (is_late and not progress.is_late)
             ):
                 progress = self._zones[zone] = _Progress((present.index, present.next_s))
-            progress.is_ahead, progress.is_late = is_ahead, is_late
+            progress.is_ahead = is_ahead
+            progress.is_late = is_late
 
             is_step_due = 0 < present.next_s <= wall_s
             if is_step_due and not progress.is_step_due and progress.work is None:
@@ -175,7 +179,8 @@ class SigningTasks:
         # The pass is taken out of ``progress``, and put back only after the command is accepted. So after a refusal or
         # an error a new pass starts, RETRY_S later.
         work = progress.work or signing_work(state, zone, self._wall_s())
-        command, rest = progress.rest, None
+        command = progress.rest
+        rest = None
         progress.work = progress.rest = None
         progress.sign_at_s = self._monotonic_s() + RETRY_S
 
@@ -201,7 +206,8 @@ class SigningTasks:
             if after is not None and (signing.step, after.step) == ("signing", "signed"):
                 progress.step, progress.ds_at_s = (after.index, after.next_s), 0.0  # without another pass
         elif is_urgent:
-            progress.work, progress.rest = work, rest
+            progress.work = work
+            progress.rest = rest
         else:
             progress.work, progress.rest = work, await run_in_own_thread(self, partial(_next_command, work))
             if not progress.rest.complete:  # else it only records when the signatures end
@@ -211,7 +217,8 @@ class SigningTasks:
 
     def _is_busy(self) -> bool:
         """Return whether somebody changed something lately. Entries that only sign have no events."""
-        events_next, now_s = self._cluster.state.events_next, self._monotonic_s()
+        events_next = self._cluster.state.events_next
+        now_s = self._monotonic_s()
         if events_next != self._events_next:
             self._events_next, self._busy_until_s = events_next, now_s + BUSY_S
         return now_s < self._busy_until_s
@@ -301,7 +308,8 @@ class SigningTasks:
                 logger.info("ds.unknown", zone=plain(zone), detail=str(error))
                 return
             # The parent may take seconds. A new step has other keys and rules, and starts a check of its own.
-            asked_in, signing = signing.index, self._cluster.state.signing.get(zone)
+            asked_in = signing.index
+            signing = self._cluster.state.signing.get(zone)
             if signing is None or signing.index != asked_in or not self._is_leader():
                 progress.ds_at_s = 0.0
                 return

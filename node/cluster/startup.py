@@ -91,7 +91,8 @@ def _describe_restore_wait(state: State, replica: RaftStatus, own: NodeTags) -> 
 
 def describe_empty_majority(status: RaftStatus) -> str:
     """Explain which nodes still have the data after too many have lost it, and how to recover the cluster."""
-    empty, holders = status.survey.empty_voters, status.survey.holders
+    empty = status.survey.empty_voters
+    holders = status.survey.holders
     voters = [name for name in holders if name not in status.replica_names]
     # An unreachable voter may have later changes than those that are known here.
     candidates = [name for name in status.voters if name not in empty]
@@ -138,7 +139,8 @@ def _connection_advice(status: RaftStatus, missing: Sequence[str]) -> str:
 
 
 def _majority_problem(replica: RaftStatus) -> str:
-    voters, reached = len(replica.voters), replica.reached_voters
+    voters = len(replica.voters)
+    reached = replica.reached_voters
     missing = [peer.name for peer in replica.peers if not peer.connected]
     needed = voters // 2 + 1
     if reached >= needed:

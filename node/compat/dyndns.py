@@ -63,8 +63,10 @@ def update_hosts(context: ApiContext, request: Request) -> Response | Proposal:
     hosts = request.query.get("hostname", "").split(",")
     if len(hosts) > HOSTS_MAX:
         raise Problem("too_large", f"a request can have at most {HOSTS_MAX} host names")
-    state, addresses = context.state(), _read_addresses(request)
-    lines, warnings = [], []
+    state = context.state()
+    addresses = _read_addresses(request)
+    lines = []
+    warnings = []
     steps: list[ChangeZone] = []
     for host in hosts:
         try:
@@ -167,7 +169,8 @@ def _writable_zone(state: State, request: Request, name: Name, addresses: list[A
 
 def _plan_change(state: State, zone: Zone, name: Name, address: Address) -> PutRRset | None:
     """Return the change that makes this the only address of its type; None if it is already. Raises ``Problem``."""
-    type_, rdata = _record_type(address), address.packed
+    type_ = _record_type(address)
+    rdata = address.packed
     present = find_own_rrset(state, zone, name, type_)
     if present is None:
         return PutRRset(make_rrset(name, type_, NEW_TTL_S, [rdata]))

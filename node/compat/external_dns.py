@@ -141,11 +141,13 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
 @_route("POST", "/adjustendpoints", accepts_zone_scopes=True)
 def adjust_rrsets(context: ApiContext, request: Request) -> Response:
     """Return the desired RRsets as they will be listed. Wrong ones stay as they are, so that a typo deletes nothing."""
-    state, rows = context.state(), []
+    state = context.state()
+    rows = []
     problems: dict[Name, list[str]] = defaultdict(list)
     given = [] if request.body.strip() == b"null" else read_model(list[WebhookRRset], request)
     for desired in until_cancelled(given):
-        rrset, apex = None, ROOT
+        rrset = None
+        apex = ROOT
         try:
             name = read_name(desired.name)
             zone = closest_zone(state, name)
@@ -200,7 +202,8 @@ def _report(apex: Name, problems: list[str]) -> None:
 @_route("POST", "/records", accepts_zone_scopes=True)
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
     """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
-    state, body = context.state(), read_model(WebhookChanges, request)
+    state = context.state()
+    body = read_model(WebhookChanges, request)
     changes: dict[Name, list[_Change]] = defaultdict(list)
     # ``update_old`` is not needed: ``update_new`` replaces the whole RRset.
     for change, given in ((RemoveRdatas, body.delete), (PutRRset, body.update_new), (AddRdatas, body.create)):
@@ -229,7 +232,8 @@ def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Chang
         for change in changes
         if isinstance(change, RemoveRdatas) and change.rrset.type == ALIAS
     }
-    allowed, problems = [], []
+    allowed = []
+    problems = []
     for change in changes:
         name = change.rrset.name
         if change.rrset.type in (A, AAAA, CNAME) and name in zone.aliases and name not in deleted:
@@ -262,7 +266,8 @@ def _why_not_writable(state: State, request: Request, zone: Zone, name: Name, ty
 
 def _read_rrset(state: State, zone: Zone, given: WebhookRRset) -> RRset:
     """Parse an RRset, and keep the stored attributes that external-dns does not know. Raises ``Problem``."""
-    name, type_ = read_name(given.name), read_type(given.type)
+    name = read_name(given.name)
+    type_ = read_type(given.type)
     rdatas = read_rdatas(type_, given.targets or (), ROOT, "/targets")
     if not rdatas or not 0 <= given.ttl <= TTL_MAX:
         raise Problem("invalid", f"a record needs a target and a TTL of at most {TTL_MAX}")

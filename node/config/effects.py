@@ -33,7 +33,8 @@ def iter_changes(old: Any, new: Any, prefix: str = "", inherited: Effect | None 
     for field, hint in get_type_hints(type(old), include_extras=True).items():
         marks = (mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, Effect))
         effect = next(marks, inherited)
-        before, after = getattr(old, field), getattr(new, field)
+        before = getattr(old, field)
+        after = getattr(new, field)
         if effect is None or before == after:
             continue
         name = prefix + (effect.name or field)

@@ -213,7 +213,8 @@ def _located(item: Diagnostic, index: Index, file: str) -> Diagnostic:
     span = index.key_span(item.path) if item.code in _AT_KEY else None
     path = item.path
     while span is None and path:  # a value from a short form is not in the text itself
-        span, path = index.value_span(path), path[:-1]
+        span = index.value_span(path)
+        path = path[:-1]
     if span is not None and item.line:
         span = _line_within(index, span, item.line)
     span = span or TextSpan(0, 1)

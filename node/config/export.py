@@ -237,7 +237,8 @@ class _FileWriter:
         if (self.is_partial and not kind.is_zone) or catalog_of(self.state, key):
             self.lacks(kind.plural, kind.name_of(key))
             return
-        section, table = _SECTIONS[kind.spec], _without_defaults(kind.spec, to_data(spec))
+        section = _SECTIONS[kind.spec]
+        table = _without_defaults(kind.spec, to_data(spec))
         if getattr(spec, "token", ""):  # any reference makes a push target use the token that the nodes have
             table["token"] = _PLACEHOLDER_SECRET
             self.lacks(f"the tokens of {kind.plural}", kind.name_of(key))

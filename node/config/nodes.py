@@ -134,7 +134,8 @@ def is_data_of(name: str, data_dir: Path) -> bool:
 
 def _has_name_of_machine(node: Node) -> bool:
     """Check whether the machine ``ns1`` or ``ns1.example.net`` is meant by the address ``ns1.example.net:7300``."""
-    host, machine = host_of(node.raft), socket.gethostname().lower()
+    host = host_of(node.raft)
+    machine = socket.gethostname().lower()
     return is_host_name(host) and f"{host}.".startswith(f"{machine}.")
 
 

@@ -162,7 +162,8 @@ def read_table(table: type[T], data: Mapping[str, Any], findings: Findings, faul
 
 
 def _diagnostic(fault: validation.DocumentError) -> Diagnostic:
-    path, table = fault.path, path_text(fault.path[:-1])
+    path = fault.path
+    table = path_text(fault.path[:-1])
     where = f" in {table}" if table else ""
     if fault.code == "unknown-key":
         suggestion = re.sub("^one of:", "known keys here:", did_you_mean(str(path[-1]), fault.choices))

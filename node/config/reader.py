@@ -214,7 +214,8 @@ def _with_environment(draft: ConfigDraft, root: Root, environ: Mapping[str, str]
     """
     chosen = {}
     for variable, (key, kind) in _LOG_VARIABLES.items():
-        value, words = environ.get(variable), get_args(kind)
+        value = environ.get(variable)
+        words = get_args(kind)
         if value and value not in words:
             message = f'{variable} is "{value}", which is not valid'
             draft.items.append(Diagnostic(message, file="environment", suggestion=did_you_mean(value, words)))

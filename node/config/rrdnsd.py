@@ -94,11 +94,13 @@ def read(source: Source) -> ParsedFile:
     if root is None or findings.has_errors:
         _refuse(source, findings)
     if root.update_method == "dynu":
-        tsig, secret = [], root.update_credentials
+        tsig = []
+        secret = root.update_credentials
         if not secret:
             findings.error(("update_credentials",), "for dynu this must be the API key", code="bad-secret")
     else:
-        tsig, secret = _tsig(root, findings), root.update_credentials.rpartition(":")[2]
+        tsig = _tsig(root, findings)
+        secret = root.update_credentials.rpartition(":")[2]
     if any(port_of(address) + RAFT_PORT_OFFSET > 65_535 for address in root.nodes):
         findings.error(("nodes",), f"Raft uses this port plus {RAFT_PORT_OFFSET}, which must be at most 65535")
     if findings.has_errors:
@@ -152,7 +154,8 @@ def _parsed(source: Source) -> dict[str, Any]:
     def refuse_constant(word: str) -> NoReturn:
         raise ValueError(f"{word} is not JSON")
 
-    line, column = 1, 1
+    line = 1
+    column = 1
     try:
         given = json.loads(source.text, parse_constant=refuse_constant)
         message = "an rrdnsd configuration is a JSON object in braces"
@@ -160,7 +163,8 @@ def _parsed(source: Source) -> dict[str, Any]:
         given, line, column, message = None, error.lineno, error.colno, f"invalid JSON: {error.msg.lower()}"
     except (ValueError, RecursionError) as error:
         reason = "too many nested levels" if isinstance(error, RecursionError) else str(error)
-        given, message = None, f"invalid JSON: {reason}"
+        given = None
+        message = f"invalid JSON: {reason}"
     if isinstance(given, dict):
         return given
     raise ConfigError([Diagnostic(message, "syntax", source.name, line, column)], {source.name: source.text})

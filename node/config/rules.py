@@ -276,7 +276,8 @@ def _check_secret(
     if path == ("cluster", "secret"):
         _check_cluster_secret(draft, value)
         return
-    bytes_min, example = SECRET_BYTES_MIN, "-hex 32"
+    bytes_min = SECRET_BYTES_MIN
+    example = "-hex 32"
     try:
         if isinstance(table, TsigTable):
             value, bytes_min = secret.read_base64(environ), TSIG_SECRET_BYTES[table.algorithm]

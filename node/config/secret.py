@@ -141,7 +141,8 @@ def parse_secret(text: str) -> Secret:
         raise ValueError(
             'secrets are not allowed in this file; use "env:NAME", "file:/path" or "credential:NAME"'
         )
-    kind, rest = match[1], match[2]
+    kind = match[1]
+    rest = match[2]
     if "\x00" in rest or (kind != "file" and not _NAME.fullmatch(rest)):
         raise ValueError(f"{rest!r} is not a valid secret name")
     return Secret(text)

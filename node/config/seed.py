@@ -187,7 +187,9 @@ def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
 
 def _contents(draft: ConfigDraft, table: ZoneTable, path: KeyPath) -> ZoneFileContents | None:
     # Dedent: an indented line in a zone file has no owner name.
-    text, file, directory = textwrap.dedent(table.records or ""), None, draft.base
+    text = textwrap.dedent(table.records or "")
+    file = None
+    directory = draft.base
     if table.file is not None:
         file = draft.base / table.file
         directory = file.parent
@@ -249,7 +251,8 @@ def _settings(
 ) -> ZoneSettings | None:
     """Return the settings; the SOA and NS records supply what the keys leave out."""
     by_type = {rrset.type: rrset for rrset in contents.rrsets if rrset.name == table.name}
-    soa, ns = by_type.get(SOA), by_type.get(NS)
+    soa = by_type.get(SOA)
+    ns = by_type.get(NS)
     for key in ("contact", "negative_ttl"):
         if soa is not None and getattr(table, key) is not None:
             message = f"the records contain an SOA record; remove {key}"

@@ -56,7 +56,8 @@ def build_services(draft: ConfigDraft, nodes: Sequence[Node]) -> list[tuple[Serv
 
 
 def _check_credentials(draft: ConfigDraft, service: Service, path: KeyPath) -> None:
-    tables, where = draft.root.checks.credentials, (*path, "healthcheck")
+    tables = draft.root.checks.credentials
+    where = (*path, "healthcheck")
     for check in service.checks:
         name = check.credentials
         if name in tables:

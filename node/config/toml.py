@@ -217,7 +217,8 @@ def _block_value(value: Any) -> str:
 
 def toml_document(tables: Mapping[str, Any], path: str = "") -> str:
     """Return the text of a TOML file; ``path`` is the header of the enclosing table, with a final dot."""
-    lines, sections = [], []
+    lines = []
+    sections = []
     for key, value in tables.items():
         header = path + toml_key(key)
         if isinstance(value, dict):

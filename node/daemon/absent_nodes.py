@@ -38,7 +38,8 @@ def find_absent_nodes(status: RaftStatus) -> dict[str, PeerStatus]:
 
 async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]) -> None:
     """Send the notices, and report the nodes that still answer with old data."""
-    status, state = context.cluster.status(), context.cluster.state
+    status = context.cluster.status()
+    state = context.cluster.state
     addresses = find_dns_addresses(context, {peer.name: peer for peer in (*status.peers, *status.learners)})
     notices = {member.name: make_notice(member.data_dir_id) for member in status.members}
     if not status.tells_of_majority:  # for example, if none of its nodes serves DNS

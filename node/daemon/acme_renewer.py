@@ -168,7 +168,8 @@ class AcmeRenewer:
             lease = LeaseRequest(LeaseKey(zone, rrset.name, TXT, rrset.rdatas[0]), ORDER_S_MAX)
             if failure := await self._propose(ChangeZone(zone, (AddRdatas(rrset),), leases=(lease,))):
                 raise AcmeError(f"cannot add the TXT record of the challenge: {failure}")
-        zones, loop = {zone for zone, _ in records}, asyncio.get_running_loop()
+        zones = {zone for zone, _ in records}
+        loop = asyncio.get_running_loop()
         ends_s = loop.time() + CONFIRM_S_MAX
         while zones and (progress := await self._confirm(zones)).unconfirmed:
             if loop.time() < ends_s:

@@ -47,8 +47,11 @@ class ApiComponent:
         self._listen = [config.node.api_listen]
         if config.api.socket is not None:
             self._listen.append(f"unix:{config.api.socket}")
-        self._own_files, self._public_files = secrets.api_certificate, secrets.public_certificate
-        self._acme, self._role, self._data_dir = config.api.acme, config.node.role, config.data_dir
+        self._own_files = secrets.api_certificate
+        self._public_files = secrets.public_certificate
+        self._acme = config.api.acme
+        self._role = config.node.role
+        self._data_dir = config.data_dir
         self._context = context
         self._inherited = inherited
         self._thread: LoopThread | None = None

@@ -116,7 +116,8 @@ class ProblemMonitor:
             rows = await run_in_own_thread(self, find)
         except Exception:
             logger.exception("problem_check.failed")
-            rows, is_complete = [self._failure_row()], False
+            rows = [self._failure_row()]
+            is_complete = False
         context.findings.counts = Counter((row.code, row.severity) for row in rows)
 
         reported_here = {(row.code, row.subject) for row in rows}
@@ -144,7 +145,8 @@ class ProblemMonitor:
 
         All nodes use the same order, because a browser is logged in to only one of them.
         """
-        context, raft = self._context, self._context.cluster.status()
+        context = self._context
+        raft = self._context.cluster.status()
         public_urls = {
             name: str(answer.row.get("public_url", ""))
             for name, answer in answers.items()
@@ -212,7 +214,8 @@ class ProblemMonitor:
 
     def _view(self, answers: Mapping[str, PeerAnswer], *, is_replica: bool, had_quorum: bool) -> ClusterView:
         """Return the view for this round. ``had_quorum`` is from before the search for problems."""
-        node, raft = self._context.node, self._context.cluster.status()
+        node = self._context.node
+        raft = self._context.cluster.status()
         # Empty nodes send nothing, and another cluster has its own problems: this node must not wait for them.
         strangers = {*raft.survey.empty_voters, *raft.survey.other_clusters}
         answers = {name: answer for name, answer in answers.items() if name not in strangers}

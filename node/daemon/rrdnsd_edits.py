@@ -41,7 +41,8 @@ async def watch_edits(config: Callable[[], Config | None], state: Callable[[], S
     settled: Config | None = None
     reported = ""
     while True:
-        file, cluster = config(), state()
+        file = config()
+        cluster = state()
         if file is not None and file is not settled and cluster.seeded:
             applied, text = await asyncio.to_thread(compare, file, cluster, applied, path)
             if not text:

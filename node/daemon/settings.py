@@ -191,7 +191,8 @@ def tls_files(tls: ClusterTlsTable, environ: Mapping[str, str]) -> TlsFiles:
 def _renewal_settings(
     config: Config, raft: TlsFiles | None, api: CertificateFiles | None
 ) -> RenewalSettings | None:
-    tls, node = config.cluster.tls, config.node
+    tls = config.cluster.tls
+    node = config.node
     if raft is None or tls is None or tls.ca_key is None:
         return None
     api_ca = None if config.api.tls is None else config.api.tls.ca
@@ -327,7 +328,8 @@ def dev_settings(settings: DevSettings) -> NodeSettings:
 
 
 def _dev_config(settings: DevSettings) -> Config:
-    dns_addresses, notes = [f"{LOOPBACK}:{settings.dns_port}"], []
+    dns_addresses = [f"{LOOPBACK}:{settings.dns_port}"]
+    notes = []
     if is_assigned(LOOPBACK6):
         dns_addresses.append(f"[{LOOPBACK6}]:{settings.dns_port}")
     else:

@@ -41,7 +41,8 @@ class SystemdNotifier:
     def __init__(self, environ: MutableMapping[str, str] = os.environ) -> None:
         """Remove the variables from the environment: UDP workers must not notify systemd."""
         self._address = environ.pop("NOTIFY_SOCKET", "")
-        watchdog_us, watched_pid = environ.pop("WATCHDOG_USEC", ""), environ.pop("WATCHDOG_PID", "")
+        watchdog_us = environ.pop("WATCHDOG_USEC", "")
+        watched_pid = environ.pop("WATCHDOG_PID", "")
         self._watchdog_s = 0.0
         if watchdog_us.isdigit() and watched_pid in ("", str(os.getpid())):
             self._watchdog_s = int(watchdog_us) / 1e6
@@ -157,7 +158,8 @@ def assign_sockets(node: Node, inherited: Sockets) -> tuple[Sockets, dict[str, s
     """
     api_addresses = dict(_canonical_addresses(node.http_listen))
     tls_addresses = dict(_canonical_addresses(node.dns_tls))
-    for_dns, for_api = {}, {}
+    for_dns = {}
+    for_api = {}
     for (kind, address), bound in inherited.items():
         if kind == "tcp" and address in api_addresses:
             for_api[api_addresses[address]] = bound

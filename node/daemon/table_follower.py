@@ -81,7 +81,8 @@ class TableFollower:
             self._apply()
 
     def _apply(self) -> None:
-        own, self._seen = self._own, self._cluster.state
+        own = self._own
+        self._seen = self._cluster.state
         decrypted = decrypt_tables(self._seen, self._cluster.keyring, self._tables.in_file)
         unreadable = decrypted.unreadable
         receivers: dict[str, Receiver] = {}
@@ -104,7 +105,8 @@ class TableFollower:
                 )
         if problem := secret_problem(self._seen, self._cluster.keyring):
             unreadable["setting", "oidc"] = problem
-        self._tables.unreadable, self._tables.tsig_secrets = unreadable, tsig_secrets
+        self._tables.unreadable = unreadable
+        self._tables.tsig_secrets = tsig_secrets
 
         dns_settings = with_tsig_keys(own.dns, decrypted.tsig_secrets, decrypted.tsig_tables)
         self._dns.reload(with_secondaries(dns_settings, secondaries))

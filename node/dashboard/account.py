@@ -27,7 +27,8 @@ PATH = "/account"
 @page(PATH, accepts_zone_scopes=True)
 def get_account(context: ApiContext, request: Request) -> Response:
     """Show the client's role, second factor and sessions."""
-    identity, state = request.identity, context.state()
+    identity = request.identity
+    state = context.state()
     user = state.users.get(identity.user)
     # A session is stored as a token without scopes.
     sessions = [token for token in user.tokens if not token.spec.scopes] if user is not None else []
@@ -134,7 +135,8 @@ def _change_password(context: ApiContext, request: Request) -> Proposal:
 
 
 def _turn_on_totp(context: ApiContext, request: Request) -> Proposal:
-    user, secret = _confirmed_user(context, request), _pending_secret(context, request)
+    user = _confirmed_user(context, request)
+    secret = _pending_secret(context, request)
     step = totp.find_step(secret, request.form.get("code", ""), context.cluster.now_ms())
     if step is None:
         raise invalid_body([("/code", "wrong code; enter the one that the app shows now")])

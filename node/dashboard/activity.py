@@ -127,7 +127,8 @@ def get_events(context: ApiContext, request: Request) -> Response:
 
 
 def _events_page(context: ApiContext, request: Request) -> Response:
-    state, kind = context.state(), request.query.get("kind", "").strip()
+    state = context.state()
+    kind = request.query.get("kind", "").strip()
     patterns = read_patterns(kind)
     spellings = search_spellings(request.query.get("q", "").strip())
     shown: list[Event] = []

@@ -60,7 +60,9 @@ def _audit_page(context: ApiContext, request: Request) -> Response:
     state = context.state()
     log = readable_audit(state)
     after = read_count(request, "after", log.next)
-    entries, older, error = list[Row](), None, ""
+    entries = list[Row]()
+    older = None
+    error = ""
     try:
         entries, older = _select_rows(
             state, log, after, read_entry_filter(replace(request, query=query)), request.identity

@@ -22,7 +22,8 @@ from node.util.fields import options
 @page("/settings/classes", accepts_zone_scopes=True)
 def list_classes(context: ApiContext, request: Request) -> Response:
     """Show classes and maps, and find the class of an address."""
-    state, address = context.state(), request.query.get("address", "")
+    state = context.state()
+    address = request.query.get("address", "")
     try:
         match_text = classes.client_row(state, address).text if address else ""
     except Problem as problem:
@@ -45,7 +46,8 @@ def list_classes(context: ApiContext, request: Request) -> Response:
 @page("/settings/classes/{class}", accepts_zone_scopes=True)
 def get_class(context: ApiContext, request: Request) -> Reply:
     """Show a class with its records."""
-    state, name = context.state(), request.values["class"]
+    state = context.state()
+    name = request.values["class"]
     client_class = CLASSES.show(context, CLASSES.find_key(context, state, name), state)
     assert client_class is not None
     rows = classes.rrset_rows(state, (rrset for rrset in iter_class_rrsets(state) if rrset.class_name == name))
@@ -98,14 +100,17 @@ def change_class(context: ApiContext, request: Request) -> Reply:
 @form("/settings/classes/{class}", "records:write", has_preview=True, accepts_zone_scopes=True)
 def change_records(context: ApiContext, request: Request) -> Reply:
     """Replace or delete an RRset of a class, or change the class."""
-    sent, name = request.form, CLASSES.find_key(context, context.state(), request.values["class"])
+    sent = request.form
+    name = CLASSES.find_key(context, context.state(), request.values["class"])
     if sent.get("action") not in ("records", "delete-records"):
         return change_class(context, request)
     values = {"zone": "-", "name": sent.get("name", ""), "type": sent.get("type", "").upper(), "class": name}
     if sent["action"] == "delete-records":
-        proposal, result = call_api(classes.delete_rrset, context, request, values), "deleted"
+        proposal = call_api(classes.delete_rrset, context, request, values)
+        result = "deleted"
     else:
         rdatas = [line.strip() for line in sent.get("rdatas", "").splitlines() if line.strip()]
         body = {"rdatas": rdatas, "comment": sent.get("comment", ""), **read_numbers(sent, "ttl")}
-        proposal, result = call_api(classes.put_rrset, context, request, values, body), "saved"
+        proposal = call_api(classes.put_rrset, context, request, values, body)
+        result = "saved"
     return redirect_after(proposal, f"/settings/classes/{name}", f"{values['type']} record {result}.")

@@ -61,13 +61,15 @@ def _signing_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
         sign_text += f" The current ones are valid until at least {format_minute(signing.valid_until_s)}."
     if has_waited:
         since = f" since {format_minute(signing.ds_from_s)}" if signing.ds_from_s else ""
-        wait_text, ds_text = f"Resolvers have had only signed answers{since}.", _last_check(signing)
+        wait_text = f"Resolvers have had only signed answers{since}."
+        ds_text = _last_check(signing)
     elif is_signed:
         end = _end_of_wait(signing.next_s)
         wait_text = f"Resolvers may cache unsigned answers until {end}."
         ds_text = f"This happens after {end}." if parent else f"Add the DS below after {end}."
     else:
-        wait_text, ds_text = "The wait starts when all names are signed.", "The DS appears here after that."
+        wait_text = "The wait starts when all names are signed."
+        ds_text = "The DS appears here after that."
     if signing.ds_tags:
         ds_text = _last_check(signing)
     return [
@@ -100,9 +102,11 @@ def _rollover_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
 def _unsigning_steps(signing: ZoneSigning, parent: str) -> list[DnssecStep]:
     has_waited = signing.step == "unsign"
     is_removed = not signing.ds_tags and (has_waited or bool(signing.next_s))
-    wait_text, remove_text = "The wait starts when the DS is gone.", "This happens automatically."
+    wait_text = "The wait starts when the DS is gone."
+    remove_text = "This happens automatically."
     if has_waited:
-        wait_text, remove_text = "The wait is over.", f"Started on {format_minute(signing.since_s)}."
+        wait_text = "The wait is over."
+        remove_text = f"Started on {format_minute(signing.since_s)}."
     elif signing.next_s:
         wait_text = f"Resolvers may cache the DS until {_end_of_wait(signing.next_s)}."
     return [

@@ -143,7 +143,9 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
                 continue
             failing.add(problem.subject)
         service = services.get(problem.subject)
-        title, text, cause = "", as_sentence(problem.text, names), ""
+        title = ""
+        text = as_sentence(problem.text, names)
+        cause = ""
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
         button, path = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)

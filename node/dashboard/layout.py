@@ -123,7 +123,8 @@ def attach_warnings(context: ApiContext, request: Request, response: Response, w
     """Let the page after a form show warnings. They are encrypted, so that a link cannot put other text there."""
     location = response.headers.get("Location", "")
     if "?" in location:
-        purpose, text = _warnings_purpose(context, request), json.dumps(warnings)
+        purpose = _warnings_purpose(context, request)
+        text = json.dumps(warnings)
         sealed = Keyring(context.form_key).encrypt(purpose, text.encode())
         response.headers["Location"] = f"{location}&{_WARNINGS}={sealed.hex()}"
 
@@ -266,7 +267,8 @@ def static_file(name: str) -> Response | None:
     """Return a static file, or None."""
     if name.removesuffix(".svg") in _STYLE_ICONS:
         svg = _icon(name.removesuffix(".svg"), 16).replace("<svg", '<svg xmlns="http://www.w3.org/2000/svg"', 1)
-        body, content_type = svg.encode(), _TYPES["svg"]
+        body = svg.encode()
+        content_type = _TYPES["svg"]
     elif name in _STATIC:
         body, content_type = _STATIC[name]
     else:
@@ -404,8 +406,10 @@ def render_page(
     template: str, context: ApiContext, request: Request, *, part: str, command: str, **values: Any
 ) -> Response:
     """Render a page of the dashboard; ``part`` is its menu item, ``command`` shows the same in the terminal."""
-    state, links = context.state(), node_links(context, request)
-    raft, frozen = context.cluster.status(), context.dns.freshness.frozen_reason()
+    state = context.state()
+    links = node_links(context, request)
+    raft = context.cluster.status()
+    frozen = context.dns.freshness.frozen_reason()
     query = {
         key: value
         for key, value in request.query.items()

@@ -180,7 +180,8 @@ def count_attempt(context: ApiContext, what: str, limit: int = ATTEMPTS_MAX) -> 
 
     Otherwise somebody who may only read could push everything out of the event list and the audit log.
     """
-    attempts, now_s = context.login_attempts, time.monotonic()
+    attempts = context.login_attempts
+    now_s = time.monotonic()
     wait_s = attempts.wait_s(what, now_s, limit)
     if wait_s:
         raise authentication.too_many_logins(what, wait_s)

@@ -61,7 +61,8 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/template", "enter the zone to copy")])
     command, after = _plan(context, request, apex)
     proposal = Proposal(command, write_response)
-    next_path, message = f"{zone_path(apex)}/delegation", f"Zone {plain(apex)} added."
+    next_path = f"{zone_path(apex)}/delegation"
+    message = f"Zone {plain(apex)} added."
     if not find_losses(after, [command], context):
         return redirect_after(proposal, next_path, message)
     return propose_or_preview(
@@ -92,7 +93,8 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[BatchComma
     state = context.state()
     # Each handler plans on the State after the one before, so the service finds its new zone.
     for handler, name, body in writes:
-        values, query = {"zone": name, "fqdn": name}, {"replace_records": "true"}
+        values = {"zone": name, "fqdn": name}
+        query = {"replace_records": "true"}
         headers = {**request.headers, "if-none-match": "*"}
         api_request = replace(
             request, values=values, query=query, headers=headers, body=json.dumps(body).encode()

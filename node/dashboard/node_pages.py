@@ -53,7 +53,8 @@ def _nodes_page(
     answers: Mapping[str, PeerAnswer],
     histories: Mapping[str, PeerAnswer],
 ) -> Response:
-    nodes, raft = node_rows(context, answers), context.cluster.status()
+    nodes = node_rows(context, answers)
+    raft = context.cluster.status()
     leader_name = raft.leader if raft.has_quorum else reported_leader(nodes)
     leader = next((node for node in nodes if node.name == leader_name), None)
     badges = {node.name: sync_badge(node, leader) for node in nodes}
@@ -150,7 +151,8 @@ def _new_node_page(
 @form("/new-node", "cluster:admin")
 def post_new_node(context: ApiContext, request: Request) -> Reply:
     """Create a join token, and show its command once."""
-    token, role = new_join_token(join_info(context).ca), request.form.get("role", "voter")
+    token = new_join_token(join_info(context).ca)
+    role = request.form.get("role", "voter")
     command, body = join_command(context.api_url, token), {"sha256": token.sha256}
     if role != "replacement":
         body["role"] = role

@@ -14,7 +14,8 @@ _ACTIONS = ("add", "change", "delete")
 
 def read_action(request: Request) -> tuple[str, str]:
     """Return the form's action and the name of its object. Adding never replaces an object. Raises ``Problem``."""
-    action, name = request.form.get("action", ""), request.form.get("name", "")
+    action = request.form.get("action", "")
+    name = request.form.get("name", "")
     if action not in _ACTIONS:
         raise Problem("bad_request", f"{action!r} is none of {', '.join(_ACTIONS)}")
     if not name:

@@ -98,10 +98,8 @@ def _finish(context: ApiContext, settings: OidcClient, request: Request) -> Prop
     if any(name == token.name for token in context.file.tokens):
         raise Problem("conflict", f"{name} is a token of this node's configuration")
     count_attempt(context, f"to log in as {name[:100]}")
-    subject, keeps_administrator = (
-        f"{settings.provider.issuer} {claims['sub']}",
-        has_no_other_way(context, request),
-    )
+    subject = f"{settings.provider.issuer} {claims['sub']}"
+    keeps_administrator = has_no_other_way(context, request)
     # The settings may have changed while the provider answered, or this node may be behind.
     account = PutUser(
         name, scopes, subject=subject, keeps_administrator=keeps_administrator, oidc_index=settings.index

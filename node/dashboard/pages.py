@@ -37,7 +37,9 @@ def get_query(context: ApiContext, request: Request) -> Response:
 def _query_page(context: ApiContext, request: Request) -> Response:
     name, client = (request.query.get(key, "").strip() for key in ("name", "from"))
     type_ = request.query.get("type", "A")
-    explanation, error, command = None, "", "qdns explain NAME"
+    explanation = None
+    error = ""
+    command = "qdns explain NAME"
     if name:
         try:
             explanation = explanation_row(context, request)
@@ -90,7 +92,8 @@ def _search_page(
     context: ApiContext, request: Request, words: str, unconfirmed: dict[str, str] | None
 ) -> Response:
     matches: list[SearchMatch] = []
-    is_cut, error = False, ""
+    is_cut = False
+    error = ""
     try:
         if words:
             matches, is_cut = find_rows(context, words, read_limit(request))

@@ -132,7 +132,9 @@ def propose_or_preview(
     # the commit would.
     require_allowed(request.identity, proposal.command, context.state().whole)
     require_permitted_checks(context, request.identity, proposal.command, context.state().whole)
-    changes, events, can_undo = list[PlanChange](), list[EventRow](), True
+    changes = list[PlanChange]()
+    events = list[EventRow]()
+    can_undo = True
     if not lines:
         after = state_after(context.state(), proposal.command, request, context)
         losses = find_losses(after, [proposal.command], context)

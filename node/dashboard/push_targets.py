@@ -53,7 +53,9 @@ def list_targets(context: ApiContext, request: Request) -> Response:
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
     target = push.find_target(context, request)
-    changes, other_addresses, error = [], [], ""
+    changes = []
+    other_addresses = []
+    error = ""
     try:
         diff = await push.read_diff(context, target)
         changes, other_addresses = diff.changes, diff.other_addresses
@@ -87,7 +89,8 @@ def post_target(context: ApiContext, request: Request) -> Proposal:
     action, name = read_action(request)
     require_scope(request.identity, "cluster:admin")
     if action == "delete":
-        proposal, result = call_api(push.TARGETS.delete, context, request, request.values), "deleted"
+        proposal = call_api(push.TARGETS.delete, context, request, request.values)
+        result = "deleted"
     else:
         body = read_with_secrets(request.form, Target)
         proposal = call_api(push.put_push, context, request, request.values, body)

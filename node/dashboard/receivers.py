@@ -34,7 +34,8 @@ def _render_receivers(context: ApiContext, request: Request, tested: str = "") -
     rows = RECEIVERS.show_all(context, context.state())
     for row in rows:
         row["form"] = find_form_key(row["kind"], row["destination"])
-    edited, present = find_edited(request, rows), {}
+    edited = find_edited(request, rows)
+    present = {}
     form_key = edited["form"] if edited else request.form.get("service") or request.query.get("new")
     service = RECEIVER_FORMS.get(form_key or "")
     if edited and request.identity.has_scope("cluster:admin"):
@@ -79,13 +80,16 @@ def post_receiver(context: ApiContext, request: Request) -> Reply:
     require_scope(request.identity, "cluster:admin")
     action, name = read_action(request)
     if action == "delete":
-        proposal, result = call_api(delete_notify, context, request, {"name": name}), "deleted"
+        proposal = call_api(delete_notify, context, request, {"name": name})
+        result = "deleted"
     elif action == "add":
         body = _read_receiver(request, is_new=True)
-        proposal, result = call_api(put_notify, context, request, {"name": name}, body), "added"
+        proposal = call_api(put_notify, context, request, {"name": name}, body)
+        result = "added"
     else:
         changes = _read_changes(request, _decrypt(context, name))
-        proposal, result = call_api(patch_notify, context, request, {"name": name}, changes), "saved"
+        proposal = call_api(patch_notify, context, request, {"name": name}, changes)
+        result = "saved"
     return redirect_after(proposal, PATH, f"Receiver {name} {result}.")
 
 
@@ -104,7 +108,8 @@ def _read_receiver(request: Request, *, is_new: bool) -> Row:
 
 def _read_changes(request: Request, present: Row) -> Row:
     """Return the keys that a form changes; None removes one. An empty secret stays as it is. Raises ``Problem``."""
-    body, changes = _read_receiver(request, is_new=False), {}
+    body = _read_receiver(request, is_new=False)
+    changes = {}
     for name, field in fields_by_name(NotifyTable, body["type"], RECEIVER_KEYS).items():
         if field.key.is_id:
             continue

@@ -62,7 +62,8 @@ class RecordLookup:
         if key.count("/") < 3:
             raise Problem("bad_request", "this is not a link to a record", "open the zone again")
         name_text, type_text, identity, version = key.rsplit("/", 3)
-        name, type_ = read_name(name_text), read_type(type_text)
+        name = read_name(name_text)
+        type_ = read_type(type_text)
         rrset = find_own_rrset(state, zone, name, type_)
         self._title = f"{type_to_text(type_)} record for {relative_text(name, zone.name)}"
         self._present = [] if rrset is None else records_of(rrset)
@@ -114,7 +115,8 @@ class ZoneEdit:
 
     def remove(self, record: IndexedRecord) -> None:
         """Remove a record."""
-        name, type_ = record.rrset.name, record.rrset.type
+        name = record.rrset.name
+        type_ = record.rrset.type
         if rrset := self.rrset(name, type_):
             enabled, disabled = (
                 [rdata for rdata in part if rdata != record.rdata] for part in split_records(rrset)
@@ -126,7 +128,8 @@ class ZoneEdit:
 
         Raises ``Problem`` if one of them exists.
         """
-        key, present = (new.name, new.type), self.rrset(new.name, new.type)
+        key = (new.name, new.type)
+        present = self.rrset(new.name, new.type)
         enabled, disabled = split_records(present) if present else ((), ())
         if comparable_rdatas(new.type, new.rdatas) <= comparable_rdatas(new.type, enabled + disabled):
             raise Problem("conflict", "This record already exists.")

@@ -57,7 +57,8 @@ _NUMBER_MAX = 65_535
 
 def field_values(type_: int, rdata: bytes) -> dict[str, str]:
     """Return the fields of the form for the type and data of a record."""
-    type_text, text = type_to_text(type_), data_text(type_, rdata)
+    type_text = type_to_text(type_)
+    text = data_text(type_, rdata)
     if type_text in PLAIN_TYPES:
         return {"type": type_text, PLAIN_FIELD.name: text}
     fields = TYPE_FIELDS.get(type_text, ())
@@ -87,7 +88,8 @@ def read_data(sent: Mapping[str, str], apex: Name) -> tuple[int, bytes]:
     if type_ == SOA:
         raise invalid_body([(f"/{type_field}", "change the SOA record in the settings of the zone")])
     fields = TYPE_FIELDS.get(choice, (PLAIN_FIELD,))
-    parts, errors = [], []
+    parts = []
+    errors = []
     for field in fields:
         try:
             parts.append(_read_part(field, sent.get(field.name, ""), apex))

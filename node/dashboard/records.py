@@ -31,7 +31,8 @@ def get_records(context: ApiContext, request: Request) -> Response:
 @form("/records", "records:write", has_preview=True, accepts_zone_scopes=True)
 def post_records(context: ApiContext, request: Request) -> Reply:
     """Preview the changes, or make them: ``step`` is preview or commit."""
-    sent, state = request.form, context.state()
+    sent = request.form
+    state = context.state()
     body: dict[str, Any] = {key: sent.get(key, "") for key in _TEXTS}
     body["new_ttl"] = read_seconds(sent, "new_ttl")
     api_request = replace(request, body=json.dumps(body).encode())

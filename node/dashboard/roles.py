@@ -68,7 +68,8 @@ def _scopes_of(word: str, zones: Sequence[str]) -> tuple[str, ...]:
 
 def role_picker(context: ApiContext, request: Request, present: Sequence[str], *, is_token: bool) -> RolePicker:
     """Return the roles and zones that the client can give, with the ``present`` scopes chosen."""
-    own, chosen = request.identity.scopes, role_of(present or ("read",))
+    own = request.identity.scopes
+    chosen = role_of(present or ("read",))
     # A chosen zone may have been deleted. It stays in the form, so that saving does not drop it unseen.
     zones = sorted({*sorted(map(plain, context.state().zones))[:ZONES_MAX], *chosen.zones})
     options = [

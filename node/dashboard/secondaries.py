@@ -102,11 +102,14 @@ def post_source(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change of the primaries, unless ``action`` is refresh or promote."""
     sent = request.form
     name = plain(read_field("name", lambda: read_name(sent.get("zone") or sent.get("name", ""))))
-    values, path, title = {"zone": name}, f"/zones/{url_part(name)}", f"Secondary zone {name}"
+    values = {"zone": name}
+    path = f"/zones/{url_part(name)}"
+    title = f"Secondary zone {name}"
     if sent.get("action") == "refresh":
         return redirect_after(call_api(refresh_zone, context, request, values), path)
     if sent.get("action") == "promote":
-        proposal, title = call_api(promote_zone, context, request, values), f"Promote {name} to a primary zone"
+        proposal = call_api(promote_zone, context, request, values)
+        title = f"Promote {name} to a primary zone"
     else:
         body = read_fields(sent, SecondaryZone, {})
         proposal = call_api(put_source, context, request, values, body)

@@ -85,7 +85,8 @@ def entry_lines(
         outage = outages.pop(cause.subject.partition(" ")[0], None)
         if outage is not None and outage is not cause:
             text += f". {describe_event(outage)}"
-        at, tone = format_time(cause.at_ms), _tone_of(outage or cause)
+        at = format_time(cause.at_ms)
+        tone = _tone_of(outage or cause)
         reason = "" if cause.kind == "node.votes_cleared" else cause.reason  # its sentence has the reason
         yield ActivityLine(cause.index, at, text, reason, _detail_of(state, cause), tone)
 

@@ -149,7 +149,8 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
     sent = request.form = {**request.form, "index": "0"}
     if sent.get("action") == "more":
         return _new_service_page(context, _as_typed(request))
-    state, policy = context.state(), sent.get("policy", "all")
+    state = context.state()
+    policy = sent.get("policy", "all")
     fqdn = _read_new_name(state, sent)
     if policy not in POLICIES:
         raise invalid_body([("/policy", f"must be one of {', '.join(POLICIES)}")])
@@ -247,7 +248,8 @@ def _settings_page(context: ApiContext, request: Request, test: ServiceTestRow |
 @form("/services/{fqdn}/settings", "services:write", has_preview=True, accepts_zone_scopes=True)
 def post_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings. The action ``test`` only tests them, and ``delete`` deletes the service."""
-    sent, service = request.form, services.find_service(context.state(), request.values["fqdn"]).service
+    sent = request.form
+    service = services.find_service(context.state(), request.values["fqdn"]).service
     name = plain(service.fqdn)
     if sent.get("action") == "delete":
         query = {"keep_records": "true"} if "keep_records" in sent else {}
@@ -278,7 +280,8 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
 @form("/services/{fqdn}", "endpoints:operate", has_preview=True, accepts_zone_scopes=True)
 def post_overview(context: ApiContext, request: Request) -> Reply:
     """Add an endpoint, test the check, or do what ``propose_override`` does."""
-    sent, stored = request.form, services.find_service(context.state(), request.values["fqdn"])
+    sent = request.form
+    stored = services.find_service(context.state(), request.values["fqdn"])
     path = service_path(plain(stored.service.fqdn))
     if sent.get("action") == "test":
         return run_test(context, request)
@@ -300,11 +303,10 @@ def post_overview(context: ApiContext, request: Request) -> Reply:
 @form("/services/{fqdn}/endpoints/{address}", "endpoints:operate", has_preview=True, accepts_zone_scopes=True)
 def post_endpoint(context: ApiContext, request: Request) -> Reply:
     """Save or remove an endpoint, or do what ``propose_override`` does."""
-    stored, address = (
-        services.find_service(context.state(), request.values["fqdn"]),
-        services.read_address(request),
-    )
-    action, path = request.form.get("action"), service_path(plain(stored.service.fqdn))
+    stored = services.find_service(context.state(), request.values["fqdn"])
+    address = services.read_address(request)
+    action = request.form.get("action")
+    path = service_path(plain(stored.service.fqdn))
     if action == "save":
         return redirect_after(_put_endpoint(context, request, stored, address), path, f"{address} saved.")
     if action == "remove":

@@ -97,7 +97,8 @@ def _list_page(context: ApiContext, request: Request) -> Response:
     wanted_states = {"": _STATES, "failing": _STATES[:2]}.get(wanted_state, (wanted_state,))
     matching = []
     for fqdn, stored in until_cancelled(services.items()):
-        name, state = plain(fqdn), _state_of(stored)
+        name = plain(fqdn)
+        state = _state_of(stored)
         if state in wanted_states and _matches(name, stored, words):
             matching.append((_STATES.index(state), natural_key(fqdn, from_left=True), name, fqdn))
     matching.sort()
@@ -396,7 +397,8 @@ def endpoint_fields(service: Service) -> list[Field]:
 async def get_endpoint(context: ApiContext, request: Request) -> Reply:
     """Show what each node sees of an endpoint, with its overrides and settings."""
     stored, histories = await _find_with_histories(context, request, "1h")
-    address, row = read_address(request), service_row(stored)
+    address = read_address(request)
+    row = service_row(stored)
     shown = [endpoint for endpoint in row.endpoints if address in (endpoint.address, endpoint.host)]
     if not shown:
         raise Problem("not_found", f"{row.fqdn} has no endpoint {address}")
@@ -424,7 +426,8 @@ def get_history(context: ApiContext, request: Request) -> Response:
     """Show 90 days of uptime, and what happened."""
     state = context.state()
     stored = find_service(state, request.values["fqdn"])
-    fqdn, text = stored.service.fqdn, to_text(stored.service.fqdn)
+    fqdn = stored.service.fqdn
+    text = to_text(stored.service.fqdn)
 
     def is_wanted(event: Event) -> bool:
         is_own = event.data.get("service") == text or event.subject.partition(" ")[0] == text
@@ -459,7 +462,8 @@ def get_history(context: ApiContext, request: Request) -> Response:
 
 def propose_override(context: ApiContext, request: Request, address: str, next_path: str) -> Reply:
     """Drain, force, fail over, maintain, or end one of these, as the form's ``action`` says. Raises ``Problem``."""
-    state, action = context.state(), request.form.get("action")
+    state = context.state()
+    action = request.form.get("action")
     stored = find_service(state, request.values["fqdn"])
     if action in ("drain", "drain-everywhere"):
         next_path += f"?drained={url_part(address)}"

@@ -78,7 +78,9 @@ def _form_page(context: ApiContext, request: Request, token: TokenState | None) 
 
 
 def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") -> Response:
-    identity, state, text = request.identity, context.state(), request.query.get("q", "").strip()
+    identity = request.identity
+    state = context.state()
+    text = request.query.get("q", "").strip()
     # A token of the configuration file is its own key.
     names = {key: key if isinstance(key, str) else key.name for key in TOKENS.indexes(context, state)}
     if not identity.has_scope("cluster:admin"):
@@ -105,8 +107,10 @@ def _tokens_page(context: ApiContext, request: Request, new_secret: str = "") ->
 @form(PATH, "read", accepts_zone_scopes=True)
 def post_token(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change: ``action`` is revoke, change or none. The secret of a new token is shown once."""
-    sent, user = request.form, request.identity.user
-    name, action = sent.get("name", ""), sent.get("action")
+    sent = request.form
+    user = request.identity.user
+    name = sent.get("name", "")
+    action = sent.get("action")
     is_own = name.startswith(f"{user}/") if action == "revoke" else not action and "own" in sent
     if not (user and is_own):
         require_scope(request.identity, "cluster:admin")
@@ -114,19 +118,20 @@ def post_token(context: ApiContext, request: Request) -> Reply:
         count_attempt(context, f"to change the account of {user}")
     if not name:
         raise invalid_body([("/name", "enter a name")])
-    secret, no_undo = "", "You can revoke the token later."
+    secret = ""
+    no_undo = "You can revoke the token later."
     if action == "revoke":
-        title, command = f"Revoke token {name}", f"qdns token delete {quote(name)}"
+        title = f"Revoke token {name}"
+        command = f"qdns token delete {quote(name)}"
         proposal = call_api(delete_token, context, request, {"name": name})
         no_undo = "A revoked token cannot be restored."
     elif action == "change":
-        title, command, proposal = (
-            f"Change token {name}",
-            f"qdns token set {quote(name)} --scope SCOPE",
-            _change(context, request, name),
-        )
+        title = f"Change token {name}"
+        command = f"qdns token set {quote(name)} --scope SCOPE"
+        proposal = _change(context, request, name)
     else:
-        title, command = f"Add token {name}", f"qdns token create {quote(name)} --scope SCOPE"
+        title = f"Add token {name}"
+        command = f"qdns token create {quote(name)} --scope SCOPE"
         secret, proposal = _create(context, request, name, user if is_own else "")
     reply = propose_or_preview(
         context,
@@ -144,7 +149,8 @@ def post_token(context: ApiContext, request: Request) -> Reply:
 
 def _create(context: ApiContext, request: Request, name: str, user: str) -> tuple[str, Proposal]:
     """Return the secret and the proposal of a new token of a user, or of the cluster. Raises ``Problem``."""
-    scopes, days = read_scopes(request), read_numbers(request.form, "days").get("days")
+    scopes = read_scopes(request)
+    days = read_numbers(request.form, "days").get("days")
     if days is not None and not 0 < days <= DAYS_MAX:
         raise invalid_body([("/days", f"enter 1 to {DAYS_MAX} days, or leave it empty")])
     is_short = bool(request.form.get("short"))

@@ -46,7 +46,8 @@ def format_rate(rate: float | None) -> str:
 
 def summarize(traffic: Traffic) -> dict[str, Any]:
     """Return the values for the macros of traffic_parts.html.j2."""
-    rcodes, starts_s = traffic.by_rcode(), traffic.question.starts_s
+    rcodes = traffic.by_rcode()
+    starts_s = traffic.question.starts_s
     series = {"All queries": traffic.rates()}
     if rcodes["NXDOMAIN"]:
         series["NXDOMAIN"] = traffic.rates("NXDOMAIN")
@@ -64,7 +65,8 @@ def summarize(traffic: Traffic) -> dict[str, Any]:
 async def _show(
     context: ApiContext, request: Request, zone: Name | None, service: str = "", **values: Any
 ) -> Response:
-    state, chosen = context.state(), read_range(request)
+    state = context.state()
+    chosen = read_range(request)
     name = service or read_name_pattern(request).removesuffix(".")
     tables = _CLUSTER_TABLES if zone is None else _ZONE_TABLES
     if name:  # the clients of a name are kept only by zone

@@ -56,7 +56,8 @@ def post_key(context: ApiContext, request: Request) -> Reply:
     if request.form.get("action") == "test":
         return _test_key(context, request)
     action, name = read_action(request)
-    values, body = {"name": name}, read_with_secrets(request.form, TsigTable)
+    values = {"name": name}
+    body = read_with_secrets(request.form, TsigTable)
     if action == "delete":
         return redirect_after(call_api(delete_tsig, context, request, values), PATH, f"Key {name} deleted.")
     if action == "change":

@@ -27,7 +27,8 @@ PATH = "/settings/users"
 def get_users(context: ApiContext, request: Request) -> Response:
     """Show the users, or the form for one: ``?add`` or ``?edit=NAME``."""
     require_scope(request.identity, USER.read_scope)
-    state, sent = context.state(), request.form
+    state = context.state()
+    sent = request.form
     render = partial(render_page, context=context, request=request, part="settings", tab="users")
     if sent.get("action") == "put-user":  # it was refused, or came back from its preview
         name = "" if sent.get("index") == "0" else sent.get("user", "")
@@ -87,12 +88,14 @@ def post_user(context: ApiContext, request: Request) -> Reply:
 
 def _put_user(context: ApiContext, request: Request, name: str) -> Proposal | Response:
     """Create or change a user; an empty password keeps the present one."""
-    sent, user = request.form, context.state().users.get(name)
+    sent = request.form
+    user = context.state().users.get(name)
     index = read_numbers(sent, "index").get("index")
     require_not_file_token(context, name)
     if index == 0 and user is not None:
         raise invalid_body([("/user", f"there is already a user {name}")])
-    scopes, before = read_scopes(request), user.scopes if user else ()
+    scopes = read_scopes(request)
+    before = user.scopes if user else ()
     password = read_password(request) if sent.get("password") or user is None else None
     command = PutUser(
         name,

@@ -24,10 +24,8 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
     recheck_delegation(context, request)
     state = context.state()
     zone = named_zone(state, request.values["zone"])
-    status, servers = (
-        delegation_status(context.delegations, state, zone),
-        delegation_of(state, zone).nameservers,
-    )
+    status = delegation_status(context.delegations, state, zone)
+    servers = delegation_of(state, zone).nameservers
     has_registrar = not is_internal(zone.name) and parent_zone(state, zone.name) is None
     fields = []
     for server in servers:

@@ -38,8 +38,11 @@ def get_zone_history(context: ApiContext, request: Request) -> Response:
 
 def _history_page(context: ApiContext, request: Request) -> Response:
     state = context.state()
-    zone, log = named_zone(state, request.values["zone"]), state.whole.audit
-    zone_text, rows, older = to_text(zone.name), list[Row](), None
+    zone = named_zone(state, request.values["zone"])
+    log = state.whole.audit
+    zone_text = to_text(zone.name)
+    rows = list[Row]()
+    older = None
     entries = iter_newest(log, read_count(request, "before", log.next))
     for count, (number, entry) in enumerate(entries):
         is_wanted = zone_text in zones_of_entry(entry) and may_read_entry(state, entry)
@@ -94,7 +97,8 @@ def _is_about_other_zone(difference: PlanDifference, apex: Name) -> bool:
 
 def _difference_lines(difference: PlanDifference, apex: Name, identity: Identity) -> list[tuple[str, str]]:
     """Return pairs of "added", "removed" or "changed" and a text; of an RRset only the records that differ."""
-    before, after = _record_lines(difference.before, apex), _record_lines(difference.after, apex)
+    before = _record_lines(difference.before, apex)
+    after = _record_lines(difference.after, apex)
     if difference.kind != "record" or not (before or after):
         text = difference.text_for(identity.may_change)
         return [(difference.change, f"{difference.kind} {difference.name} {text}")]

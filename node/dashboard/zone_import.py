@@ -61,7 +61,8 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
     if losses and not request.form.get("accept_loss"):
         raise invalid_body([("/file", f"{_summarize(losses)}. Correct the file, or accept the losses.")])
     lost_names = [] if request.form.get("step") == "commit" else try_commands(commands, request, context).losses
-    row, name = plan.row(), plain(apex)
+    row = plan.row()
+    name = plain(apex)
     # A preview adds the zone's serial to the form, and the commit sends it back.
     request.form = {"serial": str(plan.base_serial), **request.form}
     if request.form["serial"] != str(plan.base_serial):
@@ -87,7 +88,8 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
 
 
 def _read_form(state: State, request: Request, apex: Name, generated_max: int) -> UploadedFile:
-    text, servers = request.form.get("file", ""), split_list(request.form.get("new_nameservers", ""))
+    text = request.form.get("file", "")
+    servers = split_list(request.form.get("new_nameservers", ""))
     names = read_field("new_nameservers", lambda: tuple(plain(read_name(server)) for server in servers))
     try:
         content = (

@@ -134,7 +134,8 @@ def _find_problems(state: State, zone: Zone, shown: list[IndexedRecord]) -> list
 
 
 def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...]) -> Row:
-    rrset, is_service = record.rrset, record.rdata is None
+    rrset = record.rrset
+    is_service = record.rdata is None
     may_edit = not is_service and allows(scopes, Need("records:write", zone.name, rrset.name, rrset.type))
     is_checkable = may_edit and rrset.type in (A, AAAA) and not record.is_disabled
     ttl_now = current_ttl(state, rrset)
@@ -164,7 +165,8 @@ def _row_id(record: IndexedRecord) -> str:
 
 
 def _record_badges(state: State, zone: Zone, record: IndexedRecord) -> list[Badge]:
-    name, type_ = record.rrset.name, record.rrset.type
+    name = record.rrset.name
+    type_ = record.rrset.type
     if record.rdata is None:  # the page adds the badges of the service
         return []
     if record.is_disabled:
@@ -179,9 +181,11 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
     """Return the form that is open: the key that it sends, the row that it replaces, and its values."""
     problem = request.form_problem
     if problem is not None and request.form.get("action") in ("save", "delete"):
-        key, is_refused = request.form.get("record", ""), True
+        key = request.form.get("record", "")
+        is_refused = True
     elif "edit" in request.query or "add" in request.query:
-        key, is_refused = request.query.get("edit", ""), False
+        key = request.query.get("edit", "")
+        is_refused = False
     else:
         return None
     # A form gets the key of the record as it is now only with its present values, or with the news of a conflict.
@@ -213,7 +217,8 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
 @form("/zones/{zone}", "records:write", has_preview=True, accepts_zone_scopes=True)
 def post_record(context: ApiContext, request: Request) -> Reply:
     """Save or delete a record at once, or preview and make a change of the selected ones."""
-    state, action = context.state(), request.form.get("action")
+    state = context.state()
+    action = request.form.get("action")
     zone = named_zone(state, request.values["zone"])
     if action == "save":
         return _save(state, zone, request)
@@ -230,7 +235,9 @@ def _proposal(edit: ZoneEdit) -> Proposal:
 
 
 def _save(state: State, zone: Zone, request: Request) -> Proposal:
-    sent, edit, old = request.form, ZoneEdit(state, zone), None
+    sent = request.form
+    edit = ZoneEdit(state, zone)
+    old = None
     if sent.get("record"):
         lookup = RecordLookup(state, zone, sent["record"])
         outcome = "add yours as a new record" if lookup.record is None else "replace it with yours"
@@ -238,7 +245,8 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
         edit.remove(old)
     name = read_owner(sent.get("name", ""), zone.name)
     type_, rdata = read_data(sent, zone.name)
-    ttl, comment = read_seconds(sent, "ttl"), sent.get("comment", "")
+    ttl = read_seconds(sent, "ttl")
+    comment = sent.get("comment", "")
     if len(comment) > COMMENT_CHARACTERS_MAX:
         raise invalid_body([("/comment", f"a comment can have at most {COMMENT_CHARACTERS_MAX} characters")])
     others = edit.rrset(name, type_)
@@ -261,7 +269,8 @@ def _describe_sharing(others: RRset | None, new: RRset) -> str:
 
 
 def _delete(state: State, zone: Zone, request: Request) -> Proposal:
-    lookup, edit = RecordLookup(state, zone, request.form.get("record", "")), ZoneEdit(state, zone)
+    lookup = RecordLookup(state, zone, request.form.get("record", ""))
+    edit = ZoneEdit(state, zone)
     record = lookup.require_unchanged("" if lookup.record is None else "Delete it again if you still want to.")
     edit.remove(record)
     message = f"Deleted the {type_to_text(record.rrset.type)} record for {plain(record.rrset.name)}."
@@ -275,17 +284,21 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
     if len(keys) > PAGE_ROWS:  # each key costs a pass over its RRset, which can have thousands of records
         raise Problem("invalid", f"select at most {PAGE_ROWS} records")
     records = [RecordLookup(state, zone, key).require_unchanged("Select the records again.") for key in keys]
-    edit, count, notes = ZoneEdit(state, zone), pluralize(len(records), "record"), []
+    edit = ZoneEdit(state, zone)
+    count = pluralize(len(records), "record")
+    notes = []
     is_deletion = request.form["action"] == "delete-selected"
     if is_deletion:
-        title, message = f"Delete {count}", f"{count} deleted."
+        title = f"Delete {count}"
+        message = f"{count} deleted."
         for record in records:
             edit.remove(record)
     else:
         ttl = read_seconds(request.form, "new_ttl")
         if ttl is None:
             raise invalid_body([("/new_ttl", "enter the new TTL, such as 5m")])
-        title, message = f"Set the TTL of {count} to {write_seconds(ttl)}", f"TTL set to {write_seconds(ttl)}."
+        title = f"Set the TTL of {count} to {write_seconds(ttl)}"
+        message = f"TTL set to {write_seconds(ttl)}."
         for record in records:
             edit.set_ttl(record, ttl)
         rrsets = {record.rrset for record in records}

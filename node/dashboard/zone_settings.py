@@ -100,7 +100,8 @@ def get_zone_file(context: ApiContext, request: Request) -> Download:
 )
 def post_zone_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings, or preview and make an import or the deletion: ``action`` says which."""
-    zone, action = named_zone(context.state(), request.values["zone"]), request.form.get("action")
+    zone = named_zone(context.state(), request.values["zone"])
+    action = request.form.get("action")
     if action == "import":
         return import_file(context, request, zone.name)
     if action == "delete":
@@ -131,7 +132,8 @@ def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
 
 
 def _save_settings(context: ApiContext, request: Request, zone: Zone) -> Proposal:
-    sent, row = request.form, zone_row(context.state(), zone)
+    sent = request.form
+    row = zone_row(context.state(), zone)
     if sent.get("index", str(row.index)) != str(row.index):
         detail = "Someone else changed the SOA or other records at the apex of this zone in the meantime."
         raise Problem("precondition", detail, "See the History tab, or save again to replace their settings.")

@@ -39,7 +39,8 @@ def list_zones(context: ApiContext, request: Request) -> Response:
 
 
 def _zones_page(context: ApiContext, request: Request) -> Response:
-    state, text = context.state(), request.query.get("q", "").strip()
+    state = context.state()
+    text = request.query.get("q", "").strip()
     part = try_encode_labels(text).lower()
     names = [name for name in until_cancelled(state.zones) if not part or part in to_text(name)]
     paging = read_page(request.query, len(names))

@@ -153,7 +153,8 @@ class ClassView:
             if alias is None or (not is_dname and (zone.name, place.owner) in self.services):
                 break
             kept_labels = name[: -len(place.owner)] if is_dname else b""
-            name, type_ = Name(kept_labels + alias.rdatas[0].lower()), ANY
+            name = Name(kept_labels + alias.rdatas[0].lower())
+            type_ = ANY
             if len(name) > NAME_BYTES_MAX or not is_followed(zones, zone, name, asked_type):
                 break
         return classes
@@ -186,7 +187,9 @@ class _ClassNodes:
     """The nodes of a zone as one class sees them; a stand-in for ``Zone.nodes`` that has only ``get``."""
 
     def __init__(self, view: ClassView, zone: Zone, number: int) -> None:
-        self._view, self._zone, self._number = view, zone, number
+        self._view = view
+        self._zone = zone
+        self._number = number
         self._nodes: dict[Name, NameNode | None] = {}
 
     def get(self, name: Name) -> NameNode | None:
@@ -197,7 +200,8 @@ class _ClassNodes:
         return self._nodes[name]
 
     def _make(self, name: Name) -> NameNode | None:
-        view, zone = self._view, self._zone
+        view = self._view
+        zone = self._zone
         node = zone.node(name) or NO_NODE
         is_varying = bool(view.own_types(zone.name, name) if node.is_visible else view.creating(zone, name))
         own = {rrset.type: rrset for rrset in self._iter_class_rrsets(name)}
@@ -245,7 +249,8 @@ class _ClassNodes:
                 choices[rrset.type] = choice
 
     def _iter_class_rrsets(self, name: Name) -> Iterator[RRset]:
-        view, apex = self._view, self._zone.name
+        view = self._view
+        apex = self._zone.name
         node = self._zone.node(name) or NO_NODE
         for class_rrset in view.rrsets.get(name, ()):
             is_own = class_rrset.zone == apex and view.numbers[class_rrset.class_name] == self._number
@@ -258,7 +263,8 @@ class _ClassNodes:
 
     def _sign(self, node: NameNode, rrset: RRset) -> tuple[bytes, ...]:
         """Sign an RRset with the keys and times of the RRset that it replaces, so that both are renewed together."""
-        apex, keyring = self._zone.name, self._view.keyring
+        apex = self._zone.name
+        keyring = self._view.keyring
         models = [model for signed in signatures(node, rrset) for model in signed.rdatas]
         if keyring is None:
             return tuple(models)
@@ -289,7 +295,8 @@ class ClassViews:
 
     def of(self, state: State) -> ClassView:
         """Return the view for a state. Only the parts whose tables in the state have changed are made again."""
-        before, view = self._state, self._view
+        before = self._state
+        view = self._view
         if before.classes is not state.classes or before.class_maps is not state.class_maps:
             view = replace(
                 view,
@@ -327,19 +334,22 @@ class ClassViews:
             if keys != view.keys:
                 view = replace(view, keys=keys)
 
-        self._state, self._view = state, view
+        self._state = state
+        self._view = view
         return view
 
     def _find_rules(self, state: State) -> dict[Key, SelectionRule]:
         """Return the rule for each name that has one, and note the ALIAS records that lead to services."""
         previous = self._rules
-        self._rules, self._aliases = {}, {}
+        self._rules = {}
+        self._aliases = {}
         services = {}
         for fqdn, publisher in iter_publishers(state):
             answering = publisher
             if any(host.publisher for host in publisher.hosts.values()):
                 answering = answering_publisher(state, publisher)
-            key, source = (publisher.zone, fqdn), answering.definition.fqdn
+            key = (publisher.zone, fqdn)
+            source = answering.definition.fqdn
             if answering is not publisher:
                 self._aliases[key] = mirrored_names(state, publisher), publisher.ttl
             if isinstance(answering, AliasState) or not answering.service.chooses_endpoints:
@@ -379,7 +389,8 @@ def _classes_below(
 ) -> dict[Key, set[int]]:
     below: dict[Key, set[int]] = {}
     for class_rrset in chain.from_iterable(rrsets.values()):
-        name, number = class_rrset.rrset.name, classes[class_rrset.class_name].number
+        name = class_rrset.rrset.name
+        number = classes[class_rrset.class_name].number
         # Go up to the apex, or to a name that has the class already: then so do all names above it.
         while number not in (numbers := below.setdefault((class_rrset.zone, name), set())):
             numbers.add(number)

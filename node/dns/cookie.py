@@ -26,7 +26,8 @@ def is_well_formed_cookie(option: bytes) -> bool:
 
 def is_valid_cookie(option: bytes, address: str, secrets: tuple[bytes, ...], now_s: int) -> bool:
     """Say whether this cluster made the server cookie for this client recently (RFC 9018 section 4.3)."""
-    client_cookie, server_cookie = option[:CLIENT_BYTES], option[CLIENT_BYTES:]
+    client_cookie = option[:CLIENT_BYTES]
+    server_cookie = option[CLIENT_BYTES:]
     if len(server_cookie) != _OURS_BYTES or server_cookie[:1] != _VERSION:
         return False
     if not -_AHEAD_S_MAX <= _age_s(server_cookie, now_s) <= _AGE_S_MAX:
@@ -82,7 +83,8 @@ def _hash(client: bytes, fixed: bytes, address: str, secret: bytes) -> bytes:
 
 def siphash(key: bytes, message: bytes) -> bytes:
     """Return the SipHash-2-4 of a message in little-endian order; ``key`` has 16 bytes."""
-    low, high = int.from_bytes(key[:8], "little"), int.from_bytes(key[8:], "little")
+    low = int.from_bytes(key[:8], "little")
+    high = int.from_bytes(key[8:], "little")
     state = (
         low ^ 0x736F6D6570736575,
         high ^ 0x646F72616E646F6D,

@@ -78,7 +78,8 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
     # From here on, the state has the zones as the client's class sees them.
     state = msgspec.structs.replace(state, zones=seen_zones)
 
-    records, ttls = [], []
+    records = []
+    ttls = []
     for rrset in map(served_rrset, _possible_rrsets(answer, address)):
         for rdata in rrset.rdatas:
             records.append(
@@ -136,7 +137,8 @@ def _possible_rrsets(answer: Answer, address: bytes | None) -> tuple[RRset, ...]
 
 def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Explanation:
     if is_loaded(state, zone):
-        kind, why = AnswerKind.OUTSIDE, "is a catalog: only clients that may transfer it get answers"
+        kind = AnswerKind.OUTSIDE
+        why = "is a catalog: only clients that may transfer it get answers"
     else:
         secondary = state.secondary_zones[zone]
         kind = AnswerKind.BROKEN
@@ -185,7 +187,8 @@ def _class_lines(
 
 def _share_lines(state: State, choice: Choice, client: str) -> Iterator[Line]:
     """Yield each endpoint's share of the answers, and the endpoint of a client that always gets the same."""
-    slots, publisher = choice.slots, get_publisher(state, choice.rrset.name)
+    slots = choice.slots
+    publisher = get_publisher(state, choice.rrset.name)
     answering = answering_publisher(state, publisher)
     labels = [endpoint for endpoint, _ in choice.answered]
     if answering is not publisher:  # the reader of an ALIAS may have no right to see its service's host names
@@ -264,7 +267,8 @@ def _format_zone_names(state: State) -> str:
 
 def _describe_location(state: State, zone: Zone, location: NameLocation, name: Name) -> str:
     where = f"in the zone {plain(zone.name)} (serial {zone.serial})"
-    owner, text = plain(location.owner), plain(name)
+    owner = plain(location.owner)
+    text = plain(name)
     match location.status:
         case NameStatus.EXACT if not any(rrset.is_served for rrset in location.node.rrsets):
             why = "there are names below it or disabled records"
@@ -378,7 +382,8 @@ def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
 
 
 def _publisher_lines(state: State, publisher: Publisher) -> Iterator[Line]:
-    zone, name = publisher.zone, publisher.definition.fqdn
+    zone = publisher.zone
+    name = publisher.definition.fqdn
     if isinstance(publisher, AliasState):
         yield Line(1, f"the addresses of {plain(name)} follow an ALIAS record")
         return

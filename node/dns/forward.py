@@ -28,7 +28,8 @@ def refusal_reason(exchange: Exchange) -> str | None:
 
     The reason is empty if forwarding is off or was not requested.
     """
-    query, networks = exchange.query, exchange.view.settings.forward_for
+    query = exchange.query
+    networks = exchange.view.settings.forward_for
     question = query.question
     if not networks or query.opcode != QUERY or question is None or not query.flags & RECURSION_DESIRED:
         return ""
@@ -54,12 +55,14 @@ def forwarded_query(query: Query, limit: int) -> bytes:
 
 def is_answer_to(packet: bytes, answer: bytes, id_: int) -> bool:
     """Say whether a message is a well-formed response with this ID to this query."""
-    response, query = parse(answer), parse(packet)
+    response = parse(answer)
+    query = parse(packet)
     if response is None or query is None or response.question is None or query.question is None:
         return False
     if not response.is_answer or response.opcode != QUERY or response.id != id_ or response.fault is not None:
         return False
-    echoed, asked = response.question, query.question
+    echoed = response.question
+    asked = query.question
     return (echoed.name, echoed.type, echoed.class_) == (asked.name, asked.type, asked.class_)
 
 

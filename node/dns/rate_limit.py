@@ -57,7 +57,8 @@ class LineLimit:
     def admits(self, now_s: float) -> bool:
         """Count one line and say whether it may be written."""
         if int(now_s) != self._second:
-            self._second, self._count = int(now_s), 0
+            self._second = int(now_s)
+            self._count = 0
         self._count += 1
         return self._count <= self.per_s
 
@@ -114,7 +115,8 @@ class Limiter:
         place = self._places.get((network, account))
         if place is None:
             place = self._place(network, account)
-        words, own_place = self.words, place + self.row
+        words = self.words
+        own_place = place + self.row
         # A word has the second in its high half, and the count of that second in its low half. Each process
         # writes only its own word, so no lock is needed.
         word = words[own_place]

@@ -75,7 +75,8 @@ class SelectionRule:
 
 def make_rule(service_state: ServiceState, own_sites: tuple[str, ...]) -> SelectionRule:
     """Return the rule of a service for a node at these sites."""
-    prefer, members = service_state.service.prefer, _list_members(service_state)
+    prefer = service_state.service.prefer
+    members = _list_members(service_state)
     healthy: dict[tuple[int, str], list[Candidate]] = {}
     for site, addresses in healthy_sites(service_state).items() if prefer != "none" else ():
         at_site = (member for member in members if member.site == site and member.address in addresses)

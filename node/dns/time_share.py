@@ -128,14 +128,16 @@ class TimeShare:
         # An empty flow stays until its turn comes. Else a client that sends one expensive query after the other
         # would be new each time, and always be first.
         self._used_s, flow = heapq.heappop(self._order)
-        queue, kind = self._queues[flow], kind_of(flow)
+        queue = self._queues[flow]
+        kind = kind_of(flow)
         if not queue:
             del self._queues[flow]
             self._flows_by_kind[kind] -= 1
             return
         self.waiting -= 1
         self._waiting_by_kind[kind] -= 1
-        began_s, self._extra_s = self.clock_s(), 0.0
+        began_s = self.clock_s()
+        self._extra_s = 0.0
         try:
             queue.popleft()()
         finally:

@@ -57,7 +57,8 @@ def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
     yield soa
     for _, of_entry in groupby(deltas, lambda delta: delta.index):
         delta = _condense(list(of_entry))
-        removed, added = _served_rrsets(delta.removed), _served_rrsets(delta.added)
+        removed = _served_rrsets(delta.removed)
+        added = _served_rrsets(delta.added)
         yield from _select_soa(delta.removed)
         yield from _missing_records(removed, added)
         yield from _select_soa(delta.added)
@@ -74,7 +75,8 @@ def _condense(deltas: list[Delta]) -> Delta:
         return deltas[0]
     removed = Counter(rrset for delta in deltas for rrset in delta.removed)
     added = Counter(rrset for delta in deltas for rrset in delta.added)
-    first, last = deltas[0], deltas[-1]
+    first = deltas[0]
+    last = deltas[-1]
     return Delta(first.serial_from, last.serial_to, last.index, tuple(removed - added), tuple(added - removed))
 
 

@@ -74,7 +74,8 @@ def enabled_rrset(node: NameNode | None, type_: int) -> RRset | None:
 
 def locate(zone: Zone, name: Name, type_: int) -> NameLocation:
     """Find a name in its zone. A DS at a delegation belongs to this zone (RFC 4035 section 3.1.4.1)."""
-    encloser, node = zone.name, zone.node(zone.name) or _NOTHING
+    encloser = zone.name
+    node = zone.node(zone.name) or _NOTHING
     path = _names_down_to(name, zone.name)
     charge(len(path))
     # Go from the apex down: the highest delegation or DNAME hides everything below it.
@@ -85,7 +86,8 @@ def locate(zone: Zone, name: Name, type_: int) -> NameLocation:
             continue
         if child_node is None or not child_node.is_visible or is_nsec3_only(child_node):
             return _locate_missing(zone, name, encloser)
-        encloser, node = ancestor, child_node
+        encloser = ancestor
+        node = child_node
         if ancestor != zone.name and enabled_rrset(node, NS) and not (ancestor == name and type_ == DS):
             return NameLocation(NameStatus.CUT, ancestor, node, ancestor)
         if ancestor != name and enabled_rrset(node, DNAME):
@@ -112,7 +114,9 @@ def as_owner(rrset: RRset, owner: Name) -> RRset:
 
 def _names_down_to(name: Name, apex: Name) -> list[Name]:
     """Return the names from the apex down to ``name``."""
-    path, position, apex_start = [name], 0, len(name) - len(apex)
+    path = [name]
+    position = 0
+    apex_start = len(name) - len(apex)
     while position < apex_start:
         position += 1 + name[position]
         path.append(Name(name[position:]))
@@ -153,7 +157,8 @@ def count_labels(name: Name) -> int:
     """Return the number of labels without the root."""
     count = position = 0
     while length := name[position]:
-        count, position = count + 1, position + 1 + length
+        count = count + 1
+        position = position + 1 + length
     return count
 
 
@@ -246,7 +251,8 @@ def targets_of(rrset: RRset) -> Iterator[Name]:
 
 def _name_at(rdata: bytes, start: int) -> Name | None:
     """Return the uncompressed name at an offset in an rdata, in lower case; None if there is no valid one."""
-    position, end = start, min(len(rdata), start + NAME_BYTES_MAX)
+    position = start
+    end = min(len(rdata), start + NAME_BYTES_MAX)
     while position < end and 0 < (length := rdata[position]) <= LABEL_BYTES_MAX:
         position += 1 + length
     if position >= end or rdata[position]:

@@ -66,7 +66,8 @@ class ZoneChain:
 
     def proof(self, owner: Name) -> Proof:
         """Return the record of an owner with its signatures; empty if there is none."""
-        rrset, node = self.zone.get(owner, self.type), self.zone.node(owner)
+        rrset = self.zone.get(owner, self.type)
+        node = self.zone.node(owner)
         if node is None or rrset is None or rrset.disabled:
             return ()
         return rrset, *signatures(node, rrset)

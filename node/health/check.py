@@ -126,7 +126,8 @@ def _read_status(value: int | str) -> tuple[int, int]:
     match = re.fullmatch(r"([0-9]{3})(?:-([0-9]{3}))?", str(value))
     if match is None:
         raise ValueError(f'{value!r} is not an HTTP status; write 204 or "200-299"')
-    low, high = int(match[1]), int(match[2] or match[1])
+    low = int(match[1])
+    high = int(match[2] or match[1])
     if not 100 <= low <= high <= 599:
         raise ValueError(f"{value!r}: HTTP status codes go from 100 to 599")
     return low, high
@@ -705,7 +706,8 @@ class CredentialScope(NamedTuple):
 
     def problem(self, check: Check, fqdn: Name) -> str | None:
         """Return why this check of a service cannot use the credentials, or None."""
-        subject, service = f"the credentials {check.credentials}", plain(fqdn)
+        subject = f"the credentials {check.credentials}"
+        service = plain(fqdn)
         # A dot within a label is no boundary: a\.shop.example.com is in example.com, not below shop.example.com.
         comparable = service.replace("\\.", "\\046")
         if not any(fnmatchcase(comparable, pattern) for pattern in self.services):

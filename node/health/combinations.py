@@ -95,7 +95,8 @@ def fail_open_conflicts(service: Service) -> Iterator[Conflict]:
 
     ``find_conflicts`` leaves this out, because a service must be able to lose endpoints.
     """
-    needed, present = service.fail_open.count, len(service.endpoints)
+    needed = service.fail_open.count
+    present = len(service.endpoints)
     if 0 < present < needed:
         message = f"fail_open needs {needed} endpoints up, but the service has only {present}"
         advice = f'write "{needed}%" for a share, or lower the number' if needed <= 100 else "lower the number"

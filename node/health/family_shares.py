@@ -68,9 +68,11 @@ def _describe_shares(
     for family, other in (("IPv4", "IPv6"), ("IPv6", "IPv4")):
         for server, share in shares[family].items():
             if server in shares[other]:
-                expected, measure = shares[other][server], f"of the {_TYPES[other]} answers"
+                expected = shares[other][server]
+                measure = f"of the {_TYPES[other]} answers"
             elif server in hosts:
-                expected, measure = of_all[server], "of the weight"
+                expected = of_all[server]
+                measure = "of the weight"
             else:
                 continue  # the weight of an IP address is meant for its family
             # Two host names of equal weight with one family each have 100 % instead of 50 %, as intended.

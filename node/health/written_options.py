@@ -14,7 +14,9 @@ def list_options(written: Mapping[str, Any]) -> dict[str, Any]:
     Each header is an option of its own, such as ``header Accept``, and so is ``expect_body of part 2``.
     """
     table = dict(written)
-    url, parts, headers = table.pop("url", ""), table.pop("parts", ()), table.pop("headers", {})
+    url = table.pop("url", "")
+    parts = table.pop("parts", ())
+    headers = table.pop("headers", {})
     table |= table.pop("tls", {})
     defaults = {name: key.default for name, key in keys_of(Part).items()}
     options = {name: value for name, value in table.items() if value != defaults.get(name)}

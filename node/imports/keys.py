@@ -60,8 +60,10 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
     if not ksks:
         # Some zones have only a key without the flag of a KSK. In any other zone, applying refuses this key and
         # names the right one.
-        ksks, zsks = zsks[:1] or [next(iter(names))], []
-    ksk, zsk = ksks[0], zsks[0] if zsks else None
+        ksks = zsks[:1] or [next(iter(names))]
+        zsks = []
+    ksk = ksks[0]
+    zsk = zsks[0] if zsks else None
 
     warnings = [
         f"{name} is not imported: the key {key.tag} is not needed to sign {plain(zone.name)}"

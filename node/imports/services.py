@@ -114,10 +114,8 @@ class ServicePlanner:
         classes: Sequence[dict[str, Any]],
     ) -> ServicePlan:
         """Plan one zone. ``records`` are the changes that must wait for those of the services."""
-        builder, plan = (
-            self._builder,
-            ServicePlan(services=services, obsolete=self.find_obsolete(apex, services)),
-        )
+        builder = self._builder
+        plan = ServicePlan(services=services, obsolete=self.find_obsolete(apex, services))
         first_difference = len(builder.differences)
         builder.steps.clear()  # a refused zone may have left some
 

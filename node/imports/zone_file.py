@@ -157,7 +157,8 @@ class ImportPlan:
         if command is not None:
             yield command
             return
-        import_id, parts = uuid4().hex, 0
+        import_id = uuid4().hex
+        parts = 0
         for part in self.parts(import_id):
             yield part
             parts += 1
@@ -171,7 +172,9 @@ class GeneratedRecords:
     """
 
     def __init__(self, state: State, client: str | None, memory: MemoryUse) -> None:
-        self._state, self._client, self._memory = state, client, memory
+        self._state = state
+        self._client = client
+        self._memory = memory
         self._by_zone: Counter[Name] = Counter()
         self._total = self._planned_bytes = 0
 
@@ -481,7 +484,8 @@ def pause() -> None:
 def _new_zone_settings(rrsets: tuple[RRset, ...], apex: Name) -> ZoneSettings:
     """Return a new zone's settings from its own SOA and NS. Raises ``ImportRefused`` without name servers."""
     by_type = {rrset.type: rrset for rrset in rrsets if rrset.name == apex}
-    soa, servers = by_type.get(SOA), by_type.get(NS)
+    soa = by_type.get(SOA)
+    servers = by_type.get(NS)
     if servers is None:
         text = f"{plain(apex)} does not exist yet, and the file has no NS records for it"
         raise ImportRefused("invalid", text, f"qdns zone create {plain(apex)} --ns NAME, or add NS records")

@@ -83,7 +83,9 @@ class ZoneRestore:
         self._add_rest()
 
     def _add_zone(self, serial_step: int) -> None:
-        backup, apex, import_id = self._backup, self._backup.zone, uuid4().hex
+        backup = self._backup
+        apex = self._backup.zone
+        import_id = uuid4().hex
         at_apex = {rrset.type: rrset for rrset in backup.rrsets if rrset.name == apex}
         if SOA not in at_apex or NS not in at_apex:
             raise ImportRefused("invalid", f"the backup has no SOA or no NS record for {plain(apex)}")
@@ -114,7 +116,8 @@ class ZoneRestore:
                 raise ImportRefused("conflict", refusal.detail, refusal.hint)
 
     def _resume_signing(self) -> ZoneSigning | None:
-        signing, apex = self._backup.signing, self._backup.zone
+        signing = self._backup.signing
+        apex = self._backup.zone
         if signing is None or signing.step == "unsign":
             return None
         try:
@@ -141,7 +144,8 @@ class ZoneRestore:
         return replace(signing, keys=keys, time_s=now_s, valid_until_s=now_s + VALIDITY_S - SPREAD_S)
 
     def _build_zone(self, serial: int) -> Zone:
-        apex, replacements = self._backup.zone, []
+        apex = self._backup.zone
+        replacements = []
         for rrset in self._backup.rrsets:
             child = self.state.zones.get(rrset.name) if rrset.type == DS else None
             if child is not None and not child.is_signed:
@@ -165,7 +169,8 @@ class ZoneRestore:
             self.problems.append(f"{plain(findings[0].name)}: {findings[0].text}; {advice}")
 
     def _add_service(self, stored: ServiceState) -> None:
-        fqdn, members = stored.service.fqdn, {member.name for member in self.state.members}
+        fqdn = stored.service.fqdn
+        members = {member.name for member in self.state.members}
         endpoints = []
         for endpoint in stored.service.endpoints:
             if gone := ", ".join(name for name in endpoint.probe_from if name not in members):
@@ -191,7 +196,8 @@ class ZoneRestore:
             self._add(f"the maintenance of {plain(fqdn)}", step)
 
     def _add_rest(self) -> None:
-        backup, apex = self._backup, self._backup.zone
+        backup = self._backup
+        apex = self._backup.zone
         if backup.metadata or backup.serial_policy:
             self._add("the zone's metadata", SetZoneMetadata(apex, backup.metadata, backup.serial_policy))
         for row in backup.class_rrsets:

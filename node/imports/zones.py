@@ -129,7 +129,8 @@ def require_accepted(plan: ZoneImportPlan, conflicts: Iterable[str]) -> None:
 def require_no_new_conflicts(state: State, plans: list[ZoneImportPlan]) -> None:
     """Compare the plans with the services, overrides and classes of a later State. Raises ``ImportRefused``."""
     for plan, class_conflicts in zip(plans, _find_class_conflicts(state, plans), strict=True):
-        wanted, obsolete = plan.services.services, plan.services.obsolete
+        wanted = plan.services.services
+        obsolete = plan.services.obsolete
         present = [state.services[fqdn] for fqdn in wanted.keys() | obsolete if fqdn in state.services]
         require_accepted(plan, (*iter_service_conflicts(present, wanted, obsolete), *class_conflicts))
 
@@ -202,7 +203,8 @@ def _add_services(
 
 def build_reports(plans: list[ZoneImportPlan]) -> list[ImportReport]:
     """Show what would change in each zone."""
-    rows, left = [], DIFF_LINES_MAX
+    rows = []
+    left = DIFF_LINES_MAX
     for plan in plans:
         row = plan.records.row(0 if plan.records.create else left)
         row.service_diff, row.conflicts = plan.services.lines, plan.services.conflicts

@@ -66,7 +66,8 @@ class Histogram:
 
     def cumulative(self) -> list[tuple[str, float]]:
         """Return (upper bound, number of values up to it), with ``+Inf`` at the end."""
-        total, rows = 0, []
+        total = 0
+        rows = []
         for bound, count in zip((*self._bounds, float("inf")), list(self._counts), strict=True):
             total += count
             rows.append(("+Inf" if bound == float("inf") else f"{bound:g}", float(total)))

@@ -82,12 +82,14 @@ class Statsd:
 
     def _lines(self) -> Iterator[bytes]:
         yield from self._probe_lines()
-        transitions, votes = self._counters.transitions.total(), self._counters.votes_received
+        transitions = self._counters.transitions.total()
+        votes = self._counters.votes_received
         if self._is_leader() and transitions > self._sent_transitions:
             yield self._line("status_change.cnt", f"{transitions - self._sent_transitions}|c")
         if votes > self._sent_votes:
             yield self._line("received_update.cnt", f"{votes - self._sent_votes}|c")
-        self._sent_transitions, self._sent_votes = transitions, votes
+        self._sent_transitions = transitions
+        self._sent_votes = votes
         yield self._line("probe.load_factor", f"{self._load_factor():.3f}|g")
 
     def _probe_lines(self) -> Iterator[bytes]:
@@ -118,7 +120,8 @@ class Statsd:
     async def _resolve(self) -> None:
         """Resolve the host name; nothing is sent while it is unknown."""
         self._resolved_s = self._clock_s()
-        host, port = host_of(self._table.server), port_of(self._table.server)
+        host = host_of(self._table.server)
+        port = port_of(self._table.server)
         try:
             addresses = await look_up_host(host, socket.SOCK_DGRAM)
         except (OSError, UnicodeError) as error:

@@ -199,10 +199,13 @@ def compare(
     ours = read_address(dns_server(session, own))
     assert ours is not None
 
-    other, node = _Server(address), _Server(ours)
-    tsig, left_out = read_key(key), {*map(_type, skipped), *GENERATED_TYPES}
+    other = _Server(address)
+    node = _Server(ours)
+    tsig = read_key(key)
+    left_out = {*map(_type, skipped), *GENERATED_TYPES}
     rows: list[Json] = []
-    untransferred, question_count = [], 0
+    untransferred = []
+    question_count = 0
     services = _read_variations(session)
 
     with show_progress("Comparing") as progress:
@@ -295,7 +298,8 @@ async def _compare(
     responses = await asyncio.gather(theirs.ask(questions), ours.ask(questions))
     rows = []
     for (name, type_), old, new in zip(questions, *responses, strict=True):
-        before, after = _answer(old, (name, type_)), _answer(new, (name, type_))
+        before = _answer(old, (name, type_))
+        after = _answer(new, (name, type_))
         variation = variations.get(name, _FIXED)
         if type_ not in variation.types and CNAME not in variation.types:
             variation = _FIXED
@@ -349,7 +353,8 @@ def _is_newer_soa(before: _Answer, after: _Answer) -> bool:
     if (before.ttl, len(before.data), len(after.data)) != (after.ttl, 1, 1):
         return False
     old, new = (next(iter(answer.data)).split() for answer in (before, after))
-    old_serial, new_serial = int(old.pop(2)), int(new.pop(2))
+    old_serial = int(old.pop(2))
+    new_serial = int(new.pop(2))
     return old == new and is_newer(new_serial, old_serial)
 
 

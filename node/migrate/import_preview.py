@@ -87,7 +87,8 @@ def read_zones(
     before_generate: Callable[[int], None] = lambda _records: None,
 ) -> Preview:
     """Read all zones; ``before_generate`` is as for ``parse``. Raises ``Failure`` if they are too large together."""
-    preview, size = Preview(), 0
+    preview = Preview()
+    size = 0
     places: dict[str, str] = {}
     for zone in zones:
         if isinstance(zone, Skipped):
@@ -138,7 +139,8 @@ def _routing_of(zone: SourceZone) -> Json:
 
 def _without_invalid_services(zone: SourceZone) -> SourceZone:
     """Turn the services that the cluster would refuse into losses."""
-    valid, losses = [], list(zone.losses)
+    valid = []
+    losses = list(zone.losses)
     for service in zone.services:
         if problem := _service_problem(service.table | {"zone": zone.name}):
             losses.append(Loss(_BAD_SERVICE, service.place, f"{service.table.get('fqdn')}: {problem}"))

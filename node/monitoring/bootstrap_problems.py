@@ -55,7 +55,8 @@ def _describe_clusters(status: RaftStatus, own: ClusterSummary) -> str:
 
 def _describe_summary(summary: ClusterSummary) -> str:
     created = (format_time(summary.created_ms) or "an unknown time")[:19].replace("T", " ")
-    zones, rrsets = pluralize(summary.zones, "zone"), pluralize(summary.rrsets, "RRset")
+    zones = pluralize(summary.zones, "zone")
+    rrsets = pluralize(summary.rrsets, "RRset")
     return f"was created at {created} UTC, and has {zones} and {rrsets}"
 
 

@@ -48,7 +48,8 @@ def local_row(context: NodeContext, *, has_digest: bool = True) -> NodeStatus:
     if has_digest:
         applied, digest = context.cluster.digest()
     else:
-        applied, digest = max(context.state().index, replica.applied_index), ""
+        applied = max(context.state().index, replica.applied_index)
+        digest = ""
     return NodeStatus(
         **_member_row(context.state(), replica, context.node, context.api_url),
         configured_raft=context.raft_address,
@@ -109,7 +110,8 @@ def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -
 
     It takes a context ``for_thread``, and continues the scan of signatures: call it periodically, from one thread at a time.
     """
-    state, replica = context.state(), context.cluster.status()
+    state = context.state()
+    replica = context.cluster.status()
     context.zone_checks.scan_signatures(state)
     nodes = node_rows(context, answers, has_digest=False)
     if context.node in replica.replica_names:
@@ -191,7 +193,9 @@ def _probe_row(probes: ProbeSummary) -> ProberStatus:
 
 def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> ClusterStatus:
     """Return the status document from this node's view and the status of the others."""
-    state, replica, nodes = context.state(), context.cluster.status(), node_rows(context, answers)
+    state = context.state()
+    replica = context.cluster.status()
+    nodes = node_rows(context, answers)
     own = next(row for row in nodes if row.name == context.node)
     newest = max(state.format, newest_read(nodes))
     blocked_by = nodes_blocking_upgrade(newest, nodes) if newest > state.format else ()
@@ -274,7 +278,8 @@ def node_rows(
     context: NodeContext, answers: Mapping[str, PeerAnswer], *, has_digest: bool = True
 ) -> list[NodeStatus]:
     """Return a row for each node; for an unreachable one it says why."""
-    state, replica = context.state(), context.cluster.status()
+    state = context.state()
+    replica = context.cluster.status()
     peers = {peer.name: peer for peer in (*replica.peers, *replica.learners)}
     # Indexes, digests and problems of another cluster say nothing about this one.
     foreign = PeerAnswer(error="it belongs to another cluster with the same name")
@@ -376,13 +381,15 @@ def _silent_row(context: NodeContext, member: Row, error: str, peer: PeerStatus 
         _mark_unreachable(context, row, error, peer.last_contact_s)
         return row
     tags = decode(peer.tags)
-    row.state, row.error = "connected", f"its status is unknown: {error}"
+    row.state = "connected"
+    row.error = f"its status is unknown: {error}"
     row.version, row.reads_format = tags.version or None, tags.reads_format or None
     return row
 
 
 def _mark_unreachable(context: NodeContext, row: NodeStatus, error: str, last_contact_s: float | None) -> None:
     """Change the row of a node whose Raft connection is down."""
-    row.state, row.error = "unreachable", error
+    row.state = "unreachable"
+    row.error = error
     if last_contact_s is not None:
         row.since_at = format_time(context.cluster.now_ms() - int(last_contact_s * 1000))

@@ -50,7 +50,8 @@ def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> Del
     if not is_served(state, zone.name):
         return None
     if above := parent_zone(state, zone.name):
-        servers, ds = name_servers_at(above, zone.name), above.get(zone.name, DS)
+        servers = name_servers_at(above, zone.name)
+        ds = above.get(zone.name, DS)
         ds_state = _ds_state(zone, frozenset(ds.rdatas if ds and not ds.disabled else ()))
         if not servers:
             # The nodes answer for the zone all the same, but a secondary that has only the parent does not.
@@ -81,7 +82,8 @@ def _ds_state(zone: Zone, rdatas: frozenset[bytes]) -> DsState:
 def _compare_servers(state: State, zone: Zone, view: ParentView) -> tuple[DelegationState, str]:
     if not view.glue:
         return "missing", "the parent zone has no name servers for it"
-    own, named = set(name_servers_at(zone, zone.name)), f"the parent zone names {_listed(view.glue)}"
+    own = set(name_servers_at(zone, zone.name))
+    named = f"the parent zone names {_listed(view.glue)}"
     leads_here = _leads_here(state, zone.name, view)
     if own.isdisjoint(view.glue) and not leads_here:
         return "elsewhere", named
@@ -122,7 +124,8 @@ def find_ds_problems(checks: DelegationChecks, state: State) -> Iterator[StatusP
         # cluster signs may also be served by secondaries alone.
         is_elsewhere = _compare_servers(state, zone, view)[0] == "elsewhere"
         if _leads_here(state, apex, view) or (apex in state.signing and not is_elsewhere):
-            name, advice = plain(apex), "replace" if zone.is_signed else "remove"
+            name = plain(apex)
+            advice = "replace" if zone.is_signed else "remove"
             text = f"resolvers refuse {name}: the DS in its parent zone matches no key; {advice} it at the registrar"
             command = "qdns dnssec ds" if apex in state.signing else "qdns zone show"
             yield problem_row("ds_mismatch", "critical", text, command, name)
@@ -181,7 +184,8 @@ def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]
     This needs no queries, so it also works for internal zones and without Internet access.
     """
     servers, records = checks.name_servers(state)
-    nodes, source = node_addresses(state), source_zone(state)
+    nodes = node_addresses(state)
+    source = source_zone(state)
     for record in records:
         if record.node in nodes and is_host_name(nodes[record.node]):
             continue  # that name may have the same address

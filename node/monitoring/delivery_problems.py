@@ -53,10 +53,13 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
 
 def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusProblem]:
     """Yield the problem of a push target, if it has one."""
-    name, since_ms = row["name"], entry_time_ms(state, row["desired_index"])
-    show, since_at = ("qdns push show", name), format_time(since_ms)
+    name = row["name"]
+    since_ms = entry_time_ms(state, row["desired_index"])
+    show = ("qdns push show", name)
+    since_at = format_time(since_ms)
     if row["state"] in ("partial", "failing"):
-        is_failing, delivery = row["state"] == "failing", state.deliveries[name]
+        is_failing = row["state"] == "failing"
+        delivery = state.deliveries[name]
         title = f"push target {name}{' is failing' if is_failing else ''}"
         if delivery.applied_index >= row["desired_index"]:  # nothing was due
             since_at = format_time(max(attempt.at_ms for _, attempt in delivery.attempts))
@@ -73,7 +76,8 @@ def find_push_problems(state: State, row: Row, now_ms: int) -> Iterator[StatusPr
 
 def _iter_dead_addresses(state: State, target: str) -> Iterator[str]:
     """Yield the endpoints that are down, and that left a service or ALIAS by a change which the push target lacks."""
-    delivery, spec = state.deliveries[target], state.targets[target].spec
+    delivery = state.deliveries[target]
+    spec = state.targets[target].spec
     refused = {(failure.zone, failure.name) for failure in delivery.failures if failure.code != UNWRITABLE}
 
     for fqdn, publisher in until_cancelled(iter_publishers(state)):

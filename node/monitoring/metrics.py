@@ -248,7 +248,9 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
     from prometheus_client.core import HistogramMetricFamily
 
     counts = {int(limit_us): int(count) for limit_us, count in answers.get("batches_us", ())}
-    total, rows, sum_s = 0, [], 0.0
+    total = 0
+    rows = []
+    sum_s = 0.0
     for limit_us in BUCKETS_US:
         count = counts.get(limit_us, 0)
         total += count
@@ -266,7 +268,8 @@ def _request_seconds(answers: Mapping[str, Any]) -> Metric:
 def _state_metrics(context: NodeContext) -> Iterator[Metric]:
     """Yield what this node has applied."""
     state = context.state()
-    services, pushes = _first_services(state.services), target_rows(state, context.pushes())
+    services = _first_services(state.services)
+    pushes = target_rows(state, context.pushes())
     shown = sum(len(service.endpoints) for service in services)
     count = sum(len(stored.endpoints) for stored in state.services.values())
     yield _gauge("zones", "Zones.", len(state.zones))
@@ -305,7 +308,8 @@ def _state_metrics(context: NodeContext) -> Iterator[Metric]:
 
 def _first_services(services: Mapping[Name, ServiceState]) -> list[ServiceSummary]:
     """Return the first services that together have at most ``ENDPOINTS_MAX`` endpoints."""
-    rows, left = [], ENDPOINTS_MAX
+    rows = []
+    left = ENDPOINTS_MAX
     for fqdn in _first(services, ENDPOINTS_MAX):
         left -= len(services[fqdn].endpoints)
         if left < 0:
@@ -323,7 +327,10 @@ def _service_metrics(services: Sequence[ServiceSummary]) -> Iterator[Metric]:
     fail_open = [((row.fqdn,), row.fail_open) for row in services]
     yield _gauge("service_fail_open", text, fail_open, "service")
     verdicts: list[tuple[Sequence[str], float]] = []
-    published, up, times, hosts = [], [], [], []
+    published = []
+    up = []
+    times = []
+    hosts = []
     for service in services:
         for endpoint in service.endpoints:
             key = (service.fqdn, endpoint.address)

@@ -31,7 +31,8 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
 
     ``is_cut_off`` is true if the node that asks has a quorum: another node without one is then isolated.
     """
-    name, show = row.name, ("qdns node show", row.name)
+    name = row.name
+    show = ("qdns node show", row.name)
     if row.state == "unreachable":
         state = f"has been unreachable since {row.since_at[11:19]} UTC" if row.since_at else "is unreachable"
         text = f"{name} {state} ({row.error})"
@@ -72,7 +73,8 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
 
 
 def _answering_problems(row: NodeStatus) -> Iterator[StatusProblem]:
-    name, show = row.name, ("qdns node show", row.name)
+    name = row.name
+    show = ("qdns node show", row.name)
     if row.state == "outdated":
         text = f"{name} has not caught up since it started: {row.error}"
         yield problem_row("node_outdated", "warning", text, *show)
@@ -94,7 +96,8 @@ def find_fault_problems(row: NodeStatus) -> Iterator[StatusProblem]:
 
 
 def _probe_problems(name: str, probes: ProberStatus, *, is_replica: bool) -> Iterator[StatusProblem]:
-    late, percent = probes.late, probes.late_percent
+    late = probes.late
+    percent = probes.late_percent
     if late or percent > LATE_PERCENT_MAX:
         text = f"{percent:g}% of the probes of {name} start late, by up to {probes.delay_ms} ms"
         if late:
@@ -186,7 +189,8 @@ def find_config_problems(
 
 def _address_problems(node: NodeStatus) -> Iterator[StatusProblem]:
     """Report an unfinished move. The addresses of other nodes in a file do not matter: the log has them."""
-    listed, configured = node.raft, node.configured_raft
+    listed = node.raft
+    configured = node.configured_raft
     if not listed or not configured or listed == configured:
         return
     has_host_name = is_host_name(host_of(listed)) or is_host_name(host_of(configured))

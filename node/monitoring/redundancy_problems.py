@@ -199,7 +199,8 @@ def _frozen_problems(state: State, stored: ServiceState, lost: Mapping[str, str]
     if not causes:
         return
 
-    fqdn, first = plain(stored.service.fqdn), next(iter(causes))
+    fqdn = plain(stored.service.fqdn)
+    first = next(iter(causes))
     text = (
         f"{fqdn}: failover is frozen: too few nodes can check {first}{and_more(len(causes) - 1)}, "
         f"so the last verdict stays ({causes[first]})"

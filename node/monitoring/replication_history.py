@@ -64,7 +64,8 @@ class ReplicationHistory:
         # The list is a ring: a slot that still holds an old step is emptied before it is used.
         step_lags = self._steps[step % STEPS]
         if step_lags.step != step:
-            step_lags.step, step_lags.lags = step, {}
+            step_lags.step = step
+            step_lags.lags = {}
         for name, lag in _lags(replica):
             step_lags.lags[name] = max(lag, step_lags.lags.get(name, 0))
 

@@ -179,7 +179,8 @@ def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[Statu
         text = f"no cluster yet: this node has no data and waits for {', '.join(replica.survey.awaited)}; {answers}"
         yield problem_row("nodes_awaited", "critical", text, "qdns node list")
     elif not replica.has_quorum and not replica.stalled_s:
-        reached, count = replica.reached_voters, len(replica.voters)
+        reached = replica.reached_voters
+        count = len(replica.voters)
         is_late = 2 * reached > count  # a majority is connected, and still there is no quorum
         why = "the other nodes reply too slowly" if is_late else f"this node reaches {reached} of {count} nodes"
         if is_late and own.state == "starting":  # such as empty nodes that the cluster refuses

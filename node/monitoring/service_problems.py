@@ -71,10 +71,12 @@ def find_service_problems(
     state: State, row: ServiceSummary, stored: ServiceState, now_ms: int
 ) -> Iterator[StatusProblem]:
     """Yield the problems and notes of a service; ``row`` is its ``service_row``."""
-    fqdn, maintenance = row.fqdn, row.maintenance
+    fqdn = row.fqdn
+    maintenance = row.maintenance
     if maintenance is not None:
         yield _maintenance_note(row, maintenance)
-    labels, is_manual = row.labels, stored.service.failback.kind == "manual"
+    labels = row.labels
+    is_manual = stored.service.failback.kind == "manual"
     for endpoint_row in row.endpoints:
         yield from _endpoint_notes(fqdn, endpoint_row, labels[endpoint_row.address], is_manual=is_manual)
 
@@ -130,7 +132,8 @@ def _endpoint_problems(
     state: State, row: ServiceSummary, stored: ServiceState, down: list[EndpointRow]
 ) -> Iterator[StatusProblem]:
     """Yield a warning with the reason for each endpoint that is down."""
-    fqdn, labels = row.fqdn, row.labels
+    fqdn = row.fqdn
+    labels = row.labels
     for endpoint in _without_addresses_of_dead_hosts(row, down):
         against = sum(not vote.up for vote in endpoint.votes)
         voters = len(endpoint.probe_from) or len(state.members)
@@ -157,11 +160,13 @@ def _undecided_problems(
     state: State, stored: ServiceState, row: ServiceSummary, judged: list[EndpointRow], now_ms: int
 ) -> Iterator[StatusProblem]:
     """Report the endpoints that should have a verdict by now."""
-    service, fqdn = stored.service, row.fqdn
+    service = stored.service
+    fqdn = row.fqdn
     patience_ms = (
         1000 * UNDECIDED_INTERVALS * max(service.interval_ms / 1000, service.timeout_s or AUTO_TIMEOUT_S)
     )
-    defined_ms, states = entry_time_ms(state, stored.index), dict(stored.endpoints)
+    defined_ms = entry_time_ms(state, stored.index)
+    states = dict(stored.endpoints)
 
     overdue: list[EndpointRow] = []
     since_ms = now_ms
@@ -235,7 +240,8 @@ def find_denial_problems(state: State, has_secondaries: HasSecondaries) -> Itera
 
 
 def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> StatusProblem:
-    fqdn, command = row.fqdn, f"qdns service maintenance {row.fqdn} off"
+    fqdn = row.fqdn
+    command = f"qdns service maintenance {row.fqdn} off"
     if not maintenance.active:
         text = f"{fqdn} will be in maintenance from {maintenance.from_at}{_author_text(maintenance)}"
         return problem_row("maintenance_planned", "note", text, command)
@@ -251,8 +257,11 @@ def _endpoint_notes(
     """Report the override of an endpoint, else its hold."""
     if endpoint.inherits_override:  # its host name has the note
         return
-    place, command_place = f"{fqdn} {label}", f"{fqdn}/{endpoint.address}"
-    override, hold, is_down = endpoint.override, endpoint.hold, endpoint.verdict == "down"
+    place = f"{fqdn} {label}"
+    command_place = f"{fqdn}/{endpoint.address}"
+    override = endpoint.override
+    hold = endpoint.hold
+    is_down = endpoint.verdict == "down"
     if override is not None:
         code, words, command = _OVERRIDES[override.kind]
         against = "; its health check is failing" if override.kind == "up" and is_down else ""
@@ -260,9 +269,11 @@ def _endpoint_notes(
         yield problem_row(code, "note", text, command.format(command_place), since_at=override.since_at)
     elif hold is not None and not is_down:
         until = f" until {hold.until_at[:19]}Z" if hold.until_at else ""
-        code, text = "held", f"{place} is flapping and on hold{until}"
+        code = "held"
+        text = f"{place} is flapping and on hold{until}"
         if hold.kind != "flapping":
-            code, text = "failback", f"{place} has recovered and is on hold{until}"
+            code = "failback"
+            text = f"{place} has recovered and is on hold{until}"
         command = f"qdns endpoint failback {command_place}"
         # Other holds end by themselves. This one leaves the service on its other endpoints until somebody acts.
         needs_operator = is_manual and hold.kind != "flapping"

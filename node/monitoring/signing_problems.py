@@ -16,7 +16,8 @@ from node.zone.name import plain
 def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
     """Report why resolvers refuse signed zones now or will soon, and the steps that wait for an operator."""
     for zone, signing in state.signing.items():
-        name, left_s = plain(zone), signing.valid_until_s - now_s
+        name = plain(zone)
+        left_s = signing.valid_until_s - now_s
         if signing.valid_until_s and left_s < SIGNATURE_DAYS * DAY_S:
             day = (format_time(signing.valid_until_s * 1000) or "")[:10]
             text = f"the signatures of {name} {'expire' if left_s > 0 else 'expired'} on {day} and are not being renewed"

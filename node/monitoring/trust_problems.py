@@ -36,19 +36,19 @@ def find_trust_problems(rows: Sequence[NodeStatus], explained: Collection[str] =
                 seen_by[name, reason].append(row.name)
     for (name, reason), observers in seen_by.items():
         if reason.startswith("lost its data"):
-            text, command = (
-                f"{name} lost its data, or its data directory is not mounted",
-                "qdns node replace",
-            )
+            text = f"{name} lost its data, or its data directory is not mounted"
+            command = "qdns node replace"
         else:
-            text, command = f"{', '.join(observers)}: no connection to {name}: it {reason}", "qdns node show"
+            text = f"{', '.join(observers)}: no connection to {name}: it {reason}"
+            command = "qdns node show"
         yield problem_row("node_refused", "warning", text, command, name)
 
 
 def _certificate_problems(name: str, certificate: CertificateRow | None) -> Iterator[StatusProblem]:
     if not certificate:
         return
-    days, day = certificate.days_left, str(certificate.ends_at)[:10]
+    days = certificate.days_left
+    day = str(certificate.ends_at)[:10]
     if days < 0:
         text = f"the certificate of {name} expired on {day}; other nodes refuse new connections"
         yield problem_row("certificate_expired", "critical", text, "qdns cert renew", name)
@@ -69,7 +69,8 @@ def find_token_problems(state: State, in_file: Sequence[Token], now_ms: int) -> 
     in_file_too = any(allows(token.scopes, Need("cluster:admin")) for token in in_file)
     if not ends or has_administrator(state) or in_file_too:
         return
-    last_ms, command = max(ends), "qdns token create NAME --scope admin"
+    last_ms = max(ends)
+    command = "qdns token create NAME --scope admin"
     day = (format_time(last_ms) or "")[:10]
     if last_ms <= now_ms:
         text = f"all admin tokens have expired, the last on {day}; create a new one over the Unix socket"

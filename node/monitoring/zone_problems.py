@@ -66,7 +66,8 @@ class ZoneChecks:
         """Return the findings; after a change, this looks at the apex and the parent of every zone."""
         if isinstance(state, ZoneView):
             return _find(state)
-        sources, cached = (state.zones, state.signing, state.secondary_zones), self._cached
+        sources = (state.zones, state.signing, state.secondary_zones)
+        cached = self._cached
         if cached is None or any(old is not new for old, new in zip(cached[0], sources, strict=True)):
             cached = self._cached = (sources, _find(state))
         return cached[1]
@@ -84,11 +85,13 @@ class ZoneChecks:
 
     def scan_signatures(self, state: State) -> None:
         """Read the signatures of the next ``SCAN_NAMES_MAX`` names, in zones that are signed elsewhere."""
-        names, now_s = self.findings(state).signed_elsewhere, time.monotonic()
+        names = self.findings(state).signed_elsewhere
+        now_s = time.monotonic()
         self._scans = {name: scan for name, scan in self._scans.items() if name in names}
         left = SCAN_NAMES_MAX
         for name in names:
-            zone, scan = state.zones[name], self._scans.get(name)
+            zone = state.zones[name]
+            scan = self._scans.get(name)
             is_outdated = scan is not None and scan.ends is None and scan.digest != zone.digest
             if scan is None or (is_outdated and now_s - scan.started_s >= RESCAN_S):
                 former_name = scan.first[1] if scan is not None and scan.first else None
@@ -125,7 +128,8 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
         text = f"{plain(zone)} {' and '.join(map(type_to_text, types))} {MARKED_DELETED_TEXT}"
         yield Fault("apex_deleted", "warning", text, plain(zone))
     for zone, end_s in checks.signature_ends(state):
-        is_secondary, left_s = zone in state.secondary_zones, end_s - now_s
+        is_secondary = zone in state.secondary_zones
+        left_s = end_s - now_s
         limit_s = SECONDARY_SIGNATURE_S if is_secondary else SIGNATURE_DAYS * DAY_S
         if left_s >= limit_s:
             continue
@@ -184,7 +188,8 @@ def _first_end_s(zone: Zone, name: Name) -> int | None:
         return None
     by_type: dict[bytes, int] = {}
     for rdata in signatures.rdatas:  # RFC 4034 section 3.1
-        covered, end_s = rdata[:2], int.from_bytes(rdata[8:12], "big")
+        covered = rdata[:2]
+        end_s = int.from_bytes(rdata[8:12], "big")
         # An RRset is valid as long as any of its signatures is, so the latest one of each type counts.
         by_type[covered] = max(end_s, by_type.get(covered, 0))
     return min(by_type.values(), default=None)

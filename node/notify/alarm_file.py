@@ -59,4 +59,5 @@ class AlarmFile:
                 logger.warning("alarms.not_saved", file=str(path), detail=f"{error.strerror}; {effect}")
             self._has_failed = True
         else:
-            self.content, self._has_failed = msgspec.json.decode(data), False
+            self.content = msgspec.json.decode(data)
+            self._has_failed = False

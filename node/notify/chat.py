@@ -103,7 +103,8 @@ def _send_in_turn(
 
 
 def _send(channel: Chat, notifications: Sequence[Notification]) -> str:
-    library, first = _library(), notifications[0]
+    library = _library()
+    first = notifications[0]
     # With a timeout, Apprise would send in a pool of its own, and return while the attempt goes on there.
     asset = library.AppriseAsset(
         app_id="quorumdns", app_desc="quorumdns", image_url_mask="", image_url_logo="", service_timeout=0

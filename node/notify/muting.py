@@ -51,7 +51,8 @@ class MutedEvents:
 
     def _follow(self, state: State, number: int, event: Event) -> MuteReason | None:
         """Note the beginning or end of a problem; return why the event is muted."""
-        phase, key = event_phase(event), incident_key(event)
+        phase = event_phase(event)
+        key = incident_key(event)
         if phase == "resolved":
             return self._end(event)
         if (

@@ -102,7 +102,8 @@ class Notifier:
 
     def reload(self, settings: NotifierSettings) -> None:
         """Use the new receivers; unchanged ones are not interrupted."""
-        before, self._settings = self._settings.receivers, settings
+        before = self._settings.receivers
+        self._settings = settings
         if not self._running:
             return
         for name in [name for name, old in before.items() if settings.receivers.get(name) != old]:
@@ -128,7 +129,8 @@ class Notifier:
 
     def status(self) -> tuple[ReceiverStatus, ...]:
         """Return all receivers, sorted by name."""
-        progress, receivers = self._state().receivers, sorted(self._settings.receivers.items())
+        progress = self._state().receivers
+        receivers = sorted(self._settings.receivers.items())
         return tuple(
             ReceiverStatus(
                 name,
@@ -142,7 +144,8 @@ class Notifier:
 
     async def send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
         """Add display names and links, and send one message. Raises ``NotificationError``."""
-        state, reachable = self._state(), {self._node, *self._reachable()}
+        state = self._state()
+        reachable = {self._node, *self._reachable()}
         completed = [
             replace(
                 notification, state=state, link=make_link(self.dashboards, reachable, state, notification.event)
@@ -200,7 +203,9 @@ class Notifier:
 
     def _next_step(self, schedule: ReceiverSchedule) -> tuple[NotificationStep, float]:
         """Return the next step, and the seconds to wait; 0 if it is due."""
-        state, now, wall_ms = self._state(), asyncio.get_running_loop().time(), self._wall_ms()
+        state = self._state()
+        now = asyncio.get_running_loop().time()
+        wall_ms = self._wall_ms()
         step = next_step(
             schedule, state, self._node, self._reachable(), self._settings, self._muted, now, wall_ms
         )
@@ -208,7 +213,8 @@ class Notifier:
 
     async def _send_due(self, schedule: ReceiverSchedule, step: NotificationStep) -> None:
         # A message is abandoned as a whole, so its newest event counts.
-        name, age_s = schedule.receiver.name, (self._wall_ms() - step.events[-1].at_ms) / 1000
+        name = schedule.receiver.name
+        age_s = (self._wall_ms() - step.events[-1].at_ms) / 1000
         if step.progress.failures and age_s > self._settings.give_up_s:
             await self._report(
                 schedule, "abandoned", step.next, f"not accepted within {age_s / 3600:.0f} hours"
@@ -235,7 +241,9 @@ class Notifier:
     async def _handle_failure(
         self, schedule: ReceiverSchedule, step: NotificationStep, error: NotificationError
     ) -> None:
-        name, detail, failures = schedule.receiver.name, str(error), step.progress.failures + 1
+        name = schedule.receiver.name
+        detail = str(error)
+        failures = step.progress.failures + 1
         logger.warning("notification.send_failed", receiver=name, detail=detail, failures=failures)
         if error.is_permanent and failures >= _PERMANENT_FAILURES_MAX:
             await self._report(schedule, "abandoned", step.next, detail)

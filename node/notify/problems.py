@@ -114,7 +114,8 @@ class ProblemTracker:
     def _note_seen(self, tracked: TrackedProblem, problem: SeenProblem) -> None:
         if (tracked.problem.severity, problem.severity) == ("warning", "critical"):
             tracked.rounds_begun = 0
-        tracked.problem, tracked.rounds_absent = problem, 0
+        tracked.problem = problem
+        tracked.rounds_absent = 0
         tracked.rounds_seen += 1
         rounds_to_begin = _ROUNDS_TO_BEGIN_BY_CODE.get(problem.code, ROUNDS_TO_BEGIN[problem.severity])
         if tracked.rounds_begun:

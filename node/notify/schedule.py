@@ -198,7 +198,8 @@ def _due_from_older(
 
     The receiver is told how many events were lost.
     """
-    older, first = state.older_events, first_number(state)
+    older = state.older_events
+    first = first_number(state)
     numbers = sorted(number for number in older if number >= since)
     matching = (
         number
@@ -224,5 +225,6 @@ def _due_from_older(
 def _due_since(schedule: ReceiverSchedule, due: tuple[int, ...], now: float) -> float:
     """Return when this step became due on this node."""
     if schedule.due != due:
-        schedule.due, schedule.due_since = due, now
+        schedule.due = due
+        schedule.due_since = now
     return schedule.due_since

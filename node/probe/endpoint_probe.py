@@ -197,8 +197,12 @@ class EndpointProbe:
         )
 
         if self.streak.vote != vote_before:
-            self.reported, self.reported_until_s, self.report_changes = result, now_s, 0
-            self.accepts_connections, self.refusing_until_s, self.refusals = False, now_s, 0
+            self.reported = result
+            self.reported_until_s = now_s
+            self.report_changes = 0
+            self.accepts_connections = False
+            self.refusing_until_s = now_s
+            self.refusals = 0
             self.is_replicated = False
         elif result.up is vote_before and self._has_news(result) and now_s >= self.reported_until_s:
             self.reported = result

@@ -43,7 +43,8 @@ class Heartbeats:
 
     def check_lease(self, fqdn: Name, address: str, lease_s: int) -> str:
         """Return the evidence of a heartbeat. Raises ``ProbeFailed`` without one."""
-        key, now_s = (fqdn, address), self._clock_s()
+        key = (fqdn, address)
+        now_s = self._clock_s()
         self._first_check_s.setdefault(key, now_s)
         self._unheard_since_s.setdefault(key, now_s)
         last_s = self._last_heartbeat_s.get(key)

@@ -101,9 +101,11 @@ class History:
 
     def add(self, fqdn: Name, address: str, *, up: bool, latency_ms: int) -> None:
         """Add the result of a probe."""
-        now_s, latency_ms = int(self._wall_s()), max(0, min(latency_ms, _LATENCY_MS_MAX))
+        now_s = int(self._wall_s())
+        latency_ms = max(0, min(latency_ms, _LATENCY_MS_MAX))
         for ring in self.latency.make(fqdn, address).values():
-            counters, offset = ring.counters, ring.open(now_s)
+            counters = ring.counters
+            offset = ring.open(now_s)
             if counters[offset + _SUM_MS] > _SUM_MS_MAX:
                 continue
             counters[offset + _PROBES] += 1
@@ -125,7 +127,8 @@ class History:
 
         The span ``24h`` has 48 bars of half an hour, and ``90d`` has 90 days. See also ``uptime_percent``.
         """
-        now_s, step_s = int(self._wall_s()), AVAILABILITY_SPANS[span].step_s
+        now_s = int(self._wall_s())
+        step_s = AVAILABILITY_SPANS[span].step_s
         with self._lock:
             self._settle(fqdn, address)
             slots = self._uptime(address).find(fqdn, address, span).read(now_s)
@@ -172,7 +175,8 @@ class History:
                 self._periods[fqdn, address] = counter, self._seen_s
 
     def _settle(self, fqdn: Name, address: str) -> None:
-        period, seen_s = self._periods.get((fqdn, address)), self._seen_s
+        period = self._periods.get((fqdn, address))
+        seen_s = self._seen_s
         if period is None or period[1] >= seen_s:
             return
         counter, since_s = period

@@ -60,7 +60,8 @@ class HistoryRecorder:
         self._thread.shutdown(wait=False)
 
     async def _run(self) -> None:
-        saved_s, was_hindered = time.monotonic(), False
+        saved_s = time.monotonic()
+        was_hindered = False
         while True:
             state = self._current_state()
             await asyncio.wrap_future(self._thread.submit(self._history.observe, state))

@@ -190,7 +190,8 @@ class IsolationDetector:
             return False
         if others_see_more():
             return False
-        self.is_isolated, self._trusts_silence = False, True
+        self.is_isolated = False
+        self._trusts_silence = True
         return True
 
     def choose_others(self, silent: EndpointProbe) -> list[EndpointProbe]:
@@ -245,12 +246,14 @@ class IsolationDetector:
                 del self._awaiting_answer[silent]
                 self._awaiting_failure[silent] = max(probe.started_s, now_s - _RETRANSMISSION_S)
 
-        self._last_answer_s, self._can_compare = now_s, None
+        self._last_answer_s = now_s
+        self._can_compare = None
         self._trusts_silence = False
         if self.is_isolated and self._references and probe not in self._references:
             return False
         self._blackout_until_s = min(self._blackout_until_s, now_s + RECOVERY_S)
-        was_isolated, self.is_isolated = self.is_isolated, False
+        was_isolated = self.is_isolated
+        self.is_isolated = False
         return was_isolated
 
     def _note_blackout(self, now_s: float) -> None:

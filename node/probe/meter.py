@@ -40,7 +40,8 @@ class Meter:
 
     def start(self, delay_s: float, interval_s: float) -> None:
         """Count a probe that starts ``delay_s`` seconds after it was due, and runs every ``interval_s`` seconds."""
-        window, is_late = self._window, delay_s > max(LATE_S, LATE_SHARE * interval_s)
+        window = self._window
+        is_late = delay_s > max(LATE_S, LATE_SHARE * interval_s)
         self.started_late += is_late
         window.started += 1
         window.late += is_late

@@ -125,7 +125,8 @@ class Patterns:
         return worker
 
     async def _kill(self) -> int | None:
-        worker, self._worker = self._worker, None
+        worker = self._worker
+        self._worker = None
         return None if worker is None else await worker.kill()
 
     def _mark_slow(self, pattern: str, source: str) -> None:

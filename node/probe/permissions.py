@@ -23,7 +23,8 @@ def has_limited_writer(is_writable: Callable[[Name], bool], state: State, source
 
     It can also do so indirectly: the host name may be an administrator's service with the client's name as an endpoint.
     """
-    pending, seen = list(sources), set(sources)
+    pending = list(sources)
+    seen = set(sources)
     while pending:
         name = pending.pop()
         if len(seen) > _SOURCES_MAX or is_writable(name):

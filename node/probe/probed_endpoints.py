@@ -97,7 +97,8 @@ class ProbedEndpoints:
             # The order of a Map differs from process to process, and tests must be repeatable.
             fqdns = (*self._probes, *sorted(state.services))
         for fqdn in fqdns:
-            before, now = self._seen.get(fqdn), state.services.get(fqdn)
+            before = self._seen.get(fqdn)
+            now = state.services.get(fqdn)
             if now is None:
                 self._seen.pop(fqdn, None)
                 self._remove(self._probes.pop(fqdn, {}), changes)
@@ -128,7 +129,8 @@ class ProbedEndpoints:
 
     def _configure_probes(self, stored: ServiceState, changes: Changes) -> None:
         """Keep a probe and its results until its check or target changes, or its drain ends."""
-        service, limited = stored.service, frozenset(stored.limited)
+        service = stored.service
+        limited = frozenset(stored.limited)
         old = self._probes.get(service.fqdn, {})
         new: dict[str, EndpointProbe] = {}
 

@@ -347,7 +347,8 @@ class Prober:
         """
         if not probe.sources:
             return None
-        egress, state = self.permissions.egress, self._state()
+        egress = self.permissions.egress
+        state = self._state()
         if not has_limited_writer(egress.is_writable, state, probe.sources):
             return None
         source = next(filter(egress.is_writable, probe.sources), probe.sources[-1])
@@ -372,7 +373,8 @@ class Prober:
 
     def _refresh(self, now_s: float) -> None:
         """Update the probed endpoints from the State, and compare changed votes."""
-        changed_services, self._changed_services = self._changed_services, {}
+        changed_services = self._changed_services
+        self._changed_services = {}
         self._refreshed_s = now_s
         self.lookups.refresh(changed_services)
         changes = self._probed.refresh(self._state(), changed_services)
@@ -421,7 +423,8 @@ class Prober:
         This happens if probes cannot run (no file descriptor, no permission), start far too late, or do not end.
         A down vote stays while its probe is late: a server that hangs takes up the places, and so delays its own probes.
         """
-        self._ran_s, self._stale_checked_s = self._running_s(now_s), now_s
+        self._ran_s = self._running_s(now_s)
+        self._stale_checked_s = now_s
         for probe in self._probed.endpoints():
             is_too_old = not probe.is_stale and self._ran_s - probe.last_result_s > probe.config.vote_s
             if is_too_old and not probe.is_down_and_due(now_s):
@@ -430,7 +433,8 @@ class Prober:
 
     def _schedule_first(self, probe: EndpointProbe) -> None:
         """Schedule the first probe before its regular time: a first verdict must not wait for each node's turn."""
-        now_s, wait_s = self._clock_s(), self._until_regular_s(probe)
+        now_s = self._clock_s()
+        wait_s = self._until_regular_s(probe)
         spread_s = min(probe.config.interval_s, _START_SPREAD_MAX_S)
         probe.last_result_s = self._running_s(now_s)
         probe.next_regular_s = now_s + wait_s
@@ -465,7 +469,8 @@ class Prober:
     def _log_lateness(self) -> None:
         """Log when probes begin to start late, and when they no longer do."""
         meter = self._meter
-        was_behind, self._is_behind = self._is_behind, meter.late_percent > BEHIND_PERCENT
+        was_behind = self._is_behind
+        self._is_behind = meter.late_percent > BEHIND_PERCENT
         if self._is_behind and not was_behind:
             logger.warning(
                 "probe.behind",
@@ -527,7 +532,8 @@ class Prober:
     def _handle_result(self, probe: EndpointProbe, result: ProbeResult) -> None:
         """Draw the conclusions from one result, and tell the voter."""
         now_s = self._clock_s()
-        was_silent, is_known_outage = probe.is_silent, probe.is_known_outage
+        was_silent = probe.is_silent
+        is_known_outage = probe.is_known_outage
         vote_before = probe.streak.vote
 
         if result.up and vote_before is False and self._isolation.holds_back(probe):

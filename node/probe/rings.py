@@ -34,7 +34,8 @@ class CounterRing:
     def open(self, at_s: int) -> int:
         """Return the offset of the counters for a time, and clear the slots that still hold the previous lap."""
         (slots, step_s), counters = self.span, self.counters
-        period, newest = at_s // step_s, counters[-1]
+        period = at_s // step_s
+        newest = counters[-1]
         if period <= newest - slots:  # the clock was set back by more than a lap: start again
             newest = period - slots
         if period > newest:
@@ -47,7 +48,8 @@ class CounterRing:
     def read(self, now_s: int) -> list[tuple[int, ...]]:
         """Return the start in seconds and the four counters of each period up to now, oldest first."""
         (slots, step_s), counters = self.span, self.counters.tolist()
-        newest, current = counters[-1], now_s // step_s
+        newest = counters[-1]
+        current = now_s // step_s
         rows = []
         for period in range(current - slots + 1, current + 1):
             offset = period % slots * _COUNTERS
@@ -100,7 +102,8 @@ class Tracks:
     def load(self, content: bytes) -> int:
         """Take the intact records of a file, and return the number of damaged ones."""
         sizes = [len(CounterRing(span).counters.tobytes()) for span in self._spans.values()]
-        size, damaged = _KEY.size + sum(sizes), 0
+        size = _KEY.size + sum(sizes)
+        damaged = 0
         for start in range(0, len(content), size + _CHECKSUM_BYTES):
             record = content[start : start + size]
             if content[start + size : start + size + _CHECKSUM_BYTES] != _checksum(record):

@@ -37,7 +37,9 @@ class ThreadedClient:
     def __init__(self, client: PushClient, target: Target) -> None:
         self._client = client
         self._subject = "push", target.name
-        self.can_fence, self.batch_max, self.open_ttl = client.can_fence, client.batch_max, client.open_ttl
+        self.can_fence = client.can_fence
+        self.batch_max = client.batch_max
+        self.open_ttl = client.open_ttl
 
     def close(self) -> None:
         self._client.close()

@@ -143,7 +143,8 @@ class Pusher:
 
     def reload(self, settings: PusherSettings) -> None:
         """Use new secrets; targets that failed or have a new secret are tried at once."""
-        before, self._settings = self._settings, settings
+        before = self._settings
+        self._settings = settings
         for name, schedule in self._schedules.items():
             has_new_secret = credential(schedule.target, before) != credential(schedule.target, settings)
             if schedule.problem is not None or has_new_secret:
@@ -207,7 +208,8 @@ class Pusher:
         self._tasks.pop(name).cancel()
 
     async def _run_target(self, name: str) -> None:
-        schedule, wake = self._schedules[name], self._wakes[name]
+        schedule = self._schedules[name]
+        wake = self._wakes[name]
         while True:
             wake.clear()
             try:
@@ -314,7 +316,8 @@ class Pusher:
 
         async def check_current() -> None:
             nonlocal asked_at
-            begun, name = _now(), schedule.target.name
+            begun = _now()
+            name = schedule.target.name
             if begun >= asked_at + CURRENT_FOR_S:
                 if not await self._is_current():
                     text = "this node cannot reach the majority; another one pushes"
@@ -328,8 +331,11 @@ class Pusher:
     async def _succeeded(
         self, schedule: TargetSchedule, replaced: int, took_s: float, *, verifying: bool
     ) -> None:
-        schedule.failures, schedule.retry_at, schedule.problem = 0, 0.0, None
-        name, plan = schedule.target.name, schedule.verified
+        schedule.failures = 0
+        schedule.retry_at = 0.0
+        schedule.problem = None
+        name = schedule.target.name
+        plan = schedule.verified
         if replaced:
             schedule.sent_at = _now()
             event = "push.repaired" if verifying else "push.sent"
@@ -384,8 +390,11 @@ class Pusher:
             return
         if await self._report(schedule, plan, True, detail):
             schedule.former = dict(islice(schedule.former.items(), 2 * FORMER_MAX, None))
-            schedule.unreported, schedule.reported_code, schedule.created_names = None, "", {}
-            schedule.failures, schedule.retry_at = 0, 0.0
+            schedule.unreported = None
+            schedule.reported_code = ""
+            schedule.created_names = {}
+            schedule.failures = 0
+            schedule.retry_at = 0.0
         else:
             self._note_failure(schedule, None)
 
@@ -525,7 +534,8 @@ def _find_created_names(
     names -= {change.name for change in replaced if change.before is not None}
     names -= {desired.name for desired in zone_plan.rrsets if desired.rdatas and desired.key not in added}
 
-    zone, created = state.zones.get(zone_plan.zone), {}
+    zone = state.zones.get(zone_plan.zone)
+    created = {}
     for name in sorted(names):
         source = find_publisher(state, name) or (None if zone is None else zone.node(name))
         if source is not None and source.index > delivery.applied_index:

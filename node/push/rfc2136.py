@@ -253,7 +253,8 @@ class Rfc2136:
         await _run_parallel(read_wildcard(key) for key in set(siblings.values()))
         doubtful = set()
         for key, sibling in siblings.items():
-            answer, wildcard = answers[key], wildcards.get(sibling)
+            answer = answers[key]
+            wildcard = wildcards.get(sibling)
             if isinstance(wildcard, PushError) or (wildcard is not None and wildcard.rdatas == answer.rdatas):
                 doubtful.add((answer.name, answer.type))
         synthesized = doubtful - await self._find_existing(zone, doubtful)
@@ -481,11 +482,16 @@ def _replace_apex_ns(message: dns.update.UpdateMessage, replacement: PushReplace
     Servers ignore the deletion of this whole RRset, and of its last record (RFC 2136 sections 3.4.2.3 and 3.4.2.4).
     Knot DNS takes a new TTL only from a new record, so the same update adds and deletes one for this purpose.
     """
-    name, before, after = dnspython_name(replacement.name), replacement.before, replacement.after
-    old, new = set(before.rdatas if before else ()), set(after.rdatas if after else ())
-    added, deleted = new, old - new
+    name = dnspython_name(replacement.name)
+    before = replacement.before
+    after = replacement.after
+    old = set(before.rdatas if before else ())
+    new = set(after.rdatas if after else ())
+    added = new
+    deleted = old - new
     if before is not None and after is not None and before.ttl != after.ttl and new <= old:
-        added, deleted = new | {_TEMPORARY_NS}, deleted | {_TEMPORARY_NS}
+        added = new | {_TEMPORARY_NS}
+        deleted = deleted | {_TEMPORARY_NS}
     if after is not None:
         message.add(name, library_rdataset(make_rrset(replacement.name, NS, after.ttl, list(added))))
     if deleted:

@@ -103,7 +103,8 @@ def _address_of(note: StatusProblem) -> str:
 def _summarize_drains(notes: list[StatusProblem], overrides: Counter[str]) -> StatusProblem:
     """Return one note. ``overrides`` counts those of each address in all services."""
     place, _, details = notes[0].text.partition(_DRAINED)
-    label, address = place.partition(" ")[2], _address_of(notes[0])
+    label = place.partition(" ")[2]
+    address = _address_of(notes[0])
     fqdns = [note.text.partition(" ")[0] for note in notes]
     text = f"{label}{_DRAINED}{details} in {len(fqdns)} services: {_name_some(fqdns)}"
 

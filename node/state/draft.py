@@ -225,7 +225,8 @@ class Draft:
     def following(self) -> Iterator[None]:
         """Make changes that follow from the command. Those in other zones are the cluster's, not the author's."""
         self._names_left = inf  # the caller has its own limit, and must not refuse the entry
-        first, asked_zones = len(self._events), list(self.changed_zones)
+        first = len(self._events)
+        asked_zones = list(self.changed_zones)
         yield
         if len(self._events) == first:
             return
@@ -238,7 +239,8 @@ class Draft:
     def mark_service(self, fqdn: Name) -> None:
         """Record that a service changed."""
         self._services[fqdn] = None
-        old, new = self.base.services.get(fqdn), self.state.services.get(fqdn)
+        old = self.base.services.get(fqdn)
+        new = self.state.services.get(fqdn)
         # A vote cannot make answers vary, and thousands of votes must not fill in all their hints again.
         if new is not None and (old is None or old.service is not new.service):
             self.refresh_hints(new.service.zone, fqdn)
@@ -304,7 +306,8 @@ class Draft:
         if touched is not None and before.aliases is after.aliases:
             return
         for name in scan({*before.aliases, *after.aliases} if touched is None else touched):
-            old, new = before.aliases.get(name), after.aliases.get(name)
+            old = before.aliases.get(name)
+            new = after.aliases.get(name)
             if old != new:
                 self.changed_alias_records[after.name, name] = old, new
 
@@ -473,14 +476,16 @@ class Draft:
 
     def make_later_changes(self) -> None:
         """Make the changes that ``change_later`` collected. This runs at the end of each command."""
-        targets, self._hint_targets = self._hint_targets, {}
+        targets = self._hint_targets
+        self._hint_targets = {}
         for zone_name, target in targets:
             zone = self.state.zones.get(zone_name)
             if zone is not None:
                 # Any change of the target's A records fills in the hints again, also one that changes nothing.
                 changes = self._later.setdefault(zone_name, {})
                 changes.setdefault((target, A), Replacement(target, A, zone.get(target, A)))
-        later, self._later = self._later, {}
+        later = self._later
+        self._later = {}
         for name, replacements in later.items():
             zone = self.state.zones.get(name)
             if zone is not None:  # a service may be in a zone that only a push target has
@@ -570,7 +575,9 @@ class Draft:
 
     def _with_own_records(self, replacement: Replacement) -> Replacement:
         """Add the records that signing needs at the apex."""
-        name, type_, rrset = replacement.name, replacement.type, replacement.rrset
+        name = replacement.name
+        type_ = replacement.type
+        rrset = replacement.rrset
         signing = self.state.signing.get(name)
         own = {} if signing is None else signing.own_records(name)
         if type_ not in own:
@@ -694,7 +701,8 @@ class Draft:
         if not self._events:
             return {}
         events = self.state.events.mutate()
-        older, number = self.state.older_events, self.state.events_next
+        older = self.state.older_events
+        number = self.state.events_next
         for event in self._events:
             # The events are a window: event N pushes out event N - EVENTS_MAX.
             events[number] = event
@@ -728,7 +736,8 @@ def publishers_in(draft: Draft, zone: Name) -> list[Name]:
 
     ``State.aliases`` follows at the end of a command, so these are the ALIAS records from before the present one.
     """
-    aliases, before = draft.state.aliases, draft.base.zones.get(zone)
+    aliases = draft.state.aliases
+    before = draft.base.zones.get(zone)
     fqdns = scan({*draft.touched_keys("aliases"), *(() if before is None else before.aliases)})
     return [
         *services_in(draft, zone),
@@ -796,7 +805,8 @@ def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | 
         names = touched
 
     for name in names:
-        old, new = before.nodes.get(name), None if after is None else after.nodes.get(name)
+        old = before.nodes.get(name)
+        new = None if after is None else after.nodes.get(name)
         if old is None or old is new:
             continue
 

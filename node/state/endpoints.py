@@ -233,7 +233,8 @@ def _find_unresolved(stored: ServiceState) -> set[str]:
 
 def _shared_addresses(stored: ServiceState, endpoint: Endpoint, selected: Iterable[Endpoint]) -> list[str]:
     """Return those of the selected addresses that a host name would publish too, whichever endpoint they belong to."""
-    service, host = stored.service, stored.hosts[endpoint.key]
+    service = stored.service
+    host = stored.hosts[endpoint.key]
     addresses = set(() if host.is_down else host.addresses)
     return [
         other.key

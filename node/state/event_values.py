@@ -66,7 +66,8 @@ def format_some(texts: list[str]) -> str:
 def _changed_fields(before: Any, after: Any) -> Iterator[tuple[str, str, str]]:
     """Yield the fields that differ, except the endpoints, with both values in the notation of the configuration."""
     for field in after.__struct_fields__:
-        old, new = getattr(before, field), getattr(after, field)
+        old = getattr(before, field)
+        new = getattr(after, field)
         if field != "endpoints" and old != new:
             yield field, _format_value(old), _format_value(new)
 

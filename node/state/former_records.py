@@ -249,7 +249,8 @@ def _iter_wildcard_losses(before: State, new: Publisher, rows_left: int) -> Iter
     Plain records get no such rows: a zone may get thousands of them at once, and folded rows prolong every wait.
     Rows beyond ``rows_left`` would be folded anyway, so they are not built.
     """
-    fqdn, zone = new.definition.fqdn, before.zones[new.zone]
+    fqdn = new.definition.fqdn
+    zone = before.zones[new.zone]
     # A wildcard answers only below the closest name that exists (RFC 4592 section 3.3.1).
     encloser = next((above for above in iter_ancestors(fqdn) if (zone.node(above) or NO_NODE).is_visible), fqdn)
     if encloser == fqdn:
@@ -283,7 +284,8 @@ def _iter_losses_outside_zones(
 
     wildcard_rows: Counter[Name] = Counter()
     for fqdn in sorted(publishers):  # the budget must run out at the same name on all nodes
-        old, new = find_publisher(before, fqdn), find_publisher(after, fqdn)
+        old = find_publisher(before, fqdn)
+        new = find_publisher(after, fqdn)
         if old is None and new is not None and new.zone in before.zones:
             for loss in _iter_wildcard_losses(before, new, ROWS_MAX - wildcard_rows[new.zone]):
                 wildcard_rows[new.zone] += 1
@@ -302,7 +304,9 @@ def _iter_losses_outside_zones(
 def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int, at_ms: int) -> FormerRecords:
     """Add rows. Most writes only append to the few recent ones; sorting all rows would cost more than the write."""
     try_charge(_ROW_STEPS * len(losses))
-    older, folded, until_ms = former.older, former.folded, former.until_ms
+    older = former.older
+    folded = former.folded
+    until_ms = former.until_ms
     added = []
     # Sorted, because the losses come out of sets and maps.
     for name, type_, server, ttl in sorted(set(losses)) if len(losses) > 1 else losses:
@@ -316,7 +320,8 @@ def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int
     recent = former.recent + tuple(added)
     if len(recent) > RECENT_ROWS_MAX:
         rows = sorted(older + recent, key=_end_of)
-        recent, older = (), tuple(rows[-ROWS_MAX:])
+        recent = ()
+        older = tuple(rows[-ROWS_MAX:])
         if excess := rows[:-ROWS_MAX]:
             folded = _fold(apex, (*excess, folded or excess[0]), at_ms)
     return FormerRecords(recent, older, folded, max(former.at_ms, at_ms), until_ms)

@@ -161,13 +161,15 @@ def _ancestor_keys(publisher: Publisher | None) -> list[tuple[Name, Name]]:
     """Return the keys of ``State.publisher_ancestors`` that count a publisher."""
     if publisher is None:
         return []
-    fqdn, zone = publisher.definition.fqdn, publisher.zone
+    fqdn = publisher.definition.fqdn
+    zone = publisher.zone
     return [(zone, above) for above in iter_ancestors(fqdn) if len(zone) < len(above) < len(fqdn)]
 
 
 def with_ancestors(state: State, old: Publisher | None, new: Publisher | None) -> State:
     """Return the State whose ``publisher_ancestors`` count the publisher ``new``, and no longer ``old``."""
-    old_keys, new_keys = _ancestor_keys(old), _ancestor_keys(new)
+    old_keys = _ancestor_keys(old)
+    new_keys = _ancestor_keys(new)
     if old_keys == new_keys:
         return state
     charge(3 * (len(old_keys) + len(new_keys)))
@@ -250,7 +252,8 @@ def with_watchers(state: State) -> State:
 
 def zone_changes(before: State, after: State, apex: Name, names: Collection[Name] | None) -> Iterator[Watch]:
     """Yield what changed in a zone in which only ``names`` may differ, None for any."""
-    old, new = before.zones.get(apex), after.zones.get(apex)
+    old = before.zones.get(apex)
+    new = after.zones.get(apex)
     if old is None or new is None:
         yield apex, "zone"
     if (apex, "below") not in after.watchers:

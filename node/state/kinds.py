@@ -166,17 +166,20 @@ class BaseKind(ABC, Generic[S]):
         With ``keys``, only these rows of ``table`` are compared.
         """
         if keys is None:
-            old, new = getattr(before, self.table), getattr(after, self.table)
+            old = getattr(before, self.table)
+            new = getattr(after, self.table)
             # States share unchanged rows, so few specs have to be compared.
             keys = [key for key in {*old, *new} if old.get(key) is not new.get(key)]
         for key in sorted(keys):
-            old_spec, new_spec = self.find(before, key), self.find(after, key)
+            old_spec = self.find(before, key)
+            new_spec = self.find(after, key)
             if old_spec != new_spec:
                 yield Change(self, key, old_spec, new_spec)
 
     def differences(self, change: Change[S]) -> Iterator[PlanDifference]:
         """Yield a change as plans show it."""
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if self.has_secret:
             texts = dict.fromkeys(self.describe(spec) for spec in (before, after) if spec is not None)
             yield PlanDifference(change_word(before, after), self.label, change.name, " -> ".join(texts))

@@ -44,7 +44,8 @@ class MemoryUse(NamedTuple):
 
     def describe(self) -> str:
         """Return the figures for people."""
-        needed, limit = self.needed_bytes / 1e6, self.limit_bytes / 1e6
+        needed = self.needed_bytes / 1e6
+        limit = self.limit_bytes / 1e6
         return f"a node needs up to {needed:,.1f} MB of memory, and the limit of {self.node} is {limit:,.1f} MB"
 
 

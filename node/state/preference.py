@@ -29,11 +29,13 @@ def describe_missing_sites(state: State, prefer: str, sites: frozenset[str] = fr
     """
     if prefer == "nearest":
         known = _class_sites(state.whole.classes)
-        owner, remedy = "client class", "qdns class create NAME NETWORK --sites SITE,SITE"
+        owner = "client class"
+        remedy = "qdns class create NAME NETWORK --sites SITE,SITE"
     else:
         members = (*state.members, *(learner.member for learner in state.learners))
         known = frozenset(member.site for member in members if member.site)
-        owner, remedy = "node", "qdns node set NODE --site SITE"
+        owner = "node"
+        remedy = "qdns node set NODE --site SITE"
     if known & sites if sites else known:
         return None
     wanted = "the site of an endpoint" if known else "a site"

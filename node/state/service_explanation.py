@@ -66,7 +66,8 @@ def explain_publisher(state: State, publisher: Publisher) -> tuple[EndpointExpla
     """Explain the endpoints of a service, or the target of an ALIAS."""
     if isinstance(publisher, ServiceState):
         return explain_service(state, publisher)
-    target, has_addresses = publisher.definition.target, bool(publisher.published)
+    target = publisher.definition.target
+    has_addresses = bool(publisher.published)
     lines = (Line(0, f"it is an ALIAS of {target}"), *_host_lines(state, publisher, target))
     return (EndpointExplanation(target, has_addresses, "up" if has_addresses else "down", lines),)
 
@@ -192,7 +193,8 @@ def _host_lines(state: State, publisher: Publisher, name: str) -> Iterator[Line]
 
 def describe_families(service_state: ServiceState, published: Collection[str]) -> Iterator[str]:
     """Say how IPv4 and IPv6 clients are treated differently while these endpoints are published."""
-    service, hosts = service_state.service, service_state.hosts
+    service = service_state.service
+    hosts = service_state.hosts
     addresses: dict[str, list[str]] = {endpoint.key: [] for endpoint in service.endpoints}
     for key, health in counted_states(service_state).items():
         if key not in hosts:
@@ -247,7 +249,8 @@ def _reasons(state: State, service_state: ServiceState) -> dict[str, Event]:
 
 def _host_verdict_lines(service_state: ServiceState, name: str, health: EndpointState) -> Iterator[Line]:
     """Explain the verdict of a host name whose addresses the nodes vote on."""
-    host, states = service_state.hosts[name], dict(service_state.endpoints)
+    host = service_state.hosts[name]
+    states = dict(service_state.endpoints)
     verdicts = [states[address].verdict for address in host.addresses if address in states]
     if host.is_down:
         why = explain_down_host(host)
@@ -265,7 +268,8 @@ def _verdict_lines(
     endpoint_state: EndpointState,
     cleared: Mapping[str, Event],
 ) -> Iterator[Line]:
-    service, host = service_state.service, service_state.hosts.get(endpoint_state.host or endpoint.key)
+    service = service_state.service
+    host = service_state.hosts.get(endpoint_state.host or endpoint.key)
     if host is not None and (host.is_down or host.is_gone):
         why = explain_down_host(host)
         yield Line(1, f"verdict {endpoint_state.verdict}, regardless of the nodes' votes: {why}")
@@ -277,11 +281,13 @@ def _verdict_lines(
         yield Line(1, f"verdict {endpoint_state.verdict}: taken from its host name {endpoint_state.host}")
         return
 
-    voters, votes = _voters(state, endpoint), dict(endpoint_state.votes)
+    voters = _voters(state, endpoint)
+    votes = dict(endpoint_state.votes)
     missing_votes = dict(endpoint_state.withdrawn_votes)
     ups = {name: vote.up for name, vote in endpoint_state.votes}
     since = f" {_since(endpoint_state.at_ms)}" if endpoint_state.at_ms else ""
-    up, down = sum(ups.values()), sum(not is_up for is_up in ups.values())
+    up = sum(ups.values())
+    down = sum(not is_up for is_up in ups.values())
     summary = _summarize_votes(up, down, len(voters))
     yield Line(1, f"verdict {endpoint_state.verdict}{since}: {summary}; {_rule_text(service)}")
 
@@ -334,7 +340,8 @@ def _rule_text(service: Service) -> str:
 
 def _hold_lines(service: Service, endpoint_state: EndpointState) -> Iterator[Line]:
     """Explain a hold."""
-    hold, limit = endpoint_state.hold, service.flap_limit
+    hold = endpoint_state.hold
+    limit = service.flap_limit
     if endpoint_state.is_blind:
         yield Line(1, "the network of the nodes may be at fault, so this outage starts no hold")
         return
@@ -497,7 +504,8 @@ def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
 
 
 def _cache_text(publisher: Publisher) -> str:
-    fqdn, ttl = plain(publisher.definition.fqdn), publisher.ttl
+    fqdn = plain(publisher.definition.fqdn)
+    ttl = publisher.ttl
     if ttl == publisher.own_ttl or not publisher.published:
         return f"resolvers may cache this answer for {fqdn} for up to {format_seconds(publisher.definition.ttl)} (TTL)"
     limiting = [name for name, host in published_hosts(publisher).items() if host.ttl == ttl]

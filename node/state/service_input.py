@@ -19,7 +19,8 @@ def require_effective_settings(state: State, service: Service, before: Service |
     """Raise ``InvalidData`` for new settings without effect. Those of ``before`` do not block other changes."""
     if service_problem(service):
         return  # the command is refused with this more basic error
-    voters, defaults = len(state.members), state.whole.service_defaults
+    voters = len(state.members)
+    defaults = state.whole.service_defaults
     old = set() if before is None else set(combinations.find_conflicts(before, voters, defaults))
     conflicts = combinations.find_conflicts(service, voters, defaults)
     errors = [("", conflict.message) for conflict in conflicts if conflict not in old]

@@ -61,7 +61,8 @@ class Shares(msgspec.Struct, frozen=True):
         """Add an item that is newer than all others."""
         old = self.by_owner.get(owner)
         if old is None:
-            share, following = Share(number, number, 1, size), self.following
+            share = Share(number, number, 1, size)
+            following = self.following
         else:
             share = Share(old.oldest, number, old.count + 1, old.size + size)
             following = self.following.set(old.newest, number)
@@ -78,7 +79,9 @@ class Shares(msgspec.Struct, frozen=True):
         """Remove the oldest items of an owner, which have these sizes."""
         if not sizes:
             return self
-        old, following, size = self.by_owner[owner], self.following.mutate(), sum(sizes)
+        old = self.by_owner[owner]
+        following = self.following.mutate()
+        size = sum(sizes)
         oldest = old.oldest
         for _ in sizes:
             oldest = following.pop(oldest, 0)  # the newest item has no successor; the share is then deleted

@@ -20,7 +20,8 @@ HasSecondaries = Callable[[Name], bool]
 
 def find_wildcard(state: State, publisher: Publisher) -> Name | None:
     """Return the wildcard whose addresses other servers would give if this publisher had none, or None."""
-    zone, fqdn = state.zones.get(publisher.zone), publisher.definition.fqdn
+    zone = state.zones.get(publisher.zone)
+    fqdn = publisher.definition.fqdn
     if zone is None or fqdn == zone.name:
         return None
 
@@ -84,7 +85,8 @@ def describe_long_denial(state: State, publisher: Publisher, has_secondaries: Ha
     soa = None if zone is None else zone.get(zone.name, SOA)
     longest_ttl, target = max(_iter_negative_ttls(state.whole, publisher.zone), default=(0, ""))
     if soa is not None and negative_ttl(soa) > publisher.ttl and has_secondaries(publisher.zone):
-        longest_ttl, where = negative_ttl(soa), "secondaries let"
+        longest_ttl = negative_ttl(soa)
+        where = "secondaries let"
         remedy = f"with qdns zone set {plain(publisher.zone)} --negative-ttl {publisher.ttl}"
     elif longest_ttl > publisher.ttl:
         # A client that is limited to zones does not learn the names of push targets.

@@ -64,7 +64,8 @@ def find_scope(
     state: State, index: int, commands: Iterable[Command], has_secondaries: HasSecondaries = lambda _zone: True
 ) -> WriteScope:
     """Return the scope of the accepted commands of a request; ``index`` is 0 if they changed nothing."""
-    scope, has_other_steps = WriteScope(index, has_secondaries), False
+    scope = WriteScope(index, has_secondaries)
+    has_other_steps = False
     for command in commands:
         for step in command.steps if isinstance(command, BatchCommand) else (command,):
             scope.zones.update(step.own_zones())

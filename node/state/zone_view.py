@@ -39,7 +39,10 @@ def update_view(view: ZoneView, state: State) -> ZoneView:
     if state.index < view.index or state.restored != view.source.restored or starts != view.history_starts:
         view = ZoneView(readable=view.readable, history_starts=starts)
 
-    old, zones, services, leases = view.source, view.readable, view.services, view.leases
+    old = view.source
+    zones = view.readable
+    services = view.services
+    leases = view.leases
     if state.services is not old.services:
         services = _select_publishers(state.services, zones)
     aliases = view.aliases if state.aliases is old.aliases else _select_publishers(state.aliases, zones)
@@ -163,7 +166,8 @@ def _follow(
     is_readable: Callable[[Event], bool],
 ) -> "tuple[Map[int, Event], int]":
     """Update the shown items and their next number: add new ones of the source, drop those before ``kept``."""
-    items, end = shown[0].mutate(), shown[1]
+    items = shown[0].mutate()
+    end = shown[1]
     while kept and len(items) and items[end - len(items)].index < source[kept.start].index:
         del items[end - len(items)]
     for number in range(max(first_new, kept.start), kept.stop):

@@ -67,7 +67,8 @@ def read_sample(record: bytes, classes: dict[int, str], now_s: float) -> Sample 
     _, _, weight, time_ns, _, type_, protocol, rcode, class_number, zone_bytes, width, address = (
         RECORD.unpack_from(record)
     )
-    wire, time_s = record[RECORD.size :], time_ns / 1e9
+    wire = record[RECORD.size :]
+    time_s = time_ns / 1e9
     if not (protocol < len(PROTOCOLS) and rcode < len(RCODES) and 0 < weight <= _WEIGHT_MAX):
         return None
     # The size comes first: the cache must not keep long texts.
@@ -80,7 +81,8 @@ def read_sample(record: bytes, classes: dict[int, str], now_s: float) -> Sample 
         zone = _name_text(apex) if is_within(Name(wire), apex) else None
     if zone is None:
         return None
-    client_class, network = classes.get(class_number, ""), _network_text(address[:width])
+    client_class = classes.get(class_number, "")
+    network = _network_text(address[:width])
     return Sample(time_s, name, type_, RCODES[rcode], zone, client_class, network, PROTOCOLS[protocol], weight)
 
 
@@ -110,7 +112,8 @@ def save_pause(store: Store, samples: list[Sample], counts: Counts, began_s: flo
     Counts have no timestamps, but samples do, and on a quiet node every query is sampled. The newest queries
     are left in the store for its next flush, and so are all later ones when this raises ``StoreError``.
     """
-    waiting, unsaved = deque(sorted(samples)), Counter(counts)
+    waiting = deque(sorted(samples))
+    unsaved = Counter(counts)
     flush_s = max(began_s, now_s - _CATCH_UP_S_MAX)
     try:
         while (flush_s := flush_s + _IDLE_FLUSH_INTERVAL_S) < now_s:
@@ -133,7 +136,8 @@ class Flusher:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._thread: threading.Thread | None = None
-        self._started_s, self._is_due = 0.0, True
+        self._started_s = 0.0
+        self._is_due = True
         self._interval_s = _FLUSH_INTERVAL_S_MIN
         self.has_news = self.has_flushed = False
         self.is_catching_up = False
@@ -148,13 +152,16 @@ class Flusher:
             if passed_s > _FLUSH_LATE_S:
                 self.error = f"writing takes more than {_FLUSH_LATE_S:g} seconds"
         elif self._is_due or passed_s >= (self._interval_s if self.has_news else _IDLE_FLUSH_INTERVAL_S):
-            self._started_s, self.has_news, self._is_due = now_s, False, False
+            self._started_s = now_s
+            self.has_news = False
+            self._is_due = False
             self._thread = threading.Thread(target=self._flush)
             self._thread.start()
 
     def catch_up(self, samples: list[Sample], counts: Counts, paused_s: float) -> None:
         """Start saving the time in which no collector was needed. Call it before ``proceed``."""
-        self._started_s, self.is_catching_up = time.monotonic(), True
+        self._started_s = time.monotonic()
+        self.is_catching_up = True
         self._thread = threading.Thread(target=self._save_pause, args=(samples, counts, paused_s))
         self._thread.start()
         self._thread.join(_COLLECT_INTERVAL_S)  # usually enough, so that the first round is not skipped
@@ -246,7 +253,8 @@ class Collector:
         poll.poll(_IDLE_MS if self._dnstap is None else _DNSTAP_MS)
 
     def _collect(self) -> None:
-        samples, counts = take_samples(self._memory, self._classes, time.time()), take_counts(self._memory)
+        samples = take_samples(self._memory, self._classes, time.time())
+        counts = take_counts(self._memory)
         self._store.add_samples(samples)
         self._store.add_counts(counts)
         self._flusher.has_news |= bool(samples or counts)
@@ -275,7 +283,8 @@ class Collector:
             return
         if self._dnstap is not None:
             self._dnstap.close(_CLOSING_S)
-        self._dnstap, self._dnstap_settings = None, dnstap
+        self._dnstap = None
+        self._dnstap_settings = dnstap
         rings = [line.dnstap for line in self._memory.lines]
         if dnstap is None:
             for ring in rings:
@@ -287,7 +296,8 @@ class Collector:
 
 def main(arguments: list[str]) -> int:
     """Run the collector. Arguments: the directory of the statistics, the version that dnstap names, and ``paused_s``."""
-    directory, version = Path(arguments[0]), arguments[1]
+    directory = Path(arguments[0])
+    version = arguments[1]
     # systemd signals all processes of a service. This one must save its data after the others have stopped.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_IGN)

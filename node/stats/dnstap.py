@@ -69,8 +69,10 @@ def encode_frames(records: Sequence[bytes], identity: bytes, version: bytes) -> 
         client = _PROTOCOLS[protocol] + _FAMILIES[width] + address[:width]
         if port:
             client += _QUERY_PORT + _varint(port)
-        seconds, nanoseconds = _varint(time_ns // 10**9), (time_ns % 10**9).to_bytes(4, "little")
-        query, response = record[RECORD.size : RECORD.size + query_bytes], record[RECORD.size + query_bytes :]
+        seconds = _varint(time_ns // 10**9)
+        nanoseconds = (time_ns % 10**9).to_bytes(4, "little")
+        query = record[RECORD.size : RECORD.size + query_bytes]
+        response = record[RECORD.size + query_bytes :]
         query_time = _QUERY_SECONDS + seconds + _QUERY_NANOSECONDS + nanoseconds
         add(_AUTH_QUERY, client, query_time, _QUERY_MESSAGE, _varint(len(query)), query)
         if response:
@@ -175,7 +177,8 @@ class DnstapSender:
         if size > 4 and CONTENT_TYPE not in self._received:
             raise ConnectionError(f"the receiver does not accept {CONTENT_TYPE.decode()}")
         connection.sendall(control_frame(START))
-        self._stage, self.error = "sending", ""
+        self._stage = "sending"
+        self.error = ""
 
     def _receive(self, connection: socket.socket) -> bytes:
         try:
@@ -203,10 +206,8 @@ class DnstapSender:
             ring = self._rings[self._turn]
             records, position = ring.peek(_CHUNK_BYTES)
             if records:
-                self._unsent, self._sending = (
-                    memoryview(encode_frames(records, *self._envelope)),
-                    (ring, position),
-                )
+                self._unsent = memoryview(encode_frames(records, *self._envelope))
+                self._sending = (ring, position)
                 return True
             ring.release(position)
         return False

@@ -85,12 +85,14 @@ class Ring:
 
     def put(self, record: bytes) -> None:
         """Add a record, or drop it if the ring is full."""
-        head, size = self.words[_HEAD], len(self._data)
+        head = self.words[_HEAD]
+        size = len(self._data)
         if ((head - self._ordered.load(_TAIL)) & _WORD_MASK) + len(record) > size:
             self.words[_DROPPED] = (self.dropped + 1) & _WORD_MASK
             return
         start = head % size
-        first, rest = record[: size - start], record[size - start :]
+        first = record[: size - start]
+        rest = record[size - start :]
         self._data[start : start + len(first)] = first
         self._data[: len(rest)] = rest
         self._ordered.store(_HEAD, (head + len(record)) & _WORD_MASK)
@@ -100,17 +102,20 @@ class Ring:
 
         ``bytes_max`` must exceed the longest record. If the ring is corrupt, the position skips all that it holds.
         """
-        tail, size = self.words[_TAIL], len(self._data)
+        tail = self.words[_TAIL]
+        size = len(self._data)
         if self.words[_HEAD] == tail:  # most rings are empty, and a plain load is cheaper
             return [], tail
         head = self._ordered.load(_HEAD)
         waiting = (head - tail) & _WORD_MASK
         if not 0 < waiting <= size:
             return [], head
-        start, wanted = tail % size, min(waiting, bytes_max)
+        start = tail % size
+        wanted = min(waiting, bytes_max)
         data = bytes(self._data[start : start + wanted])
         data += self._data[: wanted - len(data)]
-        records, at = [], 0
+        records = []
+        at = 0
         while at + RECORD.size <= wanted:
             end = at + RECORD.size + data[at] + data[at + 2] + ((data[at + 1] + data[at + 3]) << 8)
             if end > wanted:
@@ -169,7 +174,8 @@ class CaptureLine:
 
     def take_counts(self) -> Iterator[tuple[bytes, str, int]]:
         """Yield zone, rcode and the number of responses since the last call, where there were any."""
-        answers, words = self._ordered.load(LINE_ANSWERS), self._row_words
+        answers = self._ordered.load(LINE_ANSWERS)
+        words = self._row_words
         if answers == self.words[_LINE_ANSWERS_SEEN]:
             return
         for row in self.rows():

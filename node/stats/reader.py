@@ -116,7 +116,8 @@ class _Reader:
         progress = self._execute("SELECT flushed_s FROM progress").fetchone()
         if progress is None:
             return Report(node, error="it has no statistics yet")
-        report, flushed_s = Report(node), progress[0]
+        report = Report(node)
+        flushed_s = progress[0]
         if question.now_s - flushed_s > STALE_S and not is_paused:
             report.error = (
                 f"its statistics ended {pluralize(round((question.now_s - flushed_s) / 60), 'minute')} ago"
@@ -140,7 +141,8 @@ class _Reader:
             report.seconds[step] = report.seconds.get(step, 0) + seconds
         for start_s, rcode, queries in self._iter_counts():
             if self._question.rcode in ("", rcode):
-                by_step, step = report.counts.setdefault(rcode, {}), self._step_of(start_s)
+                by_step = report.counts.setdefault(rcode, {})
+                step = self._step_of(start_s)
                 by_step[step] = by_step.get(step, 0) + queries
 
     def _add_pause(self, report: Report, began_s: float) -> None:
@@ -214,7 +216,8 @@ class _Reader:
     def _read_top(self, topic: Topic, rcode: str) -> dict[str, int]:
         question = self._question
         totals = self._sum_matching(topic, rcode) if question.name else self._sum_tables(topic, rcode)
-        top, characters_left = {}, _CHARACTERS_MAX // len(question.tops)
+        top = {}
+        characters_left = _CHARACTERS_MAX // len(question.tops)
         for value, queries in nlargest(question.limit, totals.items(), key=itemgetter(1)):
             characters_left -= len(value)
             if characters_left < 0:
@@ -224,7 +227,8 @@ class _Reader:
 
     def _add_samples(self, report: Report, after: int | None) -> None:
         """Add the newest samples, oldest first."""
-        question, characters_left = self._question, _CHARACTERS_MAX // 2
+        question = self._question
+        characters_left = _CHARACTERS_MAX // 2
         first, last = self._execute("SELECT min(number), max(number) FROM recent").fetchone()
         report.last_sample = last or 0
         report.skipped_samples = bool(after and first and first > after + 1)

@@ -39,7 +39,9 @@ class Sampler:
         if second != self._second:
             previous = self._queries if second == self._second + 1 else 0
             self._interval = previous // SAMPLES_PER_S + 1
-            self._second, self._queries, self._samples = second, 0, 0
+            self._second = second
+            self._queries = 0
+            self._samples = 0
         self._queries += 1
         weight = self._interval
         if random.random() * weight >= 1:  # noqa: S311 - not for secrets
@@ -69,7 +71,8 @@ class Recorder:
         client_class: Callable[[], int],
     ) -> None:
         """Count a response. The client's packed address and class number are asked for only if they are needed."""
-        second, rcode = time_ns // 10**9, min(answered.rcode, len(RCODES) - 1)
+        second = time_ns // 10**9
+        rcode = min(answered.rcode, len(RCODES) - 1)
         if answered.zone not in self._rows and (row := self._line.add_zone(answered.zone)):
             self._rows[answered.zone] = row
         self._line.count(self._rows.get(answered.zone, 0), rcode)

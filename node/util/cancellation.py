@@ -76,13 +76,15 @@ def lift_time_limit() -> None:
 
 def run_briefly(work: Callable[[], T], seconds: float) -> T:
     """Do work in an event loop. Raises ``NeedsThread`` between two rows once these seconds have elapsed."""
-    _thread.cancelled, _thread.is_brief = _NEVER, True
+    _thread.cancelled = _NEVER
+    _thread.is_brief = True
     _thread.slice_began_s = time.perf_counter()
     _thread.ends_s = _thread.slice_began_s + seconds
     try:
         return work()
     finally:
-        _thread.cancelled, _thread.is_brief = None, False
+        _thread.cancelled = None
+        _thread.is_brief = False
 
 
 def require_thread() -> None:

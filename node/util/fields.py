@@ -347,7 +347,8 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Doc
         faults.append(DocumentError(path, f"has {len(table)} keys; the limit is {validation.KEYS_MAX}"))
         return INVALID
 
-    keys, count_before = keys_of(spec), len(faults)
+    keys = keys_of(spec)
+    count_before = len(faults)
     values = {}
     for name, written in table.items():
         if name not in keys:
@@ -458,7 +459,8 @@ def _writer(annotation: Any) -> Callable[[Any], Any]:
     if text is not None:
         return text.write
     kind, _ = _split(annotation)
-    origin, arguments = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    arguments = get_args(kind)
     if origin in (tuple, list):
         write_item = _writer(arguments[0])
         return lambda items: [write_item(item) for item in items]
@@ -541,7 +543,8 @@ _JSON_LIMITS = {
 
 def _schema(annotation: Any, ref_template: str) -> Schema:
     kind, marks = _written_type(annotation)
-    origin, arguments = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    arguments = get_args(kind)
     if origin in (Union, UnionType):
         forms = [_schema(argument, ref_template) for argument in arguments if argument is not NoneType]
         return forms[0] if len(forms) == 1 else {"anyOf": forms}

@@ -57,7 +57,8 @@ class QueuedStream(io.TextIOBase):
 
     def write_now(self, lines: list[bytes]) -> int:
         """Write in the thread of the queue; return how many lines a closed pipe or a full disk has not taken."""
-        data, sent = b"".join([b"\n", *lines] if self._is_cut else lines), 0
+        data = b"".join([b"\n", *lines] if self._is_cut else lines)
+        sent = 0
         while sent < len(data):
             try:
                 sent += os.write(self._descriptor, data[sent:])

@@ -223,7 +223,8 @@ def component_of(path: str) -> str:
         return "main"
     if parts[0] == "raft":
         return "raft"
-    package, name = parts[1], parts[-1]
+    package = parts[1]
+    name = parts[-1]
     if package == "config" or (package == "daemon" and name in _LOADING):
         return "load_conf"
     if package in _PACKAGES_OF_API:
@@ -254,7 +255,8 @@ def _to_journald(_logger: object, _method: str, event: EventDict) -> bytes:
         "CODE_FUNC": event.pop("func_name", ""),
     }
     exception = event.pop("exception", "")
-    level, component = event.pop("level", "info"), event.pop("component", "main")
+    level = event.pop("level", "info")
+    component = event.pop("component", "main")
     name = str(event.pop("event"))
     event.pop("timestamp", None)
     values = " ".join(f"{key}={value}" for key, value in event.items())

@@ -61,7 +61,8 @@ class Program:
     async def write(self, data: bytes) -> None:
         """Write all data to standard input. Raises ``BrokenPipeError`` if the program has closed it."""
         assert self._process.stdin is not None
-        descriptor, unsent = self._process.stdin.fileno(), memoryview(data)
+        descriptor = self._process.stdin.fileno()
+        unsent = memoryview(data)
         while unsent:
             try:
                 unsent = unsent[os.write(descriptor, unsent) :]

@@ -41,7 +41,8 @@ def show_progress(activity: str) -> Iterator[WorkProgress]:
 
     The line is erased at the end. The block should print nothing.
     """
-    progress, ended = WorkProgress(activity), threading.Event()
+    progress = WorkProgress(activity)
+    ended = threading.Event()
     if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
         yield progress
         return

@@ -21,7 +21,8 @@ def _load_library() -> ctypes.PyDLL | None:
     except Unusable:
         return None
     library.native_load.argtypes, library.native_load.restype = [ctypes.c_void_p], ctypes.c_uint64
-    library.native_store.argtypes, library.native_store.restype = [ctypes.c_void_p, ctypes.c_uint64], None
+    library.native_store.argtypes = [ctypes.c_void_p, ctypes.c_uint64]
+    library.native_store.restype = None
     return library
 
 

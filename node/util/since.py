@@ -99,7 +99,8 @@ def _fields(struct: Any) -> tuple[_Field, ...]:
 @cache
 def _structs_within(struct: Any) -> frozenset[Any]:
     """Return the struct, and all that it can hold at any depth."""
-    structs, pending = {struct}, [struct]
+    structs = {struct}
+    pending = [struct]
     while pending:
         unvisited = {inner for field in _fields(pending.pop()) for inner in field.structs} - structs
         structs |= unvisited
@@ -165,7 +166,8 @@ def decode_in_format(data: bytes | msgspec.Raw, hint: type[T], format_: int) -> 
 
 def type_in_format(hint: Any, format_: int, new_values: tuple[Any, ...] = ()) -> Any:
     """Return a type without what later formats added, and without ``new_values``. Structs with additions are copied."""
-    origin, arguments = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    arguments = get_args(hint)
     if _struct_of(hint):
         return _struct_in_format(hint, format_) if _newest_within(hint) > format_ else hint
 

@@ -111,7 +111,8 @@ def require_shallow(data: bytes) -> None:
     """
     if len(data) - len(data.translate(None, _CONTAINER_BYTES)) <= DEPTH_MAX:
         return
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     values_left = 1  # in the innermost open array or map
     outer_values_left: list[int] = []
     while position < end:

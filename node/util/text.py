@@ -124,7 +124,10 @@ class Glob:
 
     def _matches_characters(self, text: str) -> bool:
         """Simulate all matches at once: bit N is set if the text so far matches the first N characters of the pattern."""
-        reached, masks, any_, stars = 1, self._masks, self._any, self._stars
+        reached = 1
+        masks = self._masks
+        any_ = self._any
+        stars = self._stars
         for char in text:
             # A match advances if the pattern has this character or "?" next. At a "*" it may also stay where it is.
             reached = (reached & (masks.get(char, 0) | any_)) << 1 | reached & stars

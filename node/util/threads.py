@@ -204,7 +204,8 @@ class WriteQueue:
 
     def _write_batch(self) -> None:
         batch = [self._messages.get()]
-        size, written = len(batch[0][1]), 0
+        size = len(batch[0][1])
+        written = 0
         try:
             while size < _BATCH_BYTES and not self._messages.empty():
                 batch.append(self._messages.get())

@@ -34,12 +34,14 @@ class TokenBucket:
 
     def spend(self, tokens: float, now_s: float) -> None:
         """Take tokens, even if there are too few."""
-        self._missing, self._at_s = self._missing_at(now_s) + tokens, now_s
+        self._missing = self._missing_at(now_s) + tokens
+        self._at_s = now_s
 
     def limit_debt(self, debt_max: float, now_s: float) -> None:
         """Forgive the debt above ``debt_max`` tokens."""
         if self.left(now_s) < -debt_max:
-            self._missing, self._at_s = self.capacity + debt_max, now_s
+            self._missing = self.capacity + debt_max
+            self._at_s = now_s
 
     def _missing_at(self, now_s: float) -> float:
         return max(0.0, self._missing - (now_s - self._at_s) * self.rate)

@@ -170,7 +170,8 @@ def read_value(readers: Readers, value: Any, path: Path, faults: DocumentErrors)
 
 def readers_of(kind: Any) -> Readers:
     """Return the functions that read a value of this annotation."""
-    origin, arguments = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    arguments = get_args(kind)
     if origin is Annotated:
         written = next((mark.written for mark in arguments if isinstance(mark, Text)), arguments[0])
         readers = {given: _marked(reader, arguments[1:]) for given, reader in readers_of(written).items()}
@@ -340,7 +341,9 @@ def _checking_reader(
 @functools.cache
 def _fields(model: type[msgspec.Struct]) -> tuple[Mapping[str, Readers], frozenset[str], Mapping[str, Any]]:
     """Return the reader of each key, the required keys, and the defaults that are parsed like input."""
-    readers, required, defaults = {}, set(), {}
+    readers = {}
+    required = set()
+    defaults = {}
     for field in msgspec.structs.fields(model):
         readers[field.encode_name] = readers_of(field.type)
         if field.required:

@@ -165,7 +165,8 @@ def member_records(
     catalog: Name, label: bytes, member: Name | None, group: str = "", owner: Name | None = None
 ) -> Iterator[Replacement]:
     """Yield the records at a label; without a member they are deleted. ``owner`` is the catalog that it moves to."""
-    node, text = _member_node(catalog, label), group.encode()
+    node = _member_node(catalog, label)
+    text = group.encode()
     for prefix, type_, rdata in (
         (b"", PTR, member),
         (_GROUP, TXT, text and bytes((len(text),)) + text),

@@ -115,7 +115,8 @@ def _without_aliases(names: dict[Name, dict[int, RRset]]) -> dict[Name, dict[int
 
 def iter_signing_findings(rrsets: Iterable[RRset], origin: Name) -> Iterator[Finding]:
     """Yield a warning for each time that does not suit a zone that the cluster signs."""
-    soa, longest_ttl = None, 0
+    soa = None
+    longest_ttl = 0
     for rrset in rrsets:
         longest_ttl = max(longest_ttl, rrset.ttl)
         if rrset.type == SOA and rrset.name == origin:
@@ -246,7 +247,8 @@ class _ZoneCheck:
 
     def _apex(self) -> Iterator[Finding]:
         apex = self.names.get(self.origin, {})
-        soa, servers = apex.get(SOA), apex.get(NS)
+        soa = apex.get(SOA)
+        servers = apex.get(NS)
         if soa is None:
             yield Finding("error", self.origin, SOA, "there is none")
         else:

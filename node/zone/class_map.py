@@ -52,7 +52,8 @@ def canonical_network(text: str) -> str:
 
 def network_range(network: ipaddress.IPv4Network | ipaddress.IPv6Network, number: int) -> Range:
     """Return the addresses of a network as a range of this class."""
-    bits, first = network.max_prefixlen, int(network.network_address)
+    bits = network.max_prefixlen
+    first = int(network.network_address)
     return bits // 8, first, first + (1 << bits - network.prefixlen), number
 
 
@@ -62,7 +63,8 @@ def make_layer(ranges: Iterable[Range]) -> bytes:
     ordered = sorted(ranges, key=lambda range_: (range_[1], -range_[2]))
     parts = []
     for width in WIDTHS:
-        starts, numbers = bytearray(), bytearray()
+        starts = bytearray()
+        numbers = bytearray()
         for start, number in _boundaries([range_ for range_ in ordered if range_[0] == width]).items():
             if start < 1 << 8 * width and (not numbers or numbers[-1] != number):
                 starts += start.to_bytes(width)
@@ -96,7 +98,8 @@ def _iter_parts(data: Bytes, position: int, layers: int = 1) -> Iterator[tuple[i
     """Yield the width of each part, and the offsets of its addresses, its classes and its end."""
     for width in WIDTHS * layers:
         count = int.from_bytes(data[position : position + 4], "little")
-        starts, position = position + 4, position + 4 + count * (width + 1)
+        starts = position + 4
+        position = position + 4 + count * (width + 1)
         yield width, starts, position - count, position
 
 
@@ -163,7 +166,9 @@ class StackSearch:
         The scope is the prefix length of a network around the address whose addresses all have this class (RFC 7871
         section 7.2.1).
         """
-        stack, width, value = self._stack, len(address), int.from_bytes(address)
+        stack = self._stack
+        width = len(address)
+        value = int.from_bytes(address)
         number, closest = 0, 1 << 8 * width  # the bits in which the closest address outside the range differs
         for starts, numbers, samples in self._parts[width]:
             # Search the samples, then the 17 addresses from one sample to the next.

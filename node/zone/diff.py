@@ -74,7 +74,8 @@ def _is_alike(old: RRset | None, new: RRset, *, is_signed: bool) -> bool:
     if old is not None and old.written is not None:  # a file has no written form
         old = msgspec.structs.replace(old, written=new.written)
     if old is not None and old.type == SOA and new.rdatas:
-        old, new = soa_with_serial(old, 0), soa_with_serial(new, 0)
+        old = soa_with_serial(old, 0)
+        new = soa_with_serial(new, 0)
     return old == new if is_signed else is_same(old, new)
 
 
@@ -82,7 +83,8 @@ def iter_diff_lines(differences: Iterable[RRsetDifference], origin: Name, count_
     """Yield lines as ``diff`` does, for the first ``count_max`` RRsets by name."""
     # Sorting a million names at once would stop all other threads.
     for difference in nsmallest(count_max, differences, key=_canonical_order):
-        before, after = _lines(difference.before, origin), _lines(difference.after, origin)
+        before = _lines(difference.before, origin)
+        after = _lines(difference.after, origin)
         yield from (f"- {line}" for line in before if line not in after)
         yield from (f"+ {line}" for line in after if line not in before)
 

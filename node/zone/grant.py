@@ -47,7 +47,8 @@ class Grant:
         if b"**" not in self.pattern:
             return _fits(labels, self.pattern)
         place = self.pattern.index(b"**")
-        front, end = self.pattern[:place], self.pattern[place + 1 :]
+        front = self.pattern[:place]
+        end = self.pattern[place + 1 :]
         rest = labels[len(front) :]
         if len(rest) < len(end):
             return False

@@ -83,7 +83,8 @@ def has_dmarc_record(rrset: RRset) -> bool:
 
 
 def _iter_problems(rrset: RRset) -> _Problems:
-    texts, labels = list(map(_join_strings, rrset.rdatas)), list(iter_labels(rrset.name))
+    texts = list(map(_join_strings, rrset.rdatas))
+    labels = list(iter_labels(rrset.name))
     yield from _check_spf(texts, plain(rrset.name))
     if labels[:1] == [b"_dmarc"]:
         yield from _check_dmarc(texts)
@@ -93,7 +94,8 @@ def _iter_problems(rrset: RRset) -> _Problems:
 
 def _join_strings(rdata: bytes) -> str:
     """Return the strings of a record as receivers read them: without spaces between them."""
-    strings, start = [], 0
+    strings = []
+    start = 0
     while start < len(rdata):
         end = start + 1 + rdata[start]
         strings.append(rdata[start + 1 : end])
@@ -116,7 +118,9 @@ def _check_spf(texts: list[str], domain: str) -> _Problems:
 
 
 def _check_spf_terms(terms: list[str], domain: str) -> _Problems:
-    lookups, has_all, modifiers = 0, False, set()
+    lookups = 0
+    has_all = False
+    modifiers = set()
     for term in terms:
         if modifier := _SPF_MODIFIER.fullmatch(term):
             name, value = modifier.groups()
@@ -202,7 +206,8 @@ def _dkim_problem(tags: dict[str, str]) -> str | None:
         return f"its version is {_quote(tags['v'])}, not DKIM1"
     if "p" not in tags:
         return "it has no public key (p=)"
-    encoded, key_type = "".join(tags["p"].split()).rstrip("="), tags.get("k", "rsa").lower()
+    encoded = "".join(tags["p"].split()).rstrip("=")
+    key_type = tags.get("k", "rsa").lower()
     if not encoded:
         return None  # the key is revoked
     if key_type not in ("rsa", "ed25519"):

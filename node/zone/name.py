@@ -149,7 +149,9 @@ def relative_text(name: Name, origin: Name) -> str:
     """Write a name relative to ``origin``, as in a zone file: ``@``, a relative name, or an absolute one."""
     if name == origin:
         return "@"
-    labels, position, origin_at = [], 0, len(name) - len(origin)
+    labels = []
+    position = 0
+    origin_at = len(name) - len(origin)
     while position < origin_at:
         end = position + 1 + name[position]
         labels.append(_label_text(name[position + 1 : end]))
@@ -183,7 +185,8 @@ def is_within(name: Name, ancestor: Name) -> bool:
     if not name.endswith(ancestor):
         return False
     # The same bytes may also end a label, which can hold any byte. So the ancestor must begin where a label does.
-    position, start = 0, len(name) - len(ancestor)
+    position = 0
+    start = len(name) - len(ancestor)
     while position < start:
         position += 1 + name[position]
     return position == start

@@ -105,7 +105,8 @@ class SortedNames(ABC, Generic[T]):
 
     def links_after(self, added: Collection[Name], removed: Collection[Name]) -> dict[Name, Name]:
         """Return the names whose successor would change, in order, each with its new successor."""
-        changed, gone = {*added, *removed}, set(removed)
+        changed = {*added, *removed}
+        gone = set(removed)
         _charge_searches(changed)
         # Only the changed names and their neighbours matter. With a, c, e, g, adding d and removing e, the small ring is
         # c, d, e, g. Without e it gives the links c -> d and d -> g. Its link g -> c is not real, and is left out because
@@ -138,7 +139,8 @@ class SortedNames(ABC, Generic[T]):
         _charge_searches((*added, *removed))
         added_by_block = dict(self._by_block(added))
         removed_by_block = dict(self._by_block(removed))
-        blocks, count = list(self._blocks), self._count
+        blocks = list(self._blocks)
+        count = self._count
         # From the end, because a block that is split or emptied changes the numbers of those after it.
         for number in sorted(added_by_block.keys() | removed_by_block.keys(), reverse=True):
             old = self._names(number) if self else ()
@@ -153,9 +155,11 @@ class SortedNames(ABC, Generic[T]):
 
     def _by_block(self, names: Collection[Name]) -> Iterator[tuple[int, list[Name]]]:
         """Yield the numbers of the blocks to which the names belong, each with its names in order."""
-        ordered, start = sorted(dict.fromkeys(names), key=_cached_key), 0
+        ordered = sorted(dict.fromkeys(names), key=_cached_key)
+        start = 0
         while start < len(ordered):
-            number, end = self._block_of(ordered[start]), len(ordered)
+            number = self._block_of(ordered[start])
+            end = len(ordered)
             if number + 1 < len(self._blocks):
                 end = bisect_left(ordered, self._blocks[number + 1].first_key, start, key=_cached_key)
             yield number, ordered[start:end]
@@ -191,7 +195,8 @@ def _with_next(ring: list[Name]) -> Iterator[tuple[Name, Name]]:
 
 def _edit(block: Sequence[Name], added: list[Name], removed: list[Name]) -> list[Name]:
     """Return the block's names after a change; ``added`` are in order."""
-    names, position = list(block), 0
+    names = list(block)
+    position = 0
     for name in removed:
         place = bisect_left(names, _cached_key(name), key=_cached_key)
         if names[place : place + 1] == [name]:

@@ -118,7 +118,8 @@ def _with_packed(node: NameNode) -> NameNode:
 
     Those of the apex change with every serial, so they stay plain.
     """
-    plain, packed = [], []
+    plain = []
+    packed = []
     for rrset in node.plain:
         # The packed form cannot hold a comment or disabled records.
         if rrset.type in _PACKED_TYPES and not (rrset.comments or rrset.disabled or rrset.disabled_rdatas):
@@ -217,7 +218,8 @@ class _BothTrees(Nodes):
     __slots__ = ("main", "nsec3")
 
     def __init__(self, main: "Map[Name, NameNode]", nsec3: Nsec3Tree) -> None:
-        self.main, self.nsec3 = main, nsec3
+        self.main = main
+        self.nsec3 = nsec3
 
     def get(self, name: Name, default: NameNode | None = None) -> NameNode | None:  # type: ignore[override]
         return self.main.get(name) or self.nsec3.get(name) or default
@@ -323,9 +325,11 @@ class TreeEditor:
         # packs them again: for example, the last plain RRset may go, and with it the node's only copy of its name.
         stays_packed = rrset is not None and type_ not in _PACKED_TYPES and bool(before.plain)
         if stays_packed:
-            rrsets, packed = _replace_type(before.plain, type_, rrset), before.packed
+            rrsets = _replace_type(before.plain, type_, rrset)
+            packed = before.packed
         else:
-            rrsets, packed = _replace_type(before.rrsets, type_, rrset), b""
+            rrsets = _replace_type(before.rrsets, type_, rrset)
+            packed = b""
         after = NameNode(rrsets, before.children, index if rrsets else 0, before.visible_children, packed)
         self._touched[name] = after
 
@@ -397,7 +401,8 @@ class TreeEditor:
             if name == self._apex:
                 return
             # Only a name that appears or disappears changes its parent. So a second child ends the loop here.
-            children, visible = after.exists - before.exists, after.is_visible - before.is_visible
+            children = after.exists - before.exists
+            visible = after.is_visible - before.is_visible
             name = parent(name)
 
     def finish(self) -> Nodes:
@@ -427,7 +432,8 @@ class TreeEditor:
 
     def _pack_touched(self) -> list[Name]:
         """Pack the generated RRsets of the changed nodes. Return the names that no longer exist."""
-        touched, gone = self._touched, []
+        touched = self._touched
+        gone = []
         charge(2 * len(touched))
         for name, node in touched.items():
             if node.packed:

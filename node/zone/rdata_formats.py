@@ -87,7 +87,8 @@ def _skip_filled_string(rdata: bytes, start: int) -> int:
 
 def _skip_strings(rdata: bytes, start: int) -> int:
     """Skip one or more strings, up to the end."""
-    position, count = start + 1 + rdata[start], 0
+    position = start + 1 + rdata[start]
+    count = 0
     while position < len(rdata):
         position += 1 + rdata[position]
         count += 1
@@ -102,7 +103,8 @@ def _skip_rest(rdata: bytes, start: int) -> int:
 
 def _skip_digest(rdata: bytes, start: int) -> int:
     """Skip the digest type and the digest of a DS (RFC 4034 section 5.1)."""
-    size, expected = len(rdata) - start - 1, _DIGEST_BYTES.get(rdata[start])
+    size = len(rdata) - start - 1
+    expected = _DIGEST_BYTES.get(rdata[start])
     if expected is not None and size != expected:
         raise _Malformed(f"a digest of type {rdata[start]} has {expected} bytes, not {size}")
     return _skip_rest(rdata, start + 2)
@@ -110,19 +112,23 @@ def _skip_digest(rdata: bytes, start: int) -> int:
 
 def _skip_bitmap(rdata: bytes, start: int) -> int:
     """Skip a type bitmap (RFC 4034 section 4.1.2)."""
-    position, former_window = start, -1
+    position = start
+    former_window = -1
     while position < len(rdata):
         charge(1)
-        window, length = rdata[position], rdata[position + 1]
+        window = rdata[position]
+        length = rdata[position + 1]
         if window <= former_window or not 0 < length <= _WINDOW_BYTES_MAX:
             raise _Malformed("its list of types is not valid")
-        position, former_window = position + 2 + length, window
+        position = position + 2 + length
+        former_window = window
     return position
 
 
 def _skip_svc_params(rdata: bytes, start: int) -> int:
     """Skip the parameters of SVCB or HTTPS (RFC 9460 sections 2.2 and 7)."""
-    position, former_key = start, -1
+    position = start
+    former_key = -1
     while position < len(rdata):
         charge(2)
         key = rdata[position] << 8 | rdata[position + 1]
@@ -131,7 +137,8 @@ def _skip_svc_params(rdata: bytes, start: int) -> int:
             raise _Malformed("its parameters are not in the order of their keys")
         if not _is_svc_value(key, rdata[position + 4 : end]):
             raise _Malformed(f"the value of its parameter key{key} is not valid")
-        position, former_key = end, key
+        position = end
+        former_key = key
     return position
 
 

@@ -190,7 +190,8 @@ def with_comments_of(rrset: RRset, former: RRset | None) -> RRset:
     """
     if former is None or not former.comments:
         return rrset
-    before, after = record_comments(former), record_comments(rrset)
+    before = record_comments(former)
+    after = record_comments(rrset)
     replaced = {text for key, text in before.items() if key not in after}
     inherited = replaced.pop() if len(replaced) == 1 else ""
     return with_comments(rrset, dict.fromkeys(after, inherited) | before)
@@ -201,7 +202,8 @@ def with_records(rrset: RRset, enabled: Collection[bytes], disabled: Collection[
 
     Comments stay with their records; see ``with_comments_of``.
     """
-    rdatas, others = unique_rdatas(rrset.type, list(enabled)), unique_rdatas(rrset.type, list(disabled))
+    rdatas = unique_rdatas(rrset.type, list(enabled))
+    others = unique_rdatas(rrset.type, list(disabled))
     if rdatas and others:
         served = comparable_rdatas(rrset.type, rdatas)
         others = tuple(rdata for rdata in others if lowercase_names(rrset.type, rdata) not in served)
@@ -285,7 +287,8 @@ def lowercase_names(type_: int, rdata: bytes) -> bytes:
     if type_ in SVCB_TYPES:
         rdata = address_hints.written_rdata(rdata)
     if type_ == HIP:  # it may have thousands of names, and ends with them
-        start, end = _find_hip_servers(rdata)[0], len(rdata)
+        start = _find_hip_servers(rdata)[0]
+        end = len(rdata)
     else:
         start, *ends = _name_bounds(type_, rdata)
         end = ends[-1] if ends else start
@@ -336,7 +339,8 @@ def names_in(type_: int, rdata: bytes) -> list[Name]:
 def _name_bounds(type_: int, rdata: bytes) -> list[int]:
     """Return the start of the first name, and the end of each name."""
     start, count = _NAME_FINDERS[type_](rdata) if type_ in _NAME_FINDERS else _NAMES_IN_RDATA[type_]
-    bounds, end = [start], start
+    bounds = [start]
+    end = start
     while len(bounds) <= count and end < len(rdata):
         while end < len(rdata) and rdata[end]:
             end += 1 + rdata[end]
@@ -504,7 +508,8 @@ def ttl_from_text(text: str) -> int | None:
 
 def hashing_problem(parameters: bytes) -> str | None:
     """Return why hashing with the rdata of an NSEC3PARAM would make queries too expensive, or None."""
-    iterations, salt = int.from_bytes(parameters[2:4], "big"), parameters[5:]
+    iterations = int.from_bytes(parameters[2:4], "big")
+    salt = parameters[5:]
     advice = "sign the zone with 0 iterations and no salt (RFC 9276)"
     if iterations > NSEC3_ITERATIONS_MAX:
         return f"NSEC3 can have at most {NSEC3_ITERATIONS_MAX} iterations, not {iterations}; {advice}"
@@ -658,7 +663,8 @@ class RecordReader(dns.tokenizer.Tokenizer):
 
     def _read_ilnp(self) -> bytes:
         """Parse NID or L64 (RFC 6742). dnspython needs leading zeros, which BIND does not write."""
-        preference, groups = self.get_uint16(), self.get_identifier().split(":")
+        preference = self.get_uint16()
+        groups = self.get_identifier().split(":")
         if len(groups) != 4 or not all(1 <= len(group) <= 4 for group in groups):
             raise ValueError("expecting four groups of hexadecimal digits")
         return preference.to_bytes(2, "big") + b"".join(bytes.fromhex(group.zfill(4)) for group in groups)

@@ -51,8 +51,10 @@ class SharedHistory(Sequence[T]):
         blocks, last = self._without(gone) if gone else (self._blocks, self._last)
         last = (*last, element)
         if len(last) == BLOCK:
-            blocks, last = (*blocks, last), ()
-        after._blocks, after._last = blocks, last
+            blocks = (*blocks, last)
+            last = ()
+        after._blocks = blocks
+        after._last = last
         after._count = self._count - gone + 1
         return after
 
@@ -224,7 +226,8 @@ def deltas_since(zone: Zone, index: int, digest: int) -> list[Delta] | None:
     deltas = list(takewhile(lambda delta: delta.index > index, reversed(zone.history)))
     new_digest = zone.digest
     for delta in deltas:
-        digest, new_digest = digest_with(digest, delta.added), digest_with(new_digest, delta.removed)
+        digest = digest_with(digest, delta.added)
+        new_digest = digest_with(new_digest, delta.removed)
     # old + added = new + removed holds only if these deltas are the whole difference.
     return deltas[::-1] if digest == new_digest else None
 
@@ -339,7 +342,9 @@ def with_new_rrsets(zone: Zone, rrsets: Collection[RRset], index: int) -> Zone:
 
 def with_edits(zone: Zone, editor: TreeEditor) -> Zone:
     """Return the zone with the editor's changes, but the same serial and history."""
-    removed, added, nodes = editor.removed, editor.added, editor.finish()
+    removed = editor.removed
+    added = editor.added
+    nodes = editor.finish()
     records_added, bytes_added = measure_rrsets(added)
     records_removed, bytes_removed = measure_rrsets(removed)
     charge(15 + 2 * (len(removed) + len(added)))
@@ -492,7 +497,8 @@ def next_version(
     if _RENEWED_TYPES.issuperset(map(_type_of, delta.added + delta.removed)):
         size_max = min(size_max, RENEWAL_HISTORY_RRSETS + after.rrset_count)
 
-    history, count = zone.history, len(zone.history)
+    history = zone.history
+    count = len(zone.history)
     size += zone.history_rrsets
     memory += zone.history_bytes
     forgotten_index = zone.forgotten_index

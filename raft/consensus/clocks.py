@@ -86,7 +86,8 @@ class Clocks:
         The member's key may be old and stolen, so a reading is ignored if it is behind both the agreed time and
         this node's clock.
         """
-        members, asked_s = self._members, now_s()
+        members = self._members
+        asked_s = now_s()
         node = next((node for node in members.voters | members.learners if node.id == name), None)
         if node is None or node in members.connected:
             return
@@ -107,7 +108,8 @@ class Clocks:
 
         A reply that waited for 20 s in a queue must not look like a clock that is 10 s behind.
         """
-        earliest_s, latest_s = clock_ms / 1000 - now_s(), (clock_ms + 1) / 1000 - asked_s
+        earliest_s = clock_ms / 1000 - now_s()
+        latest_s = (clock_ms + 1) / 1000 - asked_s
         before_s = self._origins_s.get(node, self._origins_s[self._own])
         # Keep the former origin if the reading allows it. Otherwise take the nearest one that it allows.
         self._origins_s[node] = max(earliest_s, min(before_s, latest_s))
@@ -127,11 +129,13 @@ class Clocks:
         are_recent = all(self._asked_s.get(node, asked_s) >= self._jumped_s for node in voters)
         readings = (self._origins_s.copy(), voters, are_recent)
         if readings != self._status_of:
-            self._status, self._status_of = self._find_agreement(voters, are_recent=are_recent), readings
+            self._status = self._find_agreement(voters, are_recent=are_recent)
+            self._status_of = readings
         return self._status
 
     def _find_agreement(self, voters: set[Node], *, are_recent: bool) -> ClockStatus:
-        origins_s, own_s = self._origins_s, self._origins_s[self._own]
+        origins_s = self._origins_s
+        own_s = self._origins_s[self._own]
         voters_origins_s = sorted(origins_s[node] for node in voters if node in origins_s)
         majority = len(voters) // 2 + 1
         # With clocks at 0, +1 and +900 s, the closest majority is 0 and +1. The third node then uses their time.

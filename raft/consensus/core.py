@@ -112,7 +112,9 @@ class Core:
 
     def _message_handlers(self) -> dict[str, Callable[[Node, Message], None]]:
         """Return the handler of each type of received message. The host gets all other types."""
-        election, receiver, sender = self.election, self.receiver, self.sender
+        election = self.election
+        receiver = self.receiver
+        sender = self.sender
         return {
             # PySyncObj's messages, each through its guard:
             "request_vote": election.on_request_vote,
@@ -132,7 +134,9 @@ class Core:
 
     def _library_hooks(self) -> Hooks:
         """Return the functions that PySyncObj calls."""
-        election, receiver, sender = self.election, self.receiver, self.sender
+        election = self.election
+        receiver = self.receiver
+        sender = self.sender
         senders: dict[str, Callable[[Node, Message], bool]] = {
             "request_vote": election.send_request_vote,
             "response_vote": self.outbox.send,

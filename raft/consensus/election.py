@@ -78,7 +78,8 @@ class Election:
     def before_tick(self) -> None:
         """Notice a pause of this process, but never twice in a row, and set a leader's timeout."""
         now = now_s()
-        gap_s, self._ticked_s = now - self._ticked_s, now
+        gap_s = now - self._ticked_s
+        self._ticked_s = now
         self._was_paused = gap_s > ELECTION_TIMEOUT_S / 2 and not self._was_paused
         self.allow_for_disk()
         if self._engine.role == LEADER:
@@ -87,7 +88,8 @@ class Election:
     def allow_for_disk(self) -> None:
         """Extend the running timers if this node's disk has slowed down, because the leader's probably has, too."""
         allowance_s = self._timeouts.own_disk_allowance_s
-        growth_s, self._disk_allowance_s = allowance_s - self._disk_allowance_s, allowance_s
+        growth_s = allowance_s - self._disk_allowance_s
+        self._disk_allowance_s = allowance_s
         if growth_s > 0:
             self._engine.election_deadline_s += growth_s
             self._hears_until_s += growth_s
@@ -98,21 +100,25 @@ class Election:
         The library has one timeout for all voters, but each may be silent for a time that suits its distance.
         So it gets the time from the last reply of a majority to the moment at which no majority is left.
         """
-        members, now = self._members, now_s()
+        members = self._members
+        now = now_s()
         # The number of other voters that must reply: 1 of 2 in a cluster of three, 2 of 4 in a cluster of five.
         needed = members.majority - members.is_voter
         if needed == 0 or self._was_paused:
             self._engine.set_leader_timeout(NEVER_S)
             return
-        heard, voters = 0, []
+        heard = 0
+        voters = []
         for node in members.voters:
-            replied_s, timeout_s = self._engine.last_reply_s[node], self._timeouts.election_timeout_s((node,))
+            replied_s = self._engine.last_reply_s[node]
+            timeout_s = self._timeouts.election_timeout_s((node,))
             heard += now - replied_s < timeout_s
             voters.append((node, replied_s, timeout_s))
         if heard >= needed:
             # A bare majority: one more silent voter would end this leadership.
             self.is_degraded = heard == needed < len(voters)
-        replies_s, deadlines_s = [], []
+        replies_s = []
+        deadlines_s = []
         for node, replied_s, timeout_s in voters:
             factor = DEGRADED_TIMEOUTS if self.is_degraded and node in members.connected else 2
             replies_s.append(replied_s)
@@ -223,7 +229,8 @@ class Election:
 
     def on_pre_vote_reply(self, node: Node, message: Message) -> None:
         """Start the election once a majority would vote for this node."""
-        engine, members = self._engine, self._members
+        engine = self._engine
+        members = self._members
         self.observe_term(node, message["term"])
         is_awaited = engine.role == FOLLOWER and self._pre_vote_term == message["asked"] == engine.term + 1
         if not (is_awaited and message["granted"] and node in members.voters):
@@ -234,7 +241,8 @@ class Election:
 
     def start(self, *, transfer: bool = False) -> None:
         """Let PySyncObj become a candidate now. In a leadership transfer, followers vote although they hear the leader."""
-        self._skips_pre_vote, self._is_transfer = True, transfer
+        self._skips_pre_vote = True
+        self._is_transfer = transfer
         self._engine.election_deadline_s = -inf
         try:
             self._engine.tick()

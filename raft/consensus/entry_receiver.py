@@ -72,7 +72,8 @@ class EntryReceiver:
         without entries after 6.
         """
         engine = self._engine
-        previous, term = message["prevLogIdx"], message["prevLogTerm"]
+        previous = message["prevLogIdx"]
+        term = message["prevLogTerm"]
         if previous < engine.base_index:
             # Compacted entries are committed, so they match the leader's.
             _, previous, term = engine.log[0]
@@ -87,7 +88,8 @@ class EntryReceiver:
 
     def _receive_entries(self, node: Node, message: Message) -> None:
         """Let PySyncObj append the entries or reject them, and track the memberships among them."""
-        engine, previous = self._engine, message["prevLogIdx"]
+        engine = self._engine
+        previous = message["prevLogIdx"]
         matches = engine.term_at(previous) == message["prevLogTerm"]
         # Nothing is new, and this log is longer. Its later entries may be those of a former leader, so they are
         # neither acknowledged nor committed.

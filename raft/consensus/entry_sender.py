@@ -129,14 +129,16 @@ class EntrySender:
 
     def send_round(self) -> None:
         """Let PySyncObj send if a heartbeat is due, or there are new entries or a new commit index."""
-        engine, now = self._engine, now_s()
+        engine = self._engine
+        now = now_s()
         recipients = self._halts.working_peers
         heartbeat_due_s = engine.heartbeat_due_s
         is_heartbeat = now >= heartbeat_due_s
         self._wants_reply = is_heartbeat or any(self.can_send_to(node) for node in recipients)
         # A round may have only the new commit index. Followers do not reply to it, as the leader would learn nothing.
         if now >= self._announcement_due_s:
-            self._announced_index, self._announced_s = engine.commit_index, now
+            self._announced_index = engine.commit_index
+            self._announced_s = now
         elif not self._wants_reply:
             return
         # For a follower with a full window, the library would collect entries in every round, in vain.

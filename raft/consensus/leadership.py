@@ -83,7 +83,9 @@ class Leadership:
         A follower that replies keeps the leader in office, even if it is far behind. With the third node down, no
         write succeeds until that follower has caught up.
         """
-        engine, members, now = self._engine, self._members, now_s()
+        engine = self._engine
+        members = self._members
+        now = now_s()
         if engine.role != LEADER:
             return 0.0
         voters = members.voters & self._halts.working_peers
@@ -104,7 +106,8 @@ class Leadership:
 
     def append(self, command: bytes) -> tuple[int, int]:
         """Append a command; return its index and term."""
-        index, term = self._engine.last_index + 1, self._engine.term
+        index = self._engine.last_index + 1
+        term = self._engine.term
         self._engine.log.add(REGULAR + command, index, term)
         self._uncommitted.append((index, len(command)))
         self._uncommitted_bytes += len(command)
@@ -113,7 +116,8 @@ class Leadership:
     def append_membership(self, membership: Membership) -> tuple[int, int]:
         """Append a membership, which is valid at once; return its index and term."""
         members = self._members
-        index, term = self._engine.last_index + 1, self._engine.term
+        index = self._engine.last_index + 1
+        term = self._engine.term
         now_ms = self._clocks.compare().now_ms()
         created_ms = members.log.current.created_ms or now_ms
         membership = msgspec.structs.replace(membership, at_ms=now_ms, created_ms=created_ms)

@@ -47,7 +47,8 @@ class MajorityNews:
 
     def can_tell(self) -> bool:
         """Return whether this node is part of a majority that works."""
-        engine, leadership = self._engine, self._leadership
+        engine = self._engine
+        leadership = self._leadership
         if leadership.has_committed_in_term:
             # A leader that still loads its data is no reason for others to stop answering from theirs.
             is_loaded = engine.term_at(engine.applied_index) == engine.term

@@ -245,7 +245,8 @@ class MemberTracker:
             return
         self.cluster_exists = True
         if index > max(self._committed_index, self._learned[0]):
-            self._learned, self._learned_from = (index, membership), sender
+            self._learned = (index, membership)
+            self._learned_from = sender
             self.reconfigure()
 
     def send_to_all(self) -> None:
@@ -276,7 +277,8 @@ class MemberTracker:
         committed = self.committed
         if committed is not None and self._learned_from in committed.removed_keys:
             # A stolen voter may have sent a list with the index 2**40, in which it stays a member for ever.
-            self._learned, self._learned_from = (0, None), None
+            self._learned = (0, None)
+            self._learned_from = None
 
         members = self._other_members()
         if self._is_replica:  # it hears everything from the leader, and 30 replicas would need 435 connections
@@ -327,7 +329,8 @@ class MemberTracker:
         """Send the members to a node that has connected. If its data directory is new, its log is empty."""
         self.connected.add(node)
         self.connection_count += 1
-        name, directory = str(node.id), self._transport.data_dir_id_of(node)
+        name = str(node.id)
+        directory = self._transport.data_dir_id_of(node)
         if self._connected_data_dirs.get(name, directory) != directory and self._engine.role == LEADER:
             self._engine.start_replication_to(node)
         self._connected_data_dirs[name] = directory

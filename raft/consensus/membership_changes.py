@@ -109,7 +109,8 @@ class MembershipChanges:
             self._complete = checked
 
     def _due(self, node: Node) -> MembershipChange | None:
-        core, name = self._core, str(node.id)
+        core = self._core
+        name = str(node.id)
         member = core.members.log.current.member(name)
         key_id = core.transport.key_id_of(node)
         if core.members.refuses_key(name, key_id):

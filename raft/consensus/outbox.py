@@ -37,6 +37,7 @@ class Outbox:
         if self._journal.needs_sync:
             self._transport.push()  # the followers write their copies while the sync blocks this thread
             self._journal.sync()
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for node, message in waiting:
             self._transport.send(node, message)

@@ -173,7 +173,8 @@ class RequestDispatcher:
         return True
 
     def _start_as_leader(self, request: _Request) -> bool:
-        core, command = self.core, request.command
+        core = self.core
+        command = request.command
         if command is None:
             # The commit index of a new leader may be too low, so the read could miss an acknowledged write.
             if not core.leadership.has_committed_in_term:
@@ -321,7 +322,8 @@ class RequestDispatcher:
         request = self._forwarded.pop(message["number"], None)
         if request is None:
             return
-        index, term = message["index"], message["term"]
+        index = message["index"]
+        term = message["term"]
         if "refused" in message:
             request.future.set_result(NotCommitted("refused", message["refused"]))
         elif index is None:  # the other node has appended nothing, so another try cannot write twice

@@ -47,7 +47,8 @@ class Timeouts:
 
     def election_timeout_s(self, nodes: Collection[Node]) -> float:
         """Return the minimum election timeout that suits the farthest of these nodes, and the slowest disk."""
-        farthest_s, slowest_s = 0.0, self._journal.slowest_sync_s
+        farthest_s = 0.0
+        slowest_s = self._journal.slowest_sync_s
         for node in nodes:
             farthest_s = max(farthest_s, self.round_trips_s.get(node, 0.0))
             if node in self._peer_syncs_s:

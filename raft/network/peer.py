@@ -77,7 +77,8 @@ class Peer:
 
     def use(self, connection: Connection) -> None:
         """Use this connection and close the previous one."""
-        old, self.current = self.current, connection
+        old = self.current
+        self.current = connection
         self._chosen_at = time.monotonic()
         self._changed.set()
         if old is None or old is connection:
@@ -111,7 +112,8 @@ class Peer:
         """Close the connection and stop dialling."""
         if self.task is not None:
             self.task.cancel()
-        connection, self.current = self.current, None
+        connection = self.current
+        self.current = None
         if connection is not None:
             connection.close()
 
@@ -134,7 +136,8 @@ class Peer:
     async def _try(self) -> None:
         """Look up the host name and dial its addresses in turn, until a connection is in use."""
         resolution = await self._resolver.resolve(self.host)
-        was_unresolved, self._is_unresolved = self._is_unresolved, bool(resolution.error)
+        was_unresolved = self._is_unresolved
+        self._is_unresolved = bool(resolution.error)
         if resolution.error:
             self._report(self.node.id, self.node.address, Refusal("unresolved", resolution.error))
         is_reachable = False

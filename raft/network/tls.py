@@ -215,7 +215,8 @@ def _refusal_of(error: ssl.SSLError) -> Refusal:
 
 
 def _date_refusal(certificate: x509.Certificate, what: str, now_s: float) -> Refusal | None:
-    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    begins = certificate.not_valid_before_utc
+    ends = certificate.not_valid_after_utc
     if now_s > ends.timestamp():
         return Refusal("expired", f"{what} has expired on {ends:%Y-%m-%d}")
     if now_s < begins.timestamp():
@@ -327,7 +328,8 @@ class TlsReloader:
         """Reload the files once they have changed and are stable for one call; return whether the new ones are in use."""
         stamps = _stamps(self._files)
         # Certificate and key are replaced one after the other. In between they do not match.
-        is_still, self._seen = stamps == self._seen, stamps
+        is_still = stamps == self._seen
+        self._seen = stamps
         is_due = self._waiting is not None and self._may_use(self._waiting)
         return is_still and (stamps != self._loaded or is_due) and self.reload()
 
@@ -363,13 +365,15 @@ class TlsReloader:
 
     def warn_of_expiry(self) -> None:
         """Log, at most every 12 hours, that the certificate expires soon or has expired."""
-        now, ends = self._now(), self.credentials.certificate.not_valid_after_utc
+        now = self._now()
+        ends = self.credentials.certificate.not_valid_after_utc
         event = "certificate.expired" if now > ends else "certificate.ends_soon"
         if ends - now >= dt.timedelta(days=WARN_DAYS):
             return
         if self._warned_event == event and now - self._warned_at < _WARN_AGAIN:
             return
-        self._warned_event, self._warned_at = event, now
+        self._warned_event = event
+        self._warned_at = now
         log = logger.error if now > ends else logger.warning
         hint = f"qdns cert renew {self._own.node}, on the machine that has the CA key"
         if self._files.is_renewed:

@@ -145,7 +145,8 @@ class Compaction:
         """The state machine has the state of this snapshot."""
         self.index = self._counted_index = meta.last_index
         self._inherited_index = 0 if meta.program == self._program else meta.last_index
-        self.progress_s, self._farthest_bytes = now_s(), 0
+        self.progress_s = now_s()
+        self._farthest_bytes = 0
         self._applied_bytes = 0
 
     def _restore_log(self, meta: SnapshotMeta, reset: Callable[[list[Entry]], None]) -> None:
@@ -179,12 +180,15 @@ class Compaction:
 
         Call it again until it returns True.
         """
-        worker, store = self._worker, self._store
+        worker = self._worker
+        store = self._store
         assert store is not None
         if worker is not None and not worker.done():
             return False
         was_replacing = self._is_replacing
-        self._worker, self._is_received, self._is_replacing = None, False, False
+        self._worker = None
+        self._is_received = False
+        self._is_replacing = False
         store.remove_incomplete_files()
         if worker is not None and was_replacing:
             self._then(worker.result())
@@ -242,7 +246,8 @@ class Compaction:
     def _describe_state(self) -> SnapshotMeta:
         engine = self._engine
         last = engine.applied_index
-        previous_term, last_term = engine.term_at(last - 1) if last > 1 else 0, engine.term_at(last)
+        previous_term = engine.term_at(last - 1) if last > 1 else 0
+        last_term = engine.term_at(last)
         assert previous_term is not None
         assert last_term is not None
         # Not the current membership: that may come from a later entry, which a new leader can still truncate.
@@ -280,7 +285,8 @@ class Compaction:
     def _cut_position(self, last: int) -> int:
         """Return the first log position to keep."""
         end = max(0, last - 1 - self._engine.base_index)  # the snapshot's last two entries always stay
-        position, size = end, 0
+        position = end
+        size = 0
         first = max(0, self._obsolete_index - self._engine.base_index)
         while position > first and end - position < TRAILING_ENTRIES and size < TRAILING_BYTES:
             position -= 1
@@ -371,7 +377,8 @@ class Compaction:
 
     def _install(self, read: "tuple[SnapshotMeta, Any] | SnapshotDamaged") -> None:
         """Install the received state, unless the log has passed it meanwhile."""
-        store, engine = self._store, self._engine
+        store = self._store
+        engine = self._engine
         assert store is not None
         self._is_received = False
         if isinstance(read, SnapshotDamaged):
@@ -388,7 +395,8 @@ class Compaction:
 
     def replace_state(self, meta: SnapshotMeta, prepared: Any) -> None:
         """Replace the snapshot file and the state by the received ones. Raises ``RaftError``."""
-        store, engine = self._store, self._engine
+        store = self._store
+        engine = self._engine
         assert store is not None
         # The file comes before the log. After a crash between the two, ``load`` finds the new snapshot and
         # resets the log. A log that was reset first would begin after the end of the old snapshot.

@@ -47,7 +47,9 @@ class DiskRecovery:
 
     def run(self) -> None:
         """Try the disk if that is due."""
-        core, journal, begin_s = self._core, self._core.engine.log, now_s()
+        core = self._core
+        journal = self._core.engine.log
+        begin_s = now_s()
         if not core.halts.disk_fault or begin_s < self._due_s:
             return
         try:

@@ -75,7 +75,8 @@ class FileCheck:
         if self._reading is None:
             self._start_reading()
         elif self._reading.done():
-            conclude, self._reading = self._reading.result(), None
+            conclude = self._reading.result()
+            self._reading = None
             conclude()
             self._journal.check()
 

@@ -93,7 +93,8 @@ def _open(settings: RaftSettings) -> tuple[WalJournal, Membership, int]:
     journal = WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
     try:
         snapshot = SnapshotStore(settings.data_dir / "snapshot", settings.cluster).read()
-        membership, snapshot_index = initial_membership(settings), 0
+        membership = initial_membership(settings)
+        snapshot_index = 0
         if snapshot is not None:
             meta = snapshot[0]
             _reset_log(journal, meta)

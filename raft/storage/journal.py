@@ -139,7 +139,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         """Whether the last batch on disk is a seal."""
         self._entries: list[Entry] = []
         self._offsets: array[int] = array("Q")
-        self._term, self._commit, self._commit_written = 0, 0, 0
+        self._term = 0
+        self._commit = 0
+        self._commit_written = 0
         self._vote: str | None = None
         with self._faults("opened"):
             self._disk.make_directory(path.parent)
@@ -248,7 +250,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
         """Write term and vote; return when they are on disk."""
-        self._term, self._vote = term, votedForNodeId
+        self._term = term
+        self._vote = votedForNodeId
         self._buffer(encode_meta(term, votedForNodeId))
         self.sync()
 
@@ -294,7 +297,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         self._buffered[:MARK_BYTES] = encode_mark(self._header.salt, len(self._buffered))
         file = self._file
         assert file is not None
-        batch, begin_s = bytes(self._buffered), now_s()
+        batch = bytes(self._buffered)
+        begin_s = now_s()
         with self._faults("written"):
             file.write(batch)
             file.fdatasync()
@@ -393,7 +397,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
     def recover(self) -> None:
         """Write a new file from memory after a disk error or damage. Raises ``DiskFault`` if the disk still fails."""
-        self._broken, self.is_on_other_volume = None, False
+        self._broken = None
+        self.is_on_other_volume = False
         with self._faults("rewritten"):
             self._keep_torn_end()
         self._replace_entries(self._entries, self._commit)
@@ -510,7 +515,9 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         if self.is_on_other_volume:
             # The next start may find either volume, so the node promises nothing that only one of them has.
             self._broken = self._other_volume()
-        former, self._file, self._copy = self._file, copy.file, None
+        former = self._file
+        self._file = copy.file
+        self._copy = None
         if former is not None:
             with suppress(OSError):  # its contents no longer matter
                 former.close()
@@ -529,14 +536,16 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
             raise
 
     def _drop_copy(self) -> None:
-        copy, self._copy = self._copy, None
+        copy = self._copy
+        self._copy = None
         if copy is not None:
             with suppress(OSError):  # its contents no longer matter
                 copy.file.close()
 
     def _lock(self) -> None:
         """Raises ``BlockingIOError`` if another process has the lock."""
-        unlock_former, self._unlock = self._unlock, lambda: None
+        unlock_former = self._unlock
+        self._unlock = lambda: None
         self._lock_stat = None
         unlock_former()
         self._unlock = self._disk.lock(self.lock_path)

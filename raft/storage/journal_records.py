@@ -174,7 +174,8 @@ def scan(data: bytes, start: int, salt: bytes) -> Iterator[JournalRecord]:
                 raise Damaged(offset, record)
             raise Torn(batch_begin if offset < batch_end else offset)
         if record.kind is RecordType.MARK:
-            batch_begin, batch_end = offset, offset + _LENGTH.unpack_from(record.payload, SALT_BYTES)[0]
+            batch_begin = offset
+            batch_end = offset + _LENGTH.unpack_from(record.payload, SALT_BYTES)[0]
         yield record
         offset = record.end
     if offset < batch_end:

@@ -33,7 +33,9 @@ class SalvagedLog:
 def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
     """Read a folder without changing it; ``cluster`` counts if the journal has no name. Raises ``RaftError`` and ``OSError``."""
     losses: list[str] = []
-    node, entries, commit_index = "", list[Entry](), 0
+    node = ""
+    entries = list[Entry]()
+    commit_index = 0
     try:
         with (folder / "journal").open("rb") as file:
             data = file.read(HEADER_BYTES)
@@ -63,7 +65,9 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
         entries, commit_index = journal.entries, max(commit_index, journal.commit)
 
     with ExitStack() as files:
-        index, term, pieces = 0, 0, None
+        index = 0
+        term = 0
+        pieces = None
         if (path := folder / "snapshot").exists():
             try:
                 disk = OpenFileDisk(files.enter_context(path.open("rb")).fileno())

@@ -264,7 +264,8 @@ class SnapshotStore:
 
     def abort(self) -> None:
         """Discard the chunks received so far."""
-        receiving, self._receiving = self._receiving, None
+        receiving = self._receiving
+        self._receiving = None
         if receiving is not None:
             receiving.file.close()
 
@@ -284,7 +285,8 @@ class SnapshotStore:
         """Read the whole file once; return its header and a description. Raises ``SnapshotDamaged``."""
         header, offset = _decode_header(self._disk.read(path, 0, _START.size + _HEADER_BYTES_MAX + _CRC.size))
         start = self._disk.read(path, 0, offset)
-        hasher, checksum = hashlib.blake2b(start, digest_size=_DIGEST_BYTES), zlib.crc32(start)
+        hasher = hashlib.blake2b(start, digest_size=_DIGEST_BYTES)
+        checksum = zlib.crc32(start)
         while True:
             head = self._exactly(path, offset, _PIECE.size, size)
             length, crc = _PIECE.unpack(head)
@@ -346,9 +348,11 @@ class _Receiving:
 def _write(file: AppendFile, header: _Header, pieces: Iterator[bytes]) -> _Contents:
     """Write the file; return when it is on disk."""
     start = _encode_header(header)
-    hasher, checksum = hashlib.blake2b(start, digest_size=_DIGEST_BYTES), zlib.crc32(start)
+    hasher = hashlib.blake2b(start, digest_size=_DIGEST_BYTES)
+    checksum = zlib.crc32(start)
     file.write(start)
-    size, synced = len(start), 0
+    size = len(start)
+    synced = 0
     for piece in pieces:
         # A length of 0 marks the end of the file.
         if not piece:

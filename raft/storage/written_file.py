@@ -74,7 +74,9 @@ class WrittenFile:
             logger.warning("file.rewritten", file=str(self.path))
 
     def _note_version(self, stat: FileStat | None, size: int, checksum: int) -> None:
-        self._stat, self.size, self.checksum = stat, size, checksum
+        self._stat = stat
+        self.size = size
+        self.checksum = checksum
         self.version += 1
         self.is_touched = False
 

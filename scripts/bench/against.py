@@ -92,7 +92,8 @@ class Comparison:
 
     async def queries(self, home: Path) -> None:
         """The nodes share one core, the generator has another one."""
-        core, generator = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
+        core = min(os.sched_getaffinity(0))
+        generator = max(os.sched_getaffinity(0))
         dns_load.write_queries(home / "queries", _NAMES, "mixed")
 
         def saturate(cluster: OursHttp) -> dns_load.Load:

@@ -56,6 +56,7 @@ def write_files(folder: Path) -> str:
 
 def measure(server: dns_servers.Server, questions: Path, seconds: float) -> float:
     """Return the microseconds of processor time per answer."""
-    before_s, core = server.cpu_s(), max(os.sched_getaffinity(0))
+    before_s = server.cpu_s()
+    core = max(os.sched_getaffinity(0))
     load = dns_load.saturate(server.port, questions, seconds, opt=dns_load.PLAIN, core=core)
     return (server.cpu_s() - before_s) / (load.rate * seconds) * 1e6

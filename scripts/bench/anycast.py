@@ -61,7 +61,8 @@ def wait_announced(anycast: Anycast) -> None:
 
 
 def count_withdrawals(anycast: Anycast, is_over: Callable[[], bool]) -> int:
-    withdrawals, was_announced = 0, True
+    withdrawals = 0
+    was_announced = True
     while not is_over():
         is_announced = NODE in anycast.routes()
         withdrawals += was_announced and not is_announced

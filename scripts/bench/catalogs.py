@@ -185,13 +185,15 @@ async def _change(leader: str, zones: list[str], pid: int, arguments: argparse.N
         )
 
     def write() -> None:
-        cpu_s, start_s = processor_s(pid), time.monotonic()
+        cpu_s = processor_s(pid)
+        start_s = time.monotonic()
         for number in _paced(10 * arguments.seconds, 10):
             zone = zones[number % len(zones)]
             written.note(
                 from_text(zone), _put(leader, f"{zone}/rrsets/n{number}.{zone}/A", {"rdatas": ["192.0.2.1"]})
             )
-        share, took_s = (processor_s(pid) - cpu_s) / arguments.seconds, time.monotonic() - start_s
+        share = (processor_s(pid) - cpu_s) / arguments.seconds
+        took_s = time.monotonic() - start_s
         print(f"leader: {100 * share:.0f} % of a core at ten changes per second; they took {took_s:.0f} s")
         wait_until(
             lambda: all(secondary.seen_s.keys() >= written.seen_s.keys() for secondary in (*real, *simulated)),

@@ -85,7 +85,8 @@ def in_geoip2_layout(path: Path) -> Path:
         if "country_code" not in next(iter(database))[1]:
             return path
         if not copy.exists():
-            writer, records = MMDBWriter(6, "GeoIP2-Country", ipv4_compatible=True), {}
+            writer = MMDBWriter(6, "GeoIP2-Country", ipv4_compatible=True)
+            records = {}
             for network, record in database:
                 code = record["country_code"]
                 country = {"iso_code": code, "names": dict.fromkeys(_LANGUAGES, code)}
@@ -101,7 +102,8 @@ def in_geoip2_layout(path: Path) -> Path:
 
 def random_clients(path: Path, count: int) -> list[bytes]:
     """Return addresses; every fourth is IPv6, from the small part of that space that the database knows."""
-    chance, clients = random.Random(7), []
+    chance = random.Random(7)
+    clients = []
     with maxminddb.open_database(path) as database:
         while len(clients) < count // 4:
             address = (
@@ -223,7 +225,8 @@ def measure(
     """Add one round of processor time per answer: for one resolver, and for another subnet in each query."""
     for kind, letter in (("without classes", "h"), ("with classes", "g")):
         (folder / letter).write_text("".join(f"{letter}{number}.{ZONE}. A\n" for number in range(NAMES)))
-        before_s, core = server.cpu_s(), max(os.sched_getaffinity(0))
+        before_s = server.cpu_s()
+        core = max(os.sched_getaffinity(0))
         load = dns_load.saturate(server.port, folder / letter, seconds, opt=dns_load.EDNS, core=core)
         rows.setdefault(f"{kind}, us/answer", []).append(
             (server.cpu_s() - before_s) / (load.rate * seconds) * 1e6

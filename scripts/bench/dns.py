@@ -53,7 +53,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     cores = sorted(os.sched_getaffinity(0))
-    generator, serving = cores[-1], set(cores[:-1] or cores)
+    generator = cores[-1]
+    serving = set(cores[:-1] or cores)
     if arguments.memory_only:
         weigh(arguments, set(cores))
         return 0
@@ -126,7 +127,8 @@ def measure(
     rows: dict[str, list[float]],
 ) -> None:
     """Add one round's figures of a server."""
-    over, port = arguments.over, server.port_for(arguments.over)
+    over = arguments.over
+    port = server.port_for(arguments.over)
     for name, (kind, opt) in (SIGNED_KINDS if arguments.signed else KINDS).items():
         before = server.cpu_s()
         load = dns_load.saturate(port, folder / kind, arguments.seconds, opt=opt, core=core, over=over)

@@ -153,7 +153,8 @@ class Nodes:
         free = [HttpConnection(str(place.hostname), int(place.port or 0)) for _ in range(WRITERS)]
 
         async def write() -> None:
-            connection, number = free.pop(), next(self._numbers)
+            connection = free.pop()
+            number = next(self._numbers)
             body = f'{{"rdatas": ["{socket.inet_ntoa(number.to_bytes(4))}"]}}'.encode()
             await connection.request("PUT", f"/v1/zones/{zone}/rrsets/n{number % names}.{zone}/A", body)
             free.append(connection)
@@ -168,7 +169,8 @@ class Nodes:
 
     def latencies_ms(self, is_done: Callable[[int], bool]) -> tuple[float, float]:
         """Return the 99th percentile of queries and of writes, at a rate that takes little processor time."""
-        queries, writes = [], []
+        queries = []
+        writes = []
         while not is_done(len(writes)):
             body = {"rdatas": [f'"{next(self._numbers)}"']}
             writes.append(duration_ms(self.call, "PUT", f"zones/{ZONES[0]}/rrsets/x.{ZONES[0]}/TXT", json=body))
@@ -228,7 +230,8 @@ def measure_writes(nodes: Nodes) -> None:
 def measure_first_signing(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> None:
     """Sign a zone while nobody else writes. The other signers keep all cores busy, too."""
     nodes.import_zone(home / "zone", arguments.names)
-    before_s, begun_s = nodes.cpu_s(), time.monotonic()
+    before_s = nodes.cpu_s()
+    begun_s = time.monotonic()
     nodes.call("PUT", f"zones/{ORIGIN}/dnssec", json={"nsec3": arguments.nsec3})
     while not nodes.is_signed():
         time.sleep(1)
@@ -264,7 +267,8 @@ def measure_waits(nodes: Nodes, home: Path, arguments: argparse.Namespace) -> No
     """Sign a zone while a client queries it and writes to another one."""
     nodes.import_zone(home / "zone", arguments.names)
     quiet = nodes.latencies_ms(lambda writes: writes == 300)
-    before_s, begun_s = nodes.cpu_s(), time.monotonic()
+    before_s = nodes.cpu_s()
+    begun_s = time.monotonic()
     nodes.call("PUT", f"zones/{ORIGIN}/dnssec", json={"nsec3": arguments.nsec3})
     busy = nodes.latencies_ms(lambda writes: writes % 10 == 1 and nodes.is_signed())
     print(f"| first signing beside writes, seconds | | {time.monotonic() - begun_s:.0f} | |")
@@ -277,7 +281,8 @@ def large_zones(names: int, *, is_hashed: bool) -> Iterator[Zone]:
     """Yield a zone, and then the same with hashes in place of signatures."""
     rrsets = [RRset(APEX, SOA, 300, (APEX + APEX + bytes(20),))]
     rrsets += [RRset(from_text(f"h{number}", APEX), A, 300, (number.to_bytes(4),)) for number in range(names)]
-    zone, sign = new_zone(APEX, rrsets, 1), signer(APEX, is_hashed=is_hashed)
+    zone = new_zone(APEX, rrsets, 1)
+    sign = signer(APEX, is_hashed=is_hashed)
     yield zone
     if is_hashed:
         zone = with_changes(
@@ -298,9 +303,12 @@ def measure_zone_memory(names: int, *, is_hashed: bool) -> None:
 
 
 def measure_table(names: int, *, is_hashed: bool) -> None:
-    sizes, medians = [], []
+    sizes = []
+    medians = []
     for first in large_zones(names, is_hashed=is_hashed):
-        zone, writer, took_ms = first, TableWriter(1232, refusal), []
+        zone = first
+        writer = TableWriter(1232, refusal)
+        took_ms = []
         writer.publish({APEX: zone}, None)
         sizes.append(writer.heap.end / names)
         change = signer(APEX, is_hashed=is_hashed).with_changes if zone.is_signed else with_changes

@@ -63,11 +63,13 @@ def search(shape: Shape, size_max: int, runs: int) -> list[Measurement]:
             measurements.append(measurement)
         return measurement is not None and measurement.is_accepted
 
-    accepted, refused = 0, 1
+    accepted = 0
+    refused = 1
     while is_accepted(refused):
         if refused == size_max:
             return measurements
-        accepted, refused = refused, min(_GROWTH * refused, size_max)
+        accepted = refused
+        refused = min(_GROWTH * refused, size_max)
     for _ in range(_BISECTIONS):
         middle = (accepted + refused) // 2
         if middle > accepted:
@@ -82,7 +84,8 @@ def run(arguments: argparse.Namespace) -> int:
     gc.freeze()
     gc.set_threshold(NEW_OBJECTS_MAX, YOUNG_COLLECTIONS_MAX)
     print(f"{'shape':26} {'size':>6} {'steps':>8} {'ms':>5} {'us/step':>8} {'refusal ms':>11}")
-    worst_s, worst_name = 0.0, ""
+    worst_s = 0.0
+    worst_name = ""
     for name in arguments.shapes or SHAPES:
         measurements = search(SHAPES[name], arguments.size_max, arguments.runs)
         seconds, size, steps, _ = max(result for result in measurements if result.is_accepted)

@@ -121,7 +121,9 @@ def ask(port: int, query: bytes) -> None:
 
 
 async def time_repeatedly(action: Callable[[], Awaitable[object]], seconds: float) -> str:
-    times_s, failures, ends_at_s = [], 0, time.monotonic() + seconds
+    times_s = []
+    failures = 0
+    ends_at_s = time.monotonic() + seconds
     while (began_s := time.monotonic()) < ends_at_s:
         try:
             await action()

@@ -147,7 +147,8 @@ def _measure_changes(
     cluster: systems.System, resolver: CachingResolver, arguments: argparse.Namespace
 ) -> list[float]:
     """Change targets at random times within one period of the lookups; return the seconds until all nodes follow."""
-    chance, started_s = random.Random(1), time.monotonic()
+    chance = random.Random(1)
+    started_s = time.monotonic()
     period_s = max(arguments.ttl, 10)
     numbers = chance.sample(range(arguments.names), min(arguments.changes, arguments.names))
     change_at_s = {number: started_s + chance.uniform(0, period_s) for number in numbers}

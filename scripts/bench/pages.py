@@ -103,9 +103,11 @@ def write_files(folder: Path, arguments: argparse.Namespace) -> str:
 def write_traffic(directory: Path, zones: int) -> None:
     """Fill each day's tables of frequent names and clients. Half of the names are random, as in a flood."""
     directory.parent.mkdir(mode=0o700)
-    store, chance = Store(directory), random.Random(1)
+    store = Store(directory)
+    chance = random.Random(1)
     for days_ago in range(30, -1, -1):
-        time_s, samples = time.time() - days_ago * DAY_S, []
+        time_s = time.time() - days_ago * DAY_S
+        samples = []
         for number in range(1_000):
             network = f"10.{chance.randrange(16)}.{chance.randrange(256)}.0/24"
             name, rcode = (

@@ -84,7 +84,8 @@ class Bench:
 
     async def streams(self, home: Path) -> None:
         """The servers share one core, dnsperf has another one."""
-        core, generator = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
+        core = min(os.sched_getaffinity(0))
+        generator = max(os.sched_getaffinity(0))
         dns_load.write_zone(home / "zone", self._scaled(10_000))
         dns_load.write_queries(home / "queries", self._scaled(10_000), "mixed")
         async with OursHttp(home / "ours", 1, {core}) as ours:

@@ -125,9 +125,13 @@ def _config(folder: Path, api: int, port: int, scheme: str, count: int, interval
 
 
 def _measure(node: "subprocess.Popen[bytes]", api: int, seconds: float) -> tuple[str, ...]:
-    before, busy_s, begun_s = _metrics(api), _processor_s(node.pid), time.monotonic()
+    before = _metrics(api)
+    busy_s = _processor_s(node.pid)
+    begun_s = time.monotonic()
     time.sleep(seconds)
-    after, busy_s, took_s = _metrics(api), _processor_s(node.pid) - busy_s, time.monotonic() - begun_s
+    after = _metrics(api)
+    busy_s = _processor_s(node.pid) - busy_s
+    took_s = time.monotonic() - begun_s
     probes, late = (
         after[name] - before[name] for name in ("qdns_probes_total", "qdns_probe_started_late_total")
     )

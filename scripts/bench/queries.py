@@ -169,7 +169,8 @@ def _time_worker(table: AnswerTable, query: bytes) -> float | None:
     with socket.socket(type=socket.SOCK_DGRAM) as server, socket.socket(type=socket.SOCK_DGRAM) as client:
         server.bind(("127.0.0.1", 0))
         client.connect(server.getsockname())
-        batch, times = SocketBatch(0, server, lambda *_: None), []
+        batch = SocketBatch(0, server, lambda *_: None)
+        times = []
         for _ in range(_ROUNDS):
             for _ in range(_BATCH):
                 client.send(query)
@@ -182,7 +183,8 @@ def _time_worker(table: AnswerTable, query: bytes) -> float | None:
 
 
 def _time_main_process(zone_map: dict[Name, Zone], query: bytes, client: QueryClient) -> float:
-    seen, times = view(zone_map), []
+    seen = view(zone_map)
+    times = []
     for _ in range(_ROUNDS):
         zone_chain.cached_owner.cache_clear()  # an attacker would ask for other names
         began = time.thread_time()

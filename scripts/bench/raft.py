@@ -89,7 +89,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     if arguments.quick:
-        arguments.seconds, arguments.rounds, arguments.kills = 0.3, 1, 1
+        arguments.seconds = 0.3
+        arguments.rounds = 1
+        arguments.kills = 1
     table = Table()
     try:
         with tempfile.TemporaryDirectory(prefix="bench-raft-", dir=arguments.folder) as home:

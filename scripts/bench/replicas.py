@@ -64,7 +64,8 @@ class ReplicaWatch:
 
     async def run(self) -> None:
         """Query until cancelled."""
-        loop, query = asyncio.get_running_loop(), dns.message.make_query(NAME, "A", use_edns=False).to_wire()
+        loop = asyncio.get_running_loop()
+        query = dns.message.make_query(NAME, "A", use_edns=False).to_wire()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             sock.setblocking(False)
             sock.connect(self._server)
@@ -171,7 +172,8 @@ def run(arguments: argparse.Namespace) -> int:
     print(f"| processor cores of the leader | {alone.leader_cores:.3f} | {together.leader_cores:.3f} |")
     print(f"| lag of the replicas, median (maximum) | - | {_summary(together.lags_s)} |")
     print(f"| failover, median (maximum) | {_summary(alone.failovers_s)} | {_summary(together.failovers_s)} |")
-    extra_cores, lag_s = together.leader_cores - alone.leader_cores, max(together.lags_s)
+    extra_cores = together.leader_cores - alone.leader_cores
+    lag_s = max(together.lags_s)
     ratio = statistics.median(together.failovers_s) / statistics.median(alone.failovers_s)
     print(f"\nadditional cores of the leader: {extra_cores:.3f} (target: at most {EXTRA_CORES_MAX})")
     print(f"largest lag: {lag_s:.2f} s (target: at most {LAG_S_MAX:g} s)")

@@ -106,7 +106,9 @@ def send_snapshot(nodes: Nodes, names: int) -> str:
         list(writers.map(lambda _: _write_s(nodes, leader), range(TRAILING_ENTRIES + 100)))
     nodes.api("PUT", leader, f"/v1/zones/{ORIGIN}/file", data=file, timeout_s=LONG_S).raise_for_status()
     wait_until(lambda: "snapshot.written" in nodes.log(leader), "the leader has a snapshot", LONG_S)
-    term, began_s, writes_s = _term(nodes), time.monotonic(), []
+    term = _term(nodes)
+    began_s = time.monotonic()
+    writes_s = []
     nodes.start(away)
 
     def has_received() -> bool:

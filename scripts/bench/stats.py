@@ -67,7 +67,8 @@ class Bench:
 
     def __init__(self, node: Process) -> None:
         assert node.process is not None
-        self._node, self._main = node, node.process.pid
+        self._node = node
+        self._main = node.process.pid
         self._worker = worker_pid(self._main, "udp_worker")
         paths = Path(f"/proc/{self._main}/fd").iterdir()
         with next(path for path in paths if "quorumdns-capture" in os.path.realpath(path)).open("r+b") as file:
@@ -112,7 +113,8 @@ class Bench:
 
     def _collector_share(self, queries: str, seconds: float, rate: int | None = None) -> tuple[int, float]:
         """Send queries; return the number of responses, and the part of a core that the collector has used."""
-        before_s, started_s = processor_s(self._collector), time.monotonic()
+        before_s = processor_s(self._collector)
+        started_s = time.monotonic()
         answers = self._send(queries, seconds, rate)
         return answers, (processor_s(self._collector) - before_s) / (time.monotonic() - started_s)
 
@@ -122,7 +124,8 @@ class Bench:
         The collector gets the same number of samples at any load. So its part of a core is what it would take from a
         saturated worker on the same core, also if the client cannot saturate the worker.
         """
-        ratios, paused_us = [], []
+        ratios = []
+        paused_us = []
         for number in range(rounds):
             costs_s = {}
             for is_paused in (number % 2, 1 - number % 2):
@@ -144,7 +147,8 @@ class Bench:
 
     def measure_memory(self, seconds: float) -> bool:
         """The first flood fills the rings and the tables of frequent names; later ones must add nothing."""
-        sizes_mb, answers = [], []
+        sizes_mb = []
+        answers = []
         for _ in range(4):
             answers.append(self._send("flood", seconds))
             sizes_mb.append(memory_mb(self._worker) + memory_mb(self._collector))
@@ -154,7 +158,8 @@ class Bench:
 
     def measure_dnstap(self, seconds: float) -> bool:
         """Send large responses. The collector is stopped for ``STALL_S`` at first, and must then catch up."""
-        output, address = self._node.folder / "dnstap", self._node.folder / "tap"
+        output = self._node.folder / "dnstap"
+        address = self._node.folder / "tap"
         words = ["fstrm_capture", "-t", "protobuf:dnstap.Dnstap", "-u", str(address), "-w", str(output)]
         with subprocess.Popen(words, stderr=subprocess.DEVNULL) as receiver:
             try:

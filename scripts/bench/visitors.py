@@ -215,7 +215,8 @@ async def _interrupt_ipv4(row: Row) -> None:
     row.servers[0].status = 503
     await asyncio.sleep(_OUTAGE_S)
     row.servers[0].status = 200
-    row.event_s, row.remark = time.monotonic(), "counted from the recovery"
+    row.event_s = time.monotonic()
+    row.remark = "counted from the recovery"
     await asyncio.sleep(SHORT_TTL_S + _AFTERMATH_S)
 
 

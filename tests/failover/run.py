@@ -215,7 +215,8 @@ class FailoverRun:
     def _excuse_blind_votes(self, nodes: list[str], seconds: float) -> None:
         """Apply the exceptions of ``node/probe/isolation.py``."""
         rows = self._cluster.rows()
-        without_detection, without_witness = set(), set()
+        without_detection = set()
+        without_witness = set()
         for node in nodes:
             services = {row.service.fqdn for row in rows if node in row.voters}
             servers = {row.server for row in rows if node in row.voters}

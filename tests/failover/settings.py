@@ -40,14 +40,19 @@ def draw_settings(random: Random) -> ClusterSettings:
     """Return settings. Hundreds of services and long intervals are costly, so they are rare and never come together."""
     size = random.choices(("usual", "large", "slow"), (94, 2, 4))[0]
     nodes = tuple(f"ns{number}" for number in range(1, random.choice((1, 2, 3, 3, 3, 4, 5)) + 1))
-    service_count, step_count = random.choice((1, 2, 2, 3, 5, 12)), 4
+    service_count = random.choice((1, 2, 2, 3, 5, 12))
+    step_count = 4
     intervals_ms: tuple[int, ...] = (1_000, 2_000, 2_000, 5_000, 10_000, 30_000)
     if size == "large":
-        service_count, step_count, intervals_ms = random.randint(100, 500), 1, (5_000, 10_000)
+        service_count = random.randint(100, 500)
+        step_count = 1
+        intervals_ms = (5_000, 10_000)
         if len(nodes) >= 3:  # fewer would need more than the share of a limited client's zone
             intervals_ms = (2_000, 5_000)
     elif size == "slow":
-        service_count, step_count, intervals_ms = random.randint(1, 3), 2, (10_000, 300_000, 3_600_000)
+        service_count = random.randint(1, 3)
+        step_count = 2
+        intervals_ms = (10_000, 300_000, 3_600_000)
 
     settings = ClusterSettings(
         nodes,

@@ -125,7 +125,9 @@ def _retries_end_s(
     inbox: Inbox, at_s: float, outcomes: tuple[str, ...] = ("refused", "unreachable", "rejected")
 ) -> float:
     """Return when the nodes have tried again at the latest, after the failures until this time."""
-    failures, last_s, end_s = 0, 0.0, 0.0
+    failures = 0
+    last_s = 0.0
+    end_s = 0.0
     for attempt in inbox.alarms:
         if attempt.at_s <= at_s and attempt.outcome != "accepted":
             failures = failures + 1 if attempt.at_s - last_s < 2 * RETRY_MAX_S else 1
@@ -151,10 +153,12 @@ def _find_truth(cluster: Cluster, key: ProblemKey, at_s: float) -> tuple[str | N
             return "warning", 0.0
         return "" if is_complete else None, 0.0
 
-    severity, since_s = "", 0.0
+    severity = ""
+    since_s = 0.0
     for changed_s, problems in cluster.problem_changes:
         if changed_s <= at_s and problems.get(key, "") != severity:
-            severity, since_s = problems.get(key, ""), changed_s
+            severity = problems.get(key, "")
+            since_s = changed_s
     source = OBSERVER if key == OBSERVED else key[1]
     is_visible = bool(majority) and (source not in NODES or source in majority)
     return severity if is_visible else None, since_s

@@ -110,7 +110,8 @@ class Cluster:
     def commit(self, command: Command) -> Result:
         entry = Entry(command, wall_ms(), "test", allow_empty=True)
         applied = apply(self.state, self.state.index + 1, encode(entry))
-        previous, self.state = self.state, applied.state
+        previous = self.state
+        self.state = applied.state
         self.states.append(self.state)
         for name in self.majority:
             if self.nodes[name].state is previous:  # a node that has just returned needs a moment

@@ -136,7 +136,8 @@ def _awaits_probes(stored: ServiceState, key: str, index: int) -> bool:
 
 def _is_drained(stored: ServiceState, key: str) -> bool:
     overrides = {name: override.kind for name, override in stored.overrides}
-    own, of_host = overrides.get(key), overrides.get(dict(stored.endpoints)[key].host)
+    own = overrides.get(key)
+    of_host = overrides.get(dict(stored.endpoints)[key].host)
     if own == "drain" or (of_host == "drain" and own != "down"):
         return True
     addresses = [address for address, row in stored.endpoints if row.host == key]
@@ -162,7 +163,8 @@ class AlertBook:
         """The position of the event that began the latest maintenance of each service."""
 
     def check_entry(self, state: State, outages: dict[AlertKey, Outage], bodies: list[Body]) -> None:
-        before, self._outages = self._outages, outages
+        before = self._outages
+        self._outages = outages
         self._implied &= outages.keys()
         for (event, subject), outage in outages.items():
             # Fail-open may also start in the entry that ends the outage of the service.
@@ -204,7 +206,9 @@ class AlertBook:
         return self._is_for_people and key[0] == FAIL_OPEN and (SERVICE_DOWN, key[1]) in self._outages
 
     def _read(self, body: Body, before: dict[AlertKey, Outage]) -> None:
-        event, subject, data = body["event"], body["subject"], body["data"]
+        event = body["event"]
+        subject = body["subject"]
+        data = body["data"]
         is_wanted = is_selected(self._receiver, event, body["severity"], data.get("service", ""))
         assert is_wanted, f"the receiver has not asked for {event} {subject}"
 

@@ -139,7 +139,8 @@ class ServiceSteps:
         return f"probe; dead servers: {sorted(self._dead)}"
 
     def _override(self) -> str | None:
-        endpoint, until_ms = self._pick_endpoint(), self._pick_end_ms()
+        endpoint = self._pick_endpoint()
+        until_ms = self._pick_end_ms()
         kind = self._random.choice(("drain", "drain", "drain", "drain", "up", "down"))
         text = f"override {endpoint.address}: {kind}, until {until_ms}"
         return self._commit(SetOverrides((endpoint,), kind, until_ms), text)
@@ -151,14 +152,16 @@ class ServiceSteps:
         return self._commit(ClearOverrides((EndpointKey(self._fqdn, key),)), f"clear the override of {key}")
 
     def _fail_over(self) -> str | None:
-        source, target = self._pick_endpoint(), self._pick_endpoint()
+        source = self._pick_endpoint()
+        target = self._pick_endpoint()
         command = SetOverrides((source,), "down", cleared=(target,))
         return self._commit(command, f"fail over from {source.address} to {target.address}")
 
     def _switch_maintenance(self) -> str | None:
         if self._stored.maintenance is not None and self._random.random() < 0.85:
             return self._commit(SetMaintenance(self._fqdn, False), "end the maintenance")
-        from_ms, until_ms = self._random.choice((0, 0, 0, wall_ms() + 3000)), self._pick_end_ms()
+        from_ms = self._random.choice((0, 0, 0, wall_ms() + 3000))
+        until_ms = self._pick_end_ms()
         command = SetMaintenance(self._fqdn, True, from_ms, until_ms)
         return self._commit(command, f"maintenance from {from_ms} until {until_ms}")
 
@@ -187,7 +190,8 @@ class ClusterSteps:
         self._random = random
 
     async def change_nodes(self) -> str:
-        cluster, random = self._cluster, self._random
+        cluster = self._cluster
+        random = self._random
         name = random.choice(NODES)
         is_complete = len(cluster.majority) == len(NODES)
         if not is_complete and random.random() < 0.7:
@@ -225,12 +229,14 @@ class ClusterSteps:
 
     def change_receivers(self, subjects: list[str]) -> str:
         """A receiver may reject the messages about one of these subjects."""
-        cluster, random = self._cluster, self._random
+        cluster = self._cluster
+        random = self._random
         inbox = random.choice(list(cluster.inboxes.values()))
         if cluster.firewalled or any(other.is_refusing for other in cluster.inboxes.values()):
             return self.restore_receivers()
 
-        name, action = inbox.receiver.name, random.choice(("refuse", "refuse", "reject", "delay", "firewall"))
+        name = inbox.receiver.name
+        action = random.choice(("refuse", "refuse", "reject", "delay", "firewall"))
         if action == "refuse":
             inbox.is_refusing = True
             return f"{name} refuses all messages"
@@ -250,7 +256,8 @@ class ClusterSteps:
         return "no receiver refuses or is unreachable"
 
     def change_problem(self) -> str:
-        problems, key = dict(self._cluster.problems), self._random.choice(PROBLEMS)
+        problems = dict(self._cluster.problems)
+        key = self._random.choice(PROBLEMS)
         if key in problems and self._random.random() < 0.7:
             del problems[key]
         else:

@@ -55,7 +55,8 @@ def _save_alarms_without_threads(monkeypatch: pytest.MonkeyPatch) -> Iterator[No
 
 
 async def _fail_services(cluster: Cluster, random: Random, note: Note) -> None:
-    services, others = ServiceSteps(cluster, random), ClusterSteps(cluster, random)
+    services = ServiceSteps(cluster, random)
+    others = ClusterSteps(cluster, random)
     for _ in range(60):
         for _ in range(random.choice((1, 2, 8))):
             note(services.take())
@@ -77,7 +78,8 @@ async def _fail_services(cluster: Cluster, random: Random, note: Note) -> None:
 
 async def _wait_for_events(cluster: Cluster) -> None:
     """Wait until the receivers are through with the present events, or no node tries any more."""
-    end, inboxes = cluster.state.events_next, cluster.inboxes
+    end = cluster.state.events_next
+    inboxes = cluster.inboxes
     began_s = now_s()
     while now_s() - began_s < 6 or any(cluster.state.receivers[name].next < end for name in inboxes):
         last_attempt_s = max([began_s, *(inbox.events[-1].at_s for inbox in inboxes.values() if inbox.events)])
@@ -90,7 +92,8 @@ async def _wait_for_events(cluster: Cluster) -> None:
 
 async def _fail_nodes(cluster: Cluster, random: Random, note: Note) -> None:
     steps = ClusterSteps(cluster, random)
-    node_share, receiver_share = random.choice((0.05, 0.2, 0.4)), random.choice((0, 0.1, 0.2))
+    node_share = random.choice((0.05, 0.2, 0.4))
+    receiver_share = random.choice((0, 0.1, 0.2))
     for _ in range(40):
         chance = random.random()
         if chance < node_share:

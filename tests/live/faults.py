@@ -36,7 +36,8 @@ class Fault:
 
 def kill_all(cluster: LoadedCluster) -> None:
     """Kill all nodes at once, or one before the others. Committed entries never change."""
-    committed, chance = CommittedEntries(), random.Random(ROUNDS)
+    committed = CommittedEntries()
+    chance = random.Random(ROUNDS)
     for number in range(3 * ROUNDS):
         cluster.wait_writes(chance.randrange(20, 60))
         index = max(
@@ -183,7 +184,8 @@ def slow_disks(cluster: LoadedCluster) -> None:
 def roll_back_disk(cluster: LoadedCluster) -> None:
     """Give a follower an older journal. It catches up, and is then the leader's only follower."""
     leader, (old, other) = cluster.leader_and_others()
-    term, path = _term(cluster, leader), cluster.data(old) / "journal"
+    term = _term(cluster, leader)
+    path = cluster.data(old) / "journal"
     journal = path.read_bytes()
     cluster.wait_writes(20, old)
     with cluster.queries.away(old):

@@ -39,7 +39,8 @@ class History:
 
     def use_names(self, node: int, over: threading.Event) -> None:
         """Write and read TXT records through one node until the event is set."""
-        client, chance = Client(self._nodes.lab.address(node)), random.Random(node)
+        client = Client(self._nodes.lab.address(node))
+        chance = random.Random(node)
         while not over.wait(self._pause_s):
             if chance.random() < 0.5:
                 self._write_name(client)
@@ -49,7 +50,8 @@ class History:
 
     def use_keys(self, node: int, over: threading.Event) -> None:
         """Write, swap and read keys of the etcd API through one node until the event is set."""
-        client, chance = Client(self._nodes.lab.address(node)), random.Random(node)
+        client = Client(self._nodes.lab.address(node))
+        chance = random.Random(node)
         while not over.wait(self._pause_s):
             self._use_key(client, chance.choice(("write", "swap", "read")))
         client.close()

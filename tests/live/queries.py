@@ -55,7 +55,8 @@ class Queries:
     def ask(self, node: int, stopped: threading.Event) -> None:
         """Send queries to one node until the event is set."""
         while not stopped.wait(self._pause_s):
-            was_away, times_away = self._away[node], self._times_away[node]
+            was_away = self._away[node]
+            times_away = self._times_away[node]
             was_behind = self._behind[node]
             problem = self._ask_once(self._nodes.lab.address(node))
             if not problem:

@@ -38,7 +38,8 @@ def _make_once(factory: pytest.TempPathFactory, name: str, make: Callable[[Path]
     shared = factory.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:
         shared = shared.parent
-    folder, unfinished = shared / name, shared / f"{name}.unfinished"
+    folder = shared / name
+    unfinished = shared / f"{name}.unfinished"
     with (shared / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not folder.exists():

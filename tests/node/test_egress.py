@@ -49,7 +49,8 @@ def test_longest_prefix_decides() -> None:
 
 
 def test_ports_of_nodes_cannot_be_allowed() -> None:
-    closed, opened = policy(), policy("198.51.100.1 127.0.0.0/8")
+    closed = policy()
+    opened = policy("198.51.100.1 127.0.0.0/8")
     for egress in (closed, opened):
         egress.set_listeners([("198.51.100.1", 7300), ("0.0.0.0", 7380)])
     assert "an address of a node" in (closed.refusal("198.51.100.1", 80) or "")

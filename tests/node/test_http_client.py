@@ -152,7 +152,8 @@ def test_errors_hold_no_secrets(url: str, token: str, reason: str) -> None:
 def test_company_ca_is_added_to_the_public_ones(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, variable: str
 ) -> None:
-    authority, path = trustme.CA(), tmp_path / "ca.pem"
+    authority = trustme.CA()
+    path = tmp_path / "ca.pem"
     server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("127.0.0.1").configure_cert(server_tls)
     system = ssl.get_default_verify_paths()._replace(openssl_cafile=str(tmp_path / "none"), openssl_capath="")

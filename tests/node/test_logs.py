@@ -177,7 +177,8 @@ def fields_of(datagram: bytes) -> dict[str, str]:
         name, equals, value = line.partition(b"=")
         if not equals:
             length = int.from_bytes(rest[:8], "little")
-            value, rest = rest[8 : 8 + length], rest[9 + length :]
+            value = rest[8 : 8 + length]
+            rest = rest[9 + length :]
         fields[name.decode()] = value.decode()
         datagram = rest
     return fields

@@ -26,7 +26,8 @@ from tests.support.wait import wait_until
 
 
 def test_calls_that_hang_are_limited_for_each_subject() -> None:
-    release, discarded = threading.Event(), []
+    release = threading.Event()
+    discarded = []
 
     async def main() -> None:
         for _ in range(ABANDONED_MAX):
@@ -102,7 +103,8 @@ def test_no_request_after_a_lookup_that_outlasts_the_deadline(monkeypatch: pytes
 
 
 def test_checks_keep_their_credentials_while_the_file_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
-    release, clock = threading.Event(), [0.0]
+    release = threading.Event()
+    clock = [0.0]
 
     def read() -> CheckCredentials:
         if clock[0]:

@@ -10,7 +10,8 @@ from raft.proposal import Unknown
 
 def test_sleeping_until_a_near_deadline_does_not_spin() -> None:
     async def count_sleeps() -> int:
-        sleeps, due_s = 0, time.monotonic() + 0.0004
+        sleeps = 0
+        due_s = time.monotonic() + 0.0004
         while (left_s := due_s - time.monotonic()) > 0:
             await asyncio.sleep(left_s)
             sleeps += 1
@@ -22,7 +23,8 @@ def test_sleeping_until_a_near_deadline_does_not_spin() -> None:
 
 def test_request_is_added_while_a_deadline_is_due() -> None:
     async def add_two() -> None:
-        deadlines, late = RequestDeadlines(asyncio.get_running_loop()), Unknown("late")
+        deadlines = RequestDeadlines(asyncio.get_running_loop())
+        late = Unknown("late")
         resolved = asyncio.Event()
         second = RaftFuture()
         second.add_done_callback(lambda _: resolved.set())

@@ -36,7 +36,8 @@ def _time() -> Iterator[VirtualTime]:
 
 
 def test_first_result_counts() -> None:
-    pending, results = RaftFuture(), list[Outcome]()
+    pending = RaftFuture()
+    results = list[Outcome]()
     pending.add_done_callback(lambda done: results.append(done.result()))
     assert not pending.done()
     pending.set_result(Committed(1, None))
@@ -47,7 +48,8 @@ def test_first_result_counts() -> None:
 
 
 def test_failing_callback_is_logged() -> None:
-    pending, results = RaftFuture(), list[Outcome]()
+    pending = RaftFuture()
+    results = list[Outcome]()
     with structlog.testing.capture_logs() as lines:
         pending.add_done_callback(lambda _: 1 / 0)
         pending.add_done_callback(lambda done: results.append(done.result()))
@@ -66,7 +68,8 @@ def test_result_from_another_thread() -> None:
 
 
 def test_callback_added_during_set_result_is_called_once() -> None:
-    pending, calls = RaftFuture(), list[RaftFuture]()
+    pending = RaftFuture()
+    calls = list[RaftFuture]()
     settling = threading.Thread(target=pending.set_result, args=(LATE,))
 
     class Interrupted(list[Callable[[RaftFuture], object]]):
@@ -82,7 +85,8 @@ def test_callback_added_during_set_result_is_called_once() -> None:
 
 
 def test_deadlines_in_any_order(time: VirtualTime) -> None:
-    deadlines, waiting = RequestDeadlines(time.loop), [RaftFuture() for _ in range(4)]
+    deadlines = RequestDeadlines(time.loop)
+    waiting = [RaftFuture() for _ in range(4)]
     for pending, timeout_s in zip(waiting, (3.0, 1.0, 2.0, 2.0), strict=True):
         deadlines.add(pending, timeout_s, LATE, STOPPED)
     for now_s, expected in ((0.9, []), (1.0, [1]), (1.9, [1]), (2.0, [1, 2, 3]), (3.5, [0, 1, 2, 3])):
@@ -92,7 +96,9 @@ def test_deadlines_in_any_order(time: VirtualTime) -> None:
 
 
 def test_deadline_does_not_replace_a_result(time: VirtualTime) -> None:
-    deadlines, first, second = RequestDeadlines(time.loop), RaftFuture(), RaftFuture()
+    deadlines = RequestDeadlines(time.loop)
+    first = RaftFuture()
+    second = RaftFuture()
     deadlines.add(first, 1.0, LATE, STOPPED)
     deadlines.add(second, 2.0, LATE, STOPPED)
     first.set_result(Committed(7, None))
@@ -104,7 +110,8 @@ def test_deadline_does_not_replace_a_result(time: VirtualTime) -> None:
 
 
 def test_finished_requests_are_removed_before_their_deadline(time: VirtualTime) -> None:
-    deadlines, waiting = RequestDeadlines(time.loop), RaftFuture()
+    deadlines = RequestDeadlines(time.loop)
+    waiting = RaftFuture()
     deadlines.add(waiting, 3_600.0, LATE, STOPPED)
     for _ in range(10 * _CLEAN_UP_FROM):
         pending = RaftFuture()
@@ -126,7 +133,9 @@ def test_callback_may_add_a_deadline(time: VirtualTime) -> None:
 
 def test_number_of_requests_is_limited() -> None:
     limit = RequestLimit(2, 100)
-    first, second, third = RaftFuture(), RaftFuture(), RaftFuture()
+    first = RaftFuture()
+    second = RaftFuture()
+    third = RaftFuture()
     assert limit.enter(first, 0) is None
     assert limit.enter(second, 0) is None
     refused = limit.enter(third, 0)

@@ -172,7 +172,8 @@ def test_only_the_leader_can_force_an_election(clock: Clock) -> None:
 def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
     harness = CoreHarness(clock)
     harness.win_election()
-    sender, engine = harness.core.sender, harness.core.engine
+    sender = harness.core.sender
+    engine = harness.core.engine
     harness.acknowledge("n2", engine.last_index + 1, round=sender.round + 100)
     assert engine.match_index[harness.peers["n2"]] == 0
     number = sender.request_round()

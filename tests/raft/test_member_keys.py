@@ -155,7 +155,8 @@ def test_all_keys_of_a_removed_node_stay_out_of_a_new_cluster(cluster: ClusterWi
 
 def test_no_other_key_takes_the_place_of_a_machine_that_joins(cluster: ClusterWithCertificates) -> None:
     """After a restore, the cluster knows no removed keys."""
-    cluster.role, cluster.machine = "voter", "new"
+    cluster.role = "voter"
+    cluster.machine = "new"
     cluster.add_second(cluster.key("n2"))
     assert "removed or replaced" in cluster.refusal_of_second("old")
     cluster.run_second("new")

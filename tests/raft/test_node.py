@@ -128,7 +128,8 @@ def test_read_index_includes_writes_of_other_nodes(cluster: ThreeNodes) -> None:
 
 
 def test_read_index_waits_until_a_follower_has_applied(cluster: ThreeNodes) -> None:
-    leader, reader = cluster.leader(), cluster.followers()[0]
+    leader = cluster.leader()
+    reader = cluster.followers()[0]
     with patch.object(cluster.nodes[reader]._driver.core, "_apply_committed"):  # type: ignore[union-attr]
         assert isinstance(cluster.propose(leader, "x"), Committed)
         read = cluster.nodes[reader].read_index(60)
@@ -148,7 +149,8 @@ def test_cluster_accepts_writes_after_the_leader_stops(cluster: ThreeNodes) -> N
 def test_stopping_leader_repeats_a_lost_transfer(cluster: ThreeNodes) -> None:
     leader = cluster.leader()
     assert isinstance(cluster.propose(leader, "before"), Committed)
-    send, transfers = Outbox.send, []
+    send = Outbox.send
+    transfers = []
 
     def lose_first_transfer(outbox: Outbox, node: Any, message: Any) -> bool:
         if message["type"] == "timeout_now":
@@ -164,7 +166,8 @@ def test_stopping_leader_repeats_a_lost_transfer(cluster: ThreeNodes) -> None:
 
 def test_stopping_leader_asks_another_follower_if_the_first_does_not_take_over(cluster: ThreeNodes) -> None:
     assert isinstance(cluster.propose(cluster.leader(), "before"), Committed)
-    send, asked = Outbox.send, []
+    send = Outbox.send
+    asked = []
 
     def ignore_at_first_follower(outbox: Outbox, node: Any, message: Any) -> bool:
         if message["type"] == "timeout_now":

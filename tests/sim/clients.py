@@ -89,9 +89,11 @@ class Clients:
             command = records.put(key, value, self._values.seen(state, key, expected))
             operation = Operation("swap", key, value, moment, expected=expected)
         elif kind == "delete":
-            command, operation = records.delete(key), Operation("write", key, None, moment)
+            command = records.delete(key)
+            operation = Operation("write", key, None, moment)
         else:
-            command, operation = records.put(key, value), Operation("write", key, value, moment)
+            command = records.put(key, value)
+            operation = Operation("write", key, value, moment)
         self.history.append(operation)
         style = self._rng.choices(("once", "node", "key"), (2, 4, 4))[0]
         return Write(operation, command, style, self._number)
@@ -134,7 +136,8 @@ class Clients:
             self._doubt(write)
 
     def _committed(self, process: Process, write: Write, outcome: Committed) -> None:
-        result, operation = outcome.result, write.operation
+        result = outcome.result
+        operation = write.operation
         if isinstance(result, Refused):
             if operation.kind != "swap" or result.code != "precondition":
                 raise Violation(f"{process.name} refuses a good command: {result}")

@@ -130,7 +130,8 @@ class SimDisk:
     def delete_all(self) -> None:
         """Delete the data directory. Open files still take writes."""
         self.damaged |= {path for path in self._names if path.name in LOG_FILES}
-        self._names, self._durable_names = {}, {}
+        self._names = {}
+        self._durable_names = {}
 
     def delete(self, path: Path) -> None:
         self.damaged.add(path)
@@ -158,7 +159,8 @@ class SimDisk:
     def _tear(self, blob: Blob) -> None:
         """Lose the end of the data that is not synced, some of its sectors, or a part of one."""
         kind = self._rng.choice(("all", "end", "sectors", "part"))
-        begin, size = blob.durable, len(blob.data)
+        begin = blob.durable
+        size = len(blob.data)
         if kind == "all":
             del blob.data[begin:]
         elif kind == "end":
@@ -170,7 +172,8 @@ class SimDisk:
         blob.durable = len(blob.data)
 
     def _lose_sectors(self, blob: Blob) -> None:
-        begin, size = blob.durable, len(blob.data)
+        begin = blob.durable
+        size = len(blob.data)
         while begin < size:
             end = min(size, (begin // SECTOR_BYTES + 1) * SECTOR_BYTES)
             if self._rng.random() < 0.5:

@@ -177,9 +177,11 @@ class FaultInjector:
     def _hurt_disk(self, name: str, is_full: bool, is_broken: bool) -> None:
         machine = self._cluster.machines[name]
         disk = machine.disk
-        disk.is_full, disk.is_broken = is_full, is_broken
+        disk.is_full = is_full
+        disk.is_broken = is_broken
         if is_full and self._rng.random() < 0.3:
-            disk.is_full, disk.is_read_only = False, True
+            disk.is_full = False
+            disk.is_read_only = True
 
         def mend() -> None:
             disk.is_full = disk.is_broken = disk.is_read_only = False

@@ -92,7 +92,8 @@ class _Search:
 
     def _steps_from(self, done: int, value: str | None) -> list[tuple[int, str | None]]:
         """Return the next positions; the most promising one is last."""
-        certain, possible = [], []
+        certain = []
+        possible = []
         has_blind_write = False
         for at in self._next_operations(done):
             each = self._operations[at]
@@ -124,7 +125,8 @@ class _Search:
         self._steps_left -= 1
         if self._steps_left < 0:
             raise Undecided(f"{len(self._operations)} operations on {self._operations[0].key}")
-        found, first_return = [], FOREVER
+        found = []
+        first_return = FOREVER
         for at in range((~done & (done + 1)).bit_length() - 1, len(self._operations)):
             if done >> at & 1:
                 continue

@@ -134,7 +134,8 @@ class Operators:
     def _bring_up_to_date(self, name: str) -> None:
         """Give an emptied node the current members, as docs/reference/storage.md says."""
         cluster = self._cluster
-        machine, members = cluster.machines[name], set(cluster.checker.members()) - {name}
+        machine = cluster.machines[name]
+        members = set(cluster.checker.members()) - {name}
         if machine.process is not None and not self._knows_its_past(name) and not members & {*machine.known}:
             machine.known = (*sorted(members), name)
             cluster.crash(name, power=False)

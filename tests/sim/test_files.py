@@ -320,7 +320,8 @@ def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:
 
 def leave_behind(cluster: FaultFreeCluster) -> tuple[str, str]:
     """Return the leader, and a stopped follower that needs its snapshot."""
-    leader, (away, _) = cluster.find_leader(), cluster.followers()
+    leader = cluster.find_leader()
+    (away, _) = cluster.followers()
     cluster.run_until(cluster.now_s + 1.0)
     cluster.crash(away, power=True)
     write_snapshot_and_more(cluster)

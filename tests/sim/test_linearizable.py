@@ -137,7 +137,8 @@ def test_same_result_as_brute_force(operations: list[Operation]) -> None:
 
 
 def test_error_names_the_key() -> None:
-    good, bad = LINEARIZABLE["one after the other"], NOT_LINEARIZABLE["a stale read"]
+    good = LINEARIZABLE["one after the other"]
+    bad = NOT_LINEARIZABLE["a stale read"]
     both = [*good, *(Operation(each.kind, "bad", each.value, each.called, each.returned) for each in bad)]
     assert find_unlinearizable_key(both) == "bad"
     assert find_unlinearizable_key(good) is None

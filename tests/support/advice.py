@@ -94,7 +94,9 @@ def _field(part: ast.expr) -> str:
 
 def _sections(page: str) -> Iterator[tuple[str, str]]:
     """Yield each line with the heading above it. A paragraph counts as one line, and a row of a table as its own."""
-    heading, is_code, paragraph = "", False, ""
+    heading = ""
+    is_code = False
+    paragraph = ""
     for line in [*page.splitlines(), ""]:
         is_code ^= line.lstrip().startswith("```")
         is_heading = line.startswith("#") and not is_code

@@ -48,7 +48,9 @@ class CatalogSecondary(Daemon):
     """The printed configuration, with additions that only keep its processes and files apart from others."""
 
     def __init__(self, nodes: Nodes, kind: str, address: str, port: int = 53, options: str = "") -> None:
-        self.nodes, self.kind, self.options = nodes, kind, options
+        self.nodes = nodes
+        self.kind = kind
+        self.options = options
         super().__init__(nodes.folder.parent / f"{address}-{port}", address, port, CATALOG)
 
     def write(self) -> None:

@@ -9,7 +9,8 @@ from node.cli.session import Session
 
 def understood(words: list[str]) -> str:
     """Return what is wrong with a command line, empty when it can be read; nothing is run."""
-    group, context = cli, click.Context(cli, info_name="qdns", obj=Session())
+    group = cli
+    context = click.Context(cli, info_name="qdns", obj=Session())
     while words and isinstance(group, click.Group):
         if words[0].startswith("-") or words[0].isupper() or words[0] in ("...", "…"):
             return ""  # the group itself is meant
@@ -18,7 +19,8 @@ def understood(words: list[str]) -> str:
         except (Failure, click.UsageError) as error:
             return str(error)
         assert command is not None
-        group, context = command, click.Context(command, parent=context, info_name=command.name)
+        group = command
+        context = click.Context(command, parent=context, info_name=command.name)
     known = {
         option
         for param in group.get_params(click.Context(group))

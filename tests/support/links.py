@@ -96,7 +96,8 @@ class _Direction:
 
     def arrival_s(self, size: int, now_s: float) -> float | None:
         """Return when a packet arrives, or None if it is lost."""
-        link, starts_s = self._link, max(now_s, self._free_s)
+        link = self._link
+        starts_s = max(now_s, self._free_s)
         if random.random() < link.loss or starts_s - now_s > link.queue_s:
             return None
         self._free_s = starts_s + 8 * size / link.bits_s

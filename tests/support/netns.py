@@ -67,7 +67,8 @@ class Lab:
 
     def _join(self, number: int) -> None:
         name = self.namespace(number)
-        inner, outer = f"v{number}", f"r{number}"
+        inner = f"v{number}"
+        outer = f"r{number}"
         run_ip("netns", "add", name)
         run_ip("-n", name, "link", "set", "lo", "up")
         run_ip("-n", self.router, "link", "add", outer, "type", "veth", "peer", "name", inner, "netns", name)

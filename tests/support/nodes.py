@@ -105,7 +105,9 @@ class Nodes:
         self.folder = folder
         self._raft = raft
         self._around = around
-        self._dns, self._grant, self._more = dns, grant, more
+        self._dns = dns
+        self._grant = grant
+        self._more = more
         self._udp_workers = udp_workers
         self.session = requests.Session()
         self.session.trust_env = False

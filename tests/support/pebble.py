@@ -20,7 +20,8 @@ def is_open(port: int) -> bool:
 
 def pebble_config(directory: Path, port: int, **settings: object) -> Path:
     """Write pebble's configuration and a certificate for its own address."""
-    key, certificate = directory / "key.pem", directory / "cert.pem"
+    key = directory / "key.pem"
+    certificate = directory / "cert.pem"
     request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=localhost"
     names = ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"]
     files = ["-keyout", str(key), "-out", str(certificate)]

@@ -46,8 +46,10 @@ class Process:
     ) -> None:
         self.folder = folder
         self.scheme = scheme
-        self.port, self.tls_port = free_port(), free_port()
-        self.raft, self.api = free_port(), free_port()
+        self.port = free_port()
+        self.tls_port = free_port()
+        self.raft = free_port()
+        self.api = free_port()
         for name, text in (secrets or {}).items():
             (folder / name).write_text(text)
             (folder / name).chmod(0o600)

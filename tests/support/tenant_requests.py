@@ -295,7 +295,9 @@ def _names(zone: str) -> st.SearchStrategy[str]:
 
 @st.composite
 def _records(draw: st.DrawFn, zone: str, size: int) -> Records:
-    name, type_, host = draw(_names(zone)), draw(st.sampled_from(("A", "NS", *_VALUES))), draw(_hosts)
+    name = draw(_names(zone))
+    type_ = draw(st.sampled_from(("A", "NS", *_VALUES)))
+    host = draw(_hosts)
     if type_ == "NS" and draw(st.booleans()):
         name = zone
     values = (_VALUES[type_](number, host) for number in range(draw(_counts(size))))
@@ -306,7 +308,8 @@ def _records(draw: st.DrawFn, zone: str, size: int) -> Records:
 def _rrsets(draw: st.DrawFn, zone: str, size: int) -> tuple[Records, ...]:
     """Draw an RRset with up to ``size`` records. Up to ``size`` single records follow, at the same name or at others."""
     first = draw(_records(zone, size))
-    count, shape = draw(_counts(size)), draw(st.sampled_from(("alone", "same name", "other names")))
+    count = draw(_counts(size))
+    shape = draw(st.sampled_from(("alone", "same name", "other names")))
     if shape == "alone":
         return (first,)
     if shape == "same name":
@@ -414,7 +417,8 @@ def _imports(draw: st.DrawFn, size: int) -> HttpRequest:
 
 @st.composite
 def _powerdns(draw: st.DrawFn, size: int) -> HttpRequest:
-    zone, change = draw(_zones), draw(st.sampled_from(("REPLACE", "REPLACE", "DELETE")))
+    zone = draw(_zones)
+    change = draw(st.sampled_from(("REPLACE", "REPLACE", "DELETE")))
     rows = [
         {"name": f"{records.name}.", "type": records.type, "ttl": 60, "changetype": change}
         | {"records": [{"content": value, "disabled": False} for value in records.values]}

@@ -34,7 +34,10 @@ class LaggingNode:
     """Its faults begin and end in the pauses between the steps."""
 
     def __init__(self, rng: random.Random, world: World, nodes: Nodes, log: Callable[[str], None]) -> None:
-        self._rng, self._world, self._nodes, self._log = rng, world, nodes, log
+        self._rng = rng
+        self._world = world
+        self._nodes = nodes
+        self._log = log
         self._status = _CURRENT
         self._old_view: View | None = None
         """What it had when its fault began; None while it follows the log."""
@@ -57,7 +60,8 @@ class LaggingNode:
             self._fail()
         elif self._old_view is not None and chance < 0.1:
             self._log("the lagging node catches up")
-            self._status, self._old_view = _CURRENT, None
+            self._status = _CURRENT
+            self._old_view = None
         elif self._old_view is not None and chance < 0.2:
             self._lose_majority(self._old_view)
         self._update()
@@ -78,7 +82,8 @@ class LaggingNode:
     def _lose_majority(self, old_view: View) -> None:
         """The majority is back before the next step."""
         self._log("the majority is lost for a moment")
-        status, self._status = self._status, replace(self._status, hears_of_majority=False)
+        status = self._status
+        self._status = replace(self._status, hears_of_majority=False)
         self._update()
         if self._ask_lagging(old_view, PUBLISHERS[0]) != _ask(old_view, PUBLISHERS[0]):
             raise BrokenPromise("lost majority ends DNS", "the lagging node does not answer from its old data")

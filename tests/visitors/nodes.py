@@ -80,7 +80,8 @@ def _clients_by_slot(network: int) -> dict[int, str]:
 
 
 def _look_up(view: View, resolver: Resolver, name: str, type_: str) -> Answer:
-    question, address = (_read_name(name), _read_type(type_)), socket.inet_aton(resolver.client(0))
+    question = (_read_name(name), _read_type(type_))
+    address = socket.inet_aton(resolver.client(0))
     return look_up_for_client(view.zones, view.classes, *question, lambda: address).answer
 
 
@@ -141,12 +142,14 @@ class Nodes:
 
     def view(self, resolver: Resolver) -> View:
         classes = self._class_views[resolver].of(self.state)
-        zones, state = self._zones.zones, self.state
+        zones = self._zones.zones
+        state = self.state
         return View(zones, True, resolver.node, _SETTINGS, state.zones, state=state, classes=classes)
 
     def ask_all(self, resolver: Resolver, questions: Iterable[Question]) -> dict[Question, set[Response]]:
         """Return every response that the resolver can get for each name and type."""
-        view, responses = self.view(resolver), {}
+        view = self.view(resolver)
+        responses = {}
         for question in questions:
             asked = self._ask(view, resolver, question)
             packets = list(asked.packets)
@@ -158,7 +161,8 @@ class Nodes:
 
     def _ask(self, view: View, resolver: Resolver, question: Question) -> _Asked:
         """Ask ``respond``, unless its inputs are the same as last time: most steps change few answers."""
-        zone, last = view.zones[_read_name(zone_of(question[0]))], self._asked.get((resolver, question))
+        zone = view.zones[_read_name(zone_of(question[0]))]
+        last = self._asked.get((resolver, question))
         if last is not None and last.zone is zone and last.classes is view.classes:
             return last
         answer = _look_up(view, resolver, *question)
@@ -169,9 +173,11 @@ class Nodes:
 
     def validate(self, resolver: Resolver, zone: str, name: str, type_: str) -> None:
         """Verify the signatures and denials of the responses from a signed zone. Raises ``Bogus``."""
-        view, now_s = self.view(resolver), self.state.signing[from_text(zone)].time_s
+        view = self.view(resolver)
+        now_s = self.state.signing[from_text(zone)].time_s
         sent = respond(make_query(zone, "DNSKEY"), QueryClient(resolver.client(0), "udp"), view)
-        keys, query = dns.message.from_wire(sent.packet).answer[0], make_query(name, type_, dnssec=True)
+        keys = dns.message.from_wire(sent.packet).answer[0]
+        query = make_query(name, type_, dnssec=True)
         for packet in _respond(view, resolver, query, _look_up(view, resolver, name, type_)):
             response = dns.message.from_wire(packet)
             (question,) = response.question
@@ -195,7 +201,8 @@ class Nodes:
 
     def explain(self, resolver: Resolver, name: str, type_: str) -> tuple[set[Response], Response]:
         """Return the responses for one client of the resolver, and what ``qdns explain`` says of them."""
-        view, client = self.view(resolver), resolver.client(0)
+        view = self.view(resolver)
+        client = resolver.client(0)
         turns = _pick_slots(_look_up(view, resolver, name, type_))
         sent = (respond(make_query(name, type_), QueryClient(client, "udp"), view, turn) for turn in turns)
         explanation = explain(self.state, from_text(name), type_from_text(type_), client, node=resolver.node)

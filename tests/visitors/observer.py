@@ -58,7 +58,9 @@ class Observer:
     """``oracle`` and ``served`` are those of the last ``check``."""
 
     def __init__(self, rng: random.Random, world: World, nodes: Nodes) -> None:
-        self._rng, self._world, self._nodes = rng, world, nodes
+        self._rng = rng
+        self._world = world
+        self._nodes = nodes
         self._secondaries = {zone: Secondary(zone) for zone in ZONES}
         self._responses = {resolver: nodes.ask_all(resolver, QUESTIONS) for resolver in RESOLVERS}
         self._push_target = PushTarget()
@@ -73,7 +75,9 @@ class Observer:
 
     def check(self) -> None:
         """Ask for everything, and raise ``BrokenPromise`` for the first thing that is wrong."""
-        world, nodes, before = self._world, self._nodes, self._responses
+        world = self._world
+        nodes = self._nodes
+        before = self._responses
         for secondary in self._secondaries.values():
             if secondary.serial != nodes.state.zones[from_text(secondary.zone)].serial:
                 secondary.refresh(nodes.transfer)
@@ -125,7 +129,8 @@ class Observer:
         """A service must have a critical problem while it gives an address that is voted down, or is down for IPv4."""
         state = self._nodes.state
         for name, served in self.served.items():
-            targets, stored = self._world.pools[name].targets, state.services[from_text(name)]
+            targets = self._world.pools[name].targets
+            stored = state.services[from_text(name)]
             if stored.is_in_maintenance and not self._world.pools[name].maintenance_until_ms:
                 raise BrokenPromise("maintenance does not end", name)
             dead = [
@@ -151,14 +156,16 @@ class Observer:
         if not self._push_target.receive(self._nodes.state):
             return
         for name in PUBLISHERS:
-            pushed, copy = self._push_target.records_at(name), self._secondaries[zone_of(name)].records_at(name)
+            pushed = self._push_target.records_at(name)
+            copy = self._secondaries[zone_of(name)].records_at(name)
             if pushed != copy:
                 detail = f"it has {sorted(map(str, pushed))}, a secondary {sorted(map(str, copy))}"
                 raise BrokenPromise("push target differs", detail)
 
     def _check_waits(self) -> None:
         """``qdns wait SERVER`` must not succeed while an answer or a cache has the server."""
-        now_ms, before = self._world.now_ms, self._published
+        now_ms = self._world.now_ms
+        before = self._published
         self._published = set(self.oracle.iter_servers())
         for server, record in before - self._published:
             self._cache[server, record] = now_ms + 1000 * record.ttl

@@ -60,7 +60,9 @@ class Oracle:
     """The view of one moment. It must not be used after the world has changed."""
 
     def __init__(self, world: World, secondaries: Mapping[str, Secondary], answers: Answers) -> None:
-        self._world, self._secondaries, self._answers = world, secondaries, answers
+        self._world = world
+        self._secondaries = secondaries
+        self._answers = answers
         self.resolve = cache(self._resolve)
         self.members = cache(self._members)
         self.conditions = cache(self._conditions)
@@ -87,7 +89,8 @@ class Oracle:
 
     def _members(self, name: str) -> dict[str, list[str]]:
         """Return what a service could answer with, each with the endpoints that have it now."""
-        pool, members = self._world.pools[name], {}
+        pool = self._world.pools[name]
+        members = {}
         for key in pool.keys:
             if is_address(key) or pool.service.answer == "cname":
                 members[key] = [key]  # this comes before a host name that has the address, too
@@ -124,7 +127,8 @@ class Oracle:
 
     def is_down_for_ipv4(self, name: str) -> bool:
         """Return whether a service has a dead IPv4 address, and no good one in DNS. A fallback does not count."""
-        pool, conditions = self._world.pools[name], self.conditions(name)
+        pool = self._world.pools[name]
+        conditions = self.conditions(name)
         if pool.maintenance_until_ms or Condition.DOWN not in _of_type("A", conditions).values():
             return False
         values = {record.value for record in self._in_zone(name)}.difference(pool.service.fallback_keys)
@@ -207,7 +211,8 @@ class Oracle:
         return {True: Condition.HEALTHY, False: Condition.DOWN, None: Condition.UNDECIDED}[is_up]
 
     def served(self, name: str) -> Served:
-        pool, conditions = self._world.pools[name], self.conditions(name)
+        pool = self._world.pools[name]
+        conditions = self.conditions(name)
         records = self._in_zone(name).union(*(answers[name] for answers in self._answers.values()))
         values = sorted({record.value for record in records}.difference(CLASS_SERVERS))
         given = {value: conditions.get(value, Condition.HEALTHY) for value in values}
@@ -236,7 +241,8 @@ class Oracle:
                 self._check_hints(name, resolver)
 
     def _check_service(self, name: str, pool: Pool, server: str, records: set[Record]) -> None:
-        conditions, where = self.conditions(name), f"{name} at {server}"
+        conditions = self.conditions(name)
+        where = f"{name} at {server}"
         given = sorted({record.value for record in records})
         if any(value in CLASS_SERVERS for value in given):
             return
@@ -262,7 +268,9 @@ class Oracle:
 
     def _check_families(self, name: str, given: list[str], where: str) -> None:
         """A good IPv6 address is no substitute for IPv4."""
-        pool, conditions, members = self._world.pools[name], self.conditions(name), self.members(name)
+        pool = self._world.pools[name]
+        conditions = self.conditions(name)
+        members = self.members(name)
         answer = {key: conditions[key] for key in given if key in conditions}
         good_answer = _good(answer)
         if not good_answer:
@@ -288,14 +296,16 @@ class Oracle:
 
     def _peers(self, name: str, address: str) -> dict[str, Condition]:
         """Return the addresses that can be in DNS together with this one."""
-        pool, conditions = self._world.pools[name], self.conditions(name)
+        pool = self._world.pools[name]
+        conditions = self.conditions(name)
         if not pool.has_one_priority:
             return conditions
         return {key: conditions[key] for key in conditions if pool.priorities[key] == pool.priorities[address]}
 
     def _may_stay(self, name: str, address: str, part: list[str]) -> bool:
         """Return whether a dead address may be given, although another one in its group is good."""
-        pool, conditions = self._world.pools[name], self.conditions(name)
+        pool = self._world.pools[name]
+        conditions = self.conditions(name)
         if _is_failing_open(pool, [conditions[key] for key in part]):
             return type_of(address) == "A" or not self._has_only_ipv4_left(name, address)
         if type_of(address) == "AAAA" or pool.service.separate_families:
@@ -314,7 +324,8 @@ class Oracle:
 
     def _has_only_ipv4_left(self, name: str, address: str) -> bool:
         """Return whether the host name of an IPv6 address is up over IPv4 only. Fail-open is no excuse then."""
-        members, conditions = self.members(name), self.conditions(name)
+        members = self.members(name)
+        conditions = self.conditions(name)
         hosts = members.get(address, [])
         if len(hosts) != 1 or self._world.pools[name].service.separate_families:
             return False
@@ -326,7 +337,8 @@ class Oracle:
     def _check_membership(self, name: str, pool: Pool, value: str, where: str) -> None:
         if pool.is_checked and value not in pool.targets:
             raise BrokenPromise("gives what nobody checks", f"{where} has {value}")
-        members, conditions = self.members(name), self.conditions(name)
+        members = self.members(name)
+        conditions = self.conditions(name)
         if value in members:
             return
         # A replaced endpoint stays only until a successor is up.
@@ -373,9 +385,12 @@ class Oracle:
             raise BrokenPromise("outlives its host name", f"{where} has {record} from {hosts}")
 
     def _check_alias(self, name: str, resolver: Resolver) -> None:
-        world, where = self._world, f"{name} at {resolver}"
-        alias, records = world.aliases[name], self._answers[resolver][name]
-        target, followed = world.follow(alias.target), self.resolve(alias.target)
+        world = self._world
+        where = f"{name} at {resolver}"
+        alias = world.aliases[name]
+        records = self._answers[resolver][name]
+        target = world.follow(alias.target)
+        followed = self.resolve(alias.target)
         if target in world.aliases or (target in world.pools and world.pools[target].service.answer != "cname"):
             followed = {record.value: record.ttl for record in self._answers[resolver][target]}
         elif not followed:
@@ -452,8 +467,10 @@ def _keeps_dead_addresses(pool: Pool) -> bool:
 
 
 def _is_failing_open(pool: Pool, conditions: list[Condition]) -> bool:
-    good, down = sum(condition in GOOD for condition in conditions), conditions.count(Condition.DOWN)
-    minimum, unit = pool.service.fail_open.minimum, pool.service.fail_open.unit
+    good = sum(condition in GOOD for condition in conditions)
+    down = conditions.count(Condition.DOWN)
+    minimum = pool.service.fail_open.minimum
+    unit = pool.service.fail_open.unit
     return good < minimum if unit == "endpoints" else 100 * good < minimum * (good + down)
 
 

@@ -40,7 +40,8 @@ def run_seed(seed: int) -> None:
 class Run:
     def __init__(self, seed: int) -> None:
         self._rng = random.Random(seed)
-        self._world, self._nodes = World(), Nodes()
+        self._world = World()
+        self._nodes = Nodes()
         self._start_ms = self._world.now_ms
         self._commit(seed_command())
         self._observer = Observer(random.Random(seed), self._world, self._nodes)
@@ -88,7 +89,8 @@ class Run:
                 return
         step.effect()
         self._follow_targets()
-        index, before = self._nodes.state.index, self._observer.served
+        index = self._nodes.state.index
+        before = self._observer.served
         self._look_up()
         self._sign()
         self._observer.check()
@@ -137,13 +139,15 @@ class Run:
                 target.is_inner_down = is_inner_down
                 target.host = row.host or endpoint.key
                 if target.undrained_index != row.undrained_index:  # good probes from before do not count
-                    target.undrained_index, target.is_new = row.undrained_index, True
+                    target.undrained_index = row.undrained_index
+                    target.is_new = True
                     target.is_up = None if target.is_up else target.is_up
                 if target.is_up and row.host:  # good probes do not count while its inner service is down
                     target.is_new = row.is_new and is_inner_down
             # The addresses that a new host name brings along are new, also if one of them is up already.
             pool.proven = (pool.proven | proven).intersection(pool.keys)
-            pool.targets, pool.is_created = targets, False
+            pool.targets = targets
+            pool.is_created = False
             pool.is_frozen_down = stored.is_down
             pool.keepers = {key for key, host in stored.hosts.items() if host.addresses}
             pool.dead_hosts -= pool.keepers
@@ -185,7 +189,8 @@ class Run:
 
     def _probe(self) -> None:
         """Vote on all that has changed. A host name that is published as a CNAME passes if one address does."""
-        world, changes = self._world, []
+        world = self._world
+        changes = []
         for name, pool in world.pools.items():
             for key, target in pool.targets.items():
                 is_up = not world.dead.issuperset(

@@ -106,7 +106,8 @@ def seed_command() -> Seed:
 
 
 def _change(name: str, type_: str, ttl: int = 0, *texts: str) -> PutRRset | DeleteRRset:
-    owner, number = from_text(name), type_from_text(type_)
+    owner = from_text(name)
+    number = type_from_text(type_)
     rdatas = [rdata_from_text(number, text, ROOT) for text in texts]
     return PutRRset(make_rrset(owner, number, ttl, rdatas)) if texts else DeleteRRset(owner, number)
 
@@ -128,7 +129,8 @@ class Steps:
     """Makes the steps of one run. A method returns None if the world has nothing that it could act on."""
 
     def __init__(self, rng: random.Random, world: World, addresses_of: Callable[[str], list[str]]) -> None:
-        self._rng, self._world = rng, world
+        self._rng = rng
+        self._world = world
         self._addresses_of = addresses_of
         self._focus: str | None = None
         self._weights = {
@@ -316,7 +318,8 @@ class Steps:
         name, _ = self._pick_pool()
         if name is None:
             return None
-        ttl, addresses = self._rng.choice(TTLS), self._rng.sample(CLASS_SERVERS, self._is_chosen(0.7))
+        ttl = self._rng.choice(TTLS)
+        addresses = self._rng.sample(CLASS_SERVERS, self._is_chosen(0.7))
         key = from_text(zone_of(name)), from_text(name), A, "office"
         command = ChangeClassRRset(key, (_change(name, "A", ttl, *addresses),))
         return Step(f"record set {name} {ttl} A {addresses} --class office", command)
@@ -351,7 +354,8 @@ class Steps:
             key = self._rng.choice(
                 [server for server in SERVERS if service.family == "both" or ":" not in server]
             )
-        priority, weight = self._rng.choice([1, 1, 2]), self._rng.choice([1, 1, 1, 3, 0])
+        priority = self._rng.choice([1, 1, 2])
+        weight = self._rng.choice([1, 1, 1, 3, 0])
         return Endpoint(parse_endpoint(key), priority=priority, weight=weight, site=self._rng.choice(SITES))
 
     def _make_endpoints(self, name: str, service: Service) -> tuple[Endpoint, ...]:
@@ -396,7 +400,8 @@ class Steps:
 
     def define_publisher(self, name: str = "") -> Step | None:
         """Create a service, or create or change an ALIAS. A service may replace an ALIAS."""
-        name, world = name or self._rng.choice(PUBLISHERS), self._world
+        name = name or self._rng.choice(PUBLISHERS)
+        world = self._world
         if name in world.pools:
             return None
         if self._is_chosen(0.7 if name in (*ZONES, *world.aliases) else 0.15):

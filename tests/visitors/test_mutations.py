@@ -227,7 +227,8 @@ MUTATIONS = {
 
 def _find_seed(mutation: Mutation) -> int | None:
     """Return a seed whose run breaks the mutation's promise."""
-    original, replacement = getattr(mutation.owner, mutation.attribute), mutation.replacement
+    original = getattr(mutation.owner, mutation.attribute)
+    replacement = mutation.replacement
     if not isinstance(replacement, property):
         replacement = partial(replacement, original)
     with patch.object(mutation.owner, mutation.attribute, replacement):

@@ -133,7 +133,8 @@ async def authenticate_again(context: ApiContext, request: Request) -> None:
 
     Otherwise a node that was offline would accept tokens that have been revoked since.
     """
-    replica, scope = context.cluster.status(), request.route.scope
+    replica = context.cluster.status()
+    scope = request.route.scope
     has_leader_contact = (
         replica.has_quorum and replica.stale_s is not None and replica.stale_s <= LEADER_CONTACT_S_MAX
     )
@@ -280,7 +281,8 @@ def find_identity(context: ApiContext, secret: str) -> Identity | None:
 
 
 def _find_by_hash(context: ApiContext, digest: bytes, user_name: str) -> Identity | None:
-    identity, now_ms = None, context.cluster.now_ms()
+    identity = None
+    now_ms = context.cluster.now_ms()
     # Neither loop ends at a match, so the time does not tell which token it was.
     for token in context.file.tokens:
         if hmac.compare_digest(digest.hex(), token.sha256.lower()):
@@ -427,7 +429,8 @@ class TokenUses:
             self._pending -= batch
 
     async def _write_uses(self, names: tuple[str, ...]) -> bool:
-        today, ahead = self._today(), [name for name in names if self._is_ahead(name)]
+        today = self._today()
+        ahead = [name for name in names if self._is_ahead(name)]
         self._corrected = {name: day for name, day in self._corrected.items() if day == today}
         self._corrected |= dict.fromkeys(ahead, today)
         command = RecordTokenUses(today, names, corrects=bool(ahead))
@@ -454,9 +457,11 @@ def find_user_by_password(context: ApiContext, request: Request, name: str, pass
     """
     if len(password) > BYTES_MAX:
         raise Problem("invalid", TOO_LONG)
-    attempts, now_s = context.login_attempts, time.monotonic()
+    attempts = context.login_attempts
+    now_s = time.monotonic()
     # Failures are counted twice: for the user from all addresses, and for the user from this one.
-    user_key, user_and_network_key = f"wrong {name[:100]}", f"{request.network} {name[:100]}"
+    user_key = f"wrong {name[:100]}"
+    user_and_network_key = f"{request.network} {name[:100]}"
     tries = 1 if attempts.wait_s(user_key, now_s) else ATTEMPTS_MAX
     wait_s = attempts.wait_s(request.network, now_s) or attempts.wait_s(user_and_network_key, now_s, tries)
     if wait_s:

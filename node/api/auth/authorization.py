@@ -105,7 +105,8 @@ def _affected_zones(command: Command, state: State) -> list[Name | None]:
     if isinstance(command, ZoneCommand | StageImport):
         return [command.zone]
     if isinstance(command, PutService):
-        zone, present = command.service.zone, find_publisher(state, command.service.fqdn)
+        zone = command.service.zone
+        present = find_publisher(state, command.service.fqdn)
         return [zone] if present is None else [zone, present.zone]
     return [_zone_of(state, fqdn) for fqdn in command.own_services()] or [None]
 

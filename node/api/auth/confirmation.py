@@ -115,7 +115,8 @@ def _check_secret(
     context: ApiContext, request: Request, method: ConfirmationMethod, secret: str
 ) -> UserState | None:
     """Return the user of a right password, or None for a right token. Raises ``Problem``."""
-    attempts, now_s = context.login_attempts, time.monotonic()
+    attempts = context.login_attempts
+    now_s = time.monotonic()
     wait_s = attempts.wait_s(request.network, now_s)
     if wait_s:
         raise too_many_logins(f"from {request.network}", wait_s)

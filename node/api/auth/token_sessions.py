@@ -25,9 +25,12 @@ logger = structlog.get_logger()
 
 async def start_token_session(context: ApiContext, token: str, name: str) -> str:
     """Return the secret of a new session for a valid token. The secret contains the token's name."""
-    secret, now_ms = f"qdns_{name}_{secrets.token_hex(32)}", context.cluster.now_ms()
+    secret = f"qdns_{name}_{secrets.token_hex(32)}"
+    now_ms = context.cluster.now_ms()
     session = TokenSession(hash_secret(secret), hash_secret(token), now_ms + SESSION_MS)
-    attempts, attempt_key, now_s = context.login_attempts, f"to log in with {owner_of(name)}", time.monotonic()
+    attempts = context.login_attempts
+    attempt_key = f"to log in with {owner_of(name)}"
+    now_s = time.monotonic()
     if not attempts.wait_s(attempt_key, now_s):  # else a token that may only read could keep the log busy
         attempts.add(attempt_key, now_s)
         if await _commit(context, AddTokenSession(session.sha256, session.token_sha256, session.expires_ms)):
@@ -46,7 +49,8 @@ def find_token_session(context: ApiContext, secret: str) -> TokenSession | None:
 
 async def end_token_session(context: ApiContext, secret: str) -> None:
     """End the session with this secret, if any. Ending a session that is stored in the log needs a quorum."""
-    sha256, local = hash_secret(secret), context.local_sessions
+    sha256 = hash_secret(secret)
+    local = context.local_sessions
     if sha256 in local.by_hash:
         local.by_hash = local.by_hash.delete(sha256)
     if sha256 in context.state().whole.token_sessions and not await _commit(context, EndTokenSession(sha256)):

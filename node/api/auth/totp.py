@@ -62,7 +62,8 @@ def find_step(secret: str, code: str, now_ms: int) -> int | None:
     import pyotp  # noqa: PLC0415
 
     digits = "".join(code.split()).encode("ascii", "replace")  # apps show "123 456"
-    generator, now = pyotp.HOTP(secret), now_ms // STEP_MS
+    generator = pyotp.HOTP(secret)
+    now = now_ms // STEP_MS
     steps = [
         step for step in (now - 1, now, now + 1) if hmac.compare_digest(generator.at(step).encode(), digits)
     ]

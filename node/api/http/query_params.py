@@ -127,7 +127,8 @@ def list_response(request: Request, items: Sequence[Row | Struct], after: str | 
 
 def list_page(request: Request, items: Sequence[Row | Struct], key: str) -> Row:
     """Cut a page out of all items, whose names are at ``key``. Raises ``Problem``."""
-    limit, after = read_limit(request, LIMIT_MAX), request.query.get("after")
+    limit = read_limit(request, LIMIT_MAX)
+    after = request.query.get("after")
     names = [str(as_dict(item)[key]) for item in items]
     if after in names:
         items = items[names.index(after) + 1 :]

@@ -64,7 +64,8 @@ def _read_json(body: bytes) -> object:
 
 def _line_and_column(body: bytes, position: int) -> str:
     before = body[:position]
-    line, column = before.count(b"\n") + 1, position - before.rfind(b"\n")
+    line = before.count(b"\n") + 1
+    column = position - before.rfind(b"\n")
     return f"at line {line}, column {column}"
 
 

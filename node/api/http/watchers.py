@@ -66,7 +66,8 @@ class StateWatch:
 
     async def wait(self, timeout_s: float) -> bool:
         """Wait for a change and then for the client's turn; return False after the timeout, or if the node stops."""
-        watchers, pace = self._watchers, self._pace
+        watchers = self._watchers
+        pace = self._pace
         if watchers.closed or timeout_s <= 0:
             return False
         await _wait_for(self._marked, timeout_s)
@@ -170,7 +171,8 @@ class Watchers:
 
     def _pass_on(self, state: State, changed: Changed | None) -> None:
         """Called in the main loop."""
-        before, self._newest = self._newest, state
+        before = self._newest
+        self._newest = state
         if (listener := self._listener) is None:
             return
         thread_id, loop = listener

@@ -74,7 +74,8 @@ class _Job:
 
     def result(self) -> Any:
         # The traceback refers to this job. In such a cycle, a large body would stay until a garbage collection.
-        error, self._error = self._error, None
+        error = self._error
+        self._error = None
         try:
             if error is not None:
                 raise error

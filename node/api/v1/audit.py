@@ -72,7 +72,8 @@ def list_audit(context: ApiContext, request: Request) -> Response:
 
 def audit_page(state: State, log: AuditLog, request: Request) -> tuple[list[AuditEntryRow], str | None]:
     """Return a page of the entries that the query selects, and where the next one begins. Raises ``Problem``."""
-    limit, is_selected = read_limit(request), read_entry_filter(request)
+    limit = read_limit(request)
+    is_selected = read_entry_filter(request)
     after = read_count(request, "after", log.next)
     items: list[AuditEntryRow] = []
     shown = 0
@@ -89,7 +90,8 @@ def audit_page(state: State, log: AuditLog, request: Request) -> tuple[list[Audi
 
 def read_entry_filter(request: Request) -> Callable[[AuditEntry], bool]:
     """Return a test for the entries that the query selects. Raises ``Problem``."""
-    query, patterns = request.query, read_patterns(request.query.get("kind", ""))
+    query = request.query
+    patterns = read_patterns(request.query.get("kind", ""))
     name = read_name(query["name"]) if query.get("name") else None
     since_ms, until_ms = _read_times(request)
     actor = _read_actor(request)

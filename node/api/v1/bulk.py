@@ -115,7 +115,8 @@ def post_batch(context: ApiContext, request: Request) -> Proposal:
     body = read_model(BatchBody, request)
     state = base = context.state()
     steps: list[Step] = []
-    has_small_budget, work = request.identity.has_small_budget, 0
+    has_small_budget = request.identity.has_small_budget
+    work = 0
     for number, operation in enumerate(body.operations):
         raise_if_cancelled()
         try:
@@ -124,7 +125,8 @@ def post_batch(context: ApiContext, request: Request) -> Proposal:
             applied = _try_command(state, step, request, context)
         except Problem as problem:
             raise _problem_at(problem, number) from None
-        state, work = applied.state, work + applied.steps
+        state = applied.state
+        work = work + applied.steps
         # Alone, each operation also pays for an audit entry. So only the log can tell a close case.
         if work > 2 * steps_max(has_small_budget=has_small_budget):
             detail = describe_excess(work, steps_max(has_small_budget=has_small_budget))
@@ -218,7 +220,8 @@ def _find_answers(
 
     Raises ``Problem`` if the commit would be refused for them; it has the members ``answers`` and ``refusals``.
     """
-    visible, after = context.state(), applied.state
+    visible = context.state()
+    after = applied.state
     if isinstance(after, ZoneView):  # its source is still the State before the command
         after = msgspec.structs.replace(after, source=after)
     settled, changed = _follow_postponed(after, applied.changed, request, context)
@@ -238,7 +241,8 @@ def _follow_postponed(
     state: State, changed: Changed, request: Request, context: ApiContext
 ) -> tuple[State, Changed]:
     """Update the services and ALIAS records that the last entry has left to ``ApplySchedule``, as the leader would."""
-    visible, index = context.state(), state.index
+    visible = context.state()
+    index = state.index
     while any(
         since >= index and find_publisher(visible, fqdn) is not None
         for fqdn, since in state.stale_publishers.items()
@@ -293,7 +297,9 @@ def try_commands(commands: Iterable[Command], request: Request, context: ApiCont
 
     Raises ``Problem`` if the commit would be refused.
     """
-    state, applied, tried = context.state().whole, None, []
+    state = context.state().whole
+    applied = None
+    tried = []
     for command in until_cancelled(commands):
         require_allowed(request.identity, command, state)
         require_permitted_checks(context, request.identity, command, state)
@@ -423,7 +429,8 @@ def post_plan(context: ApiContext, request: Request) -> Response:
 )
 def post_apply(context: ApiContext, request: Request) -> Reply:
     """Apply a configuration file, as qdns apply sends it; needs the scopes of all changes."""
-    plan_request, state = _read(request), context.state()
+    plan_request = _read(request)
+    state = context.state()
     return propose_plan(
         _plan(plan_request, state), plan_request.plan, state, request.identity, Purpose("apply")
     )

@@ -33,7 +33,8 @@ def get_cached(context: ApiContext, request: Request) -> Response:
     A server is safe to switch off if ``zones`` is not empty, ``published`` and ``needed_by`` are, and ``cached.left_s``
     is 0. The response says nothing about name servers that lack a change: ask ``/v1/confirmation`` first.
     """
-    server, after_index = request.query.get("server", ""), read_count(request, "after", 0)
+    server = request.query.get("server", "")
+    after_index = read_count(request, "after", 0)
     if "server" in request.query:
         try:
             parse_endpoint(server)

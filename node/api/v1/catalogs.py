@@ -42,7 +42,8 @@ async def list_secondaries(context: ApiContext, request: Request) -> Response:
 
 async def survey_page(context: ApiContext, request: Request) -> tuple[list[Row], str | None]:
     """Return the secondaries of some zones, and where the next page starts. Raises ``Problem``."""
-    state, zone_name = context.state(), request.query.get("zone")
+    state = context.state()
+    zone_name = request.query.get("zone")
     zones = [named_zone(state, zone_name).name] if zone_name else state.zones
     names, after = page_of_names(zones, request, read_limit(request, 100))
     lags_by_zone = await context.dns.monitor.survey(names)

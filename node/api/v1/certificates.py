@@ -45,7 +45,9 @@ async def renew_certificate(context: ApiContext, request: Request) -> Response:
     Replicas call this by themselves. It needs no token: the key of the present certificate signs the request.
     """
     _count_request(context, request)
-    body, name, settings = read_model(RenewalBody, request), request.values["name"], context.renewal
+    body = read_model(RenewalBody, request)
+    name = request.values["name"]
+    settings = context.renewal
     if settings is None or settings.identity.role != "voter":
         raise Problem(
             "conflict", "this node issues no certificates", "ask a voter of a cluster with an online CA"
@@ -76,7 +78,8 @@ async def renew_certificate(context: ApiContext, request: Request) -> Response:
 
 def _count_request(context: ApiContext, request: Request) -> None:
     """Raise ``Problem`` if the client has sent too many requests."""
-    client, now_s = f"renewals from {request.network}", time.monotonic()
+    client = f"renewals from {request.network}"
+    now_s = time.monotonic()
     if wait_s := context.login_attempts.wait_s(client, now_s, REQUESTS_PER_MINUTE_MAX):
         raise Problem("too_many", f"too many {client}", headers={"Retry-After": str(wait_s)})
     context.login_attempts.add(client, now_s)

@@ -131,7 +131,8 @@ def list_maps(context: ApiContext, request: Request) -> Response:
 )
 def put_map(context: ApiContext, request: Request) -> Proposal:
     """Create or replace a map, and create its classes."""
-    name, body = request.values["map"], read_model(ClassMapBody, request)
+    name = request.values["map"]
+    body = read_model(ClassMapBody, request)
     try:
         data = base64.b64decode(body.data, validate=True)
         layer = class_map.decompress_layer(data)
@@ -189,7 +190,8 @@ def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow
 )
 def list_rrsets(context: ApiContext, request: Request) -> Reply:
     """List the RRsets of client classes."""
-    state, query = context.state(), request.query
+    state = context.state()
+    query = request.query
     zone = named_zone(state, query["zone"]).name if query.get("zone") else None
     type_ = read_type(query["type"]) if query.get("type") else None
     name = CLASSES.find_key(context, state, query["class_name"]) if query.get("class_name") else None
@@ -231,7 +233,8 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
 @Route("PUT", RRSET_PATH, "records:write", RRsetBody, returns=RRsetWritten, accepts_zone_scopes=True)
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset of a client class."""
-    key, body = _read_key(context.state(), request), read_model(RRsetBody, request)
+    key = _read_key(context.state(), request)
+    body = read_model(RRsetBody, request)
     zone, name, type_, _ = key
     ttl = _ttl(context.state(), key, body)
     rrset = make_rrset(name, type_, ttl, read_rdatas(type_, body.rdatas, zone, "/rdatas"))
@@ -244,7 +247,8 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
 @Route("PATCH", RRSET_PATH, "records:write", RRsetPatch, returns=RRsetWritten, accepts_zone_scopes=True)
 def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     """Add and remove single records of a client class."""
-    key, body = _read_key(context.state(), request), read_model(RRsetPatch, request)
+    key = _read_key(context.state(), request)
+    body = read_model(RRsetPatch, request)
     zone, name, type_, _ = key
     if body.comment is not None:
         raise Problem("invalid", "the records of a class share their comment", "set it with all of them")

@@ -25,7 +25,8 @@ def node_name_servers(context: ApiContext, apex: Name) -> tuple[tuple[Name, ...]
         raise _enter_name_servers("only a client of all zones may see the addresses of the nodes")
     if is_within(apex, _ARPA):
         raise _enter_name_servers("the nodes cannot be named after a reverse zone")
-    names, glue = [], []
+    names = []
+    glue = []
     for member in context.state().members:
         host = host_of(member.raft)
         try:

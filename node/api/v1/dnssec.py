@@ -238,7 +238,8 @@ def export_key(context: ApiContext, zone: Name, key: ZoneKey) -> tuple[str, str,
 def _signed_zone(state: State, request: Request) -> tuple[Name, ZoneSigning]:
     """Return the zone of the path and how it is signed. Raises ``Problem``."""
     present = named_zone(state, request.values["zone"])
-    zone, signing = present.name, state.signing.get(present.name)
+    zone = present.name
+    signing = state.signing.get(present.name)
     if signing is not None:
         return zone, signing
     if present.is_signed:

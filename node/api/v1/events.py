@@ -69,7 +69,8 @@ def get_explain(context: ApiContext, request: Request) -> Response:
 
 def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
     """Explain the answer to ``name`` and ``type``. Raises ``Problem``."""
-    state, address = context.state(), _address(request)
+    state = context.state()
+    address = _address(request)
     client = read_client(request.query["from"]) if request.query.get("from") else ""
     if address is not None:
         explanation = explain_address(state, address, _iter_all_rrsets(state))
@@ -138,7 +139,8 @@ _CURSOR = {"type": "string", "pattern": "^[0-9]{1,18}(\\.[0-9]{1,18})?$"}
 def list_events(context: ApiContext, request: Request) -> Reply:
     """List events, or stream them as server-sent events."""
     state = context.state()
-    limit, patterns = read_limit(request), read_patterns(request.query.get("kind", ""))
+    limit = read_limit(request)
+    patterns = read_patterns(request.query.get("kind", ""))
     service = to_text(read_name(request.query["service"])) if "service" in request.query else None
 
     def is_wanted(event: Event) -> bool:
@@ -151,7 +153,8 @@ def list_events(context: ApiContext, request: Request) -> Reply:
         # A browser that reconnects sends the same URL again, so the header has priority over ``after``.
         last = request.headers.get("last-event-id") or request.query.get("after")
         index, number = _read_cursor(last) if last else (state.index, None)
-        may_read, zones = partial(may_still_read, context, request), request.identity.readable_zones
+        may_read = partial(may_still_read, context, request)
+        zones = request.identity.readable_zones
         return EventStream(index, number, may_read, context.state, is_wanted, request.holder, zones)
     if "after" in request.query:
         return _page_after(state, request.query["after"], is_wanted, limit)

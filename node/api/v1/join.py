@@ -99,7 +99,8 @@ def join_info(context: ApiContext) -> JoinInfo:
 @Route("POST", "/v1/join", None, JoinBody, returns=Admission, has_secrets=True)
 async def join_cluster(context: ApiContext, request: Request) -> Response:
     """Make a machine a node with a join token."""
-    body, config = read_model(JoinBody, request), _joinable_config(context)
+    body = read_model(JoinBody, request)
+    config = _joinable_config(context)
     token = _accepted_token(context, body).spec
     # Whatever can fail comes before the token is used up.
     member = _new_member(context, body)
@@ -165,7 +166,8 @@ async def cancel_join(context: ApiContext, request: Request) -> Response:
 
     If it was meant to replace a lost node, it remains a member, as the lost node was.
     """
-    row, state = _accepted_token(context, read_model(JoinSecrets, request)), context.state()
+    row = _accepted_token(context, read_model(JoinSecrets, request))
+    state = context.state()
     if any(member.name == row.node for member in state.members):
         raise Problem("conflict", f"{row.node} is already a voter", f"qdns node delete {row.node}")
     if row.spec.replaces or row.node not in _members(context):
@@ -205,7 +207,8 @@ def _accepted_token(context: ApiContext, secrets: JoinSecrets) -> JoinTokenState
 
 def _count_join(context: ApiContext, token_name: str) -> None:
     """Raise ``Problem`` if a token was used too often."""
-    requests, now_s = f"requests with the join token {token_name}", time.monotonic()
+    requests = f"requests with the join token {token_name}"
+    now_s = time.monotonic()
     if wait_s := context.login_attempts.wait_s(requests, now_s, JOINS_PER_MINUTE_MAX):
         hint = f"try again in {format_seconds(wait_s)}"
         raise Problem("too_many", f"too many {requests}", hint, headers={"Retry-After": str(wait_s)})

@@ -74,7 +74,8 @@ JOIN_TOKENS = add_routes(
 @Route("PUT", "/v1/join-tokens/{name}", JOIN_TOKEN.write_scope, JoinTokenBody)
 def put_join_token(context: ApiContext, request: Request) -> Proposal:
     """Create a join token."""
-    name, body = request.values["name"], read_model(JoinTokenBody, request)
+    name = request.values["name"]
+    body = read_model(JoinTokenBody, request)
     role = body.role if body.replaces is None else _role_of(context.state(), body.replaces)
     expires_ms = context.cluster.now_ms() + body.expires_in_s * 1000
     host = "" if body.address is None else _read_host(body.address)

@@ -80,7 +80,8 @@ def leader_row(term: LeaderTerm) -> LeaderTermRow:
 
 def read_steps(row: Mapping[str, object], key: str, last_step: int) -> Lags:
     """Return series of numbers in a peer's answer, in our steps; a node of another version may send something else."""
-    reported, step = row.get(key), row.get("step")
+    reported = row.get(key)
+    step = row.get("step")
     if (
         row.get("step_s") != replication_history.STEP_S
         or not isinstance(reported, dict)
@@ -115,11 +116,9 @@ def _read_leader_terms(row: Mapping[str, object]) -> Iterable[LeaderTerm]:
     for leader_report in reported:
         if not isinstance(leader_report, dict):
             continue
-        term, leader, at_ms = (
-            leader_report.get("term"),
-            leader_report.get("leader"),
-            parse_time(leader_report.get("at")),
-        )
+        term = leader_report.get("term")
+        leader = leader_report.get("leader")
+        at_ms = parse_time(leader_report.get("at"))
         if isinstance(term, int) and isinstance(leader, str) and at_ms is not None:
             yield LeaderTerm(term, leader, at_ms, began=leader_report.get("began") is True)
 
@@ -136,7 +135,8 @@ async def put_log(context: ApiContext, request: Request) -> Response:
 
     It lasts until a restart, or a reload with another level.
     """
-    body, before = read_model(LogBody, request), logs.level()
+    body = read_model(LogBody, request)
+    before = logs.level()
     logs.set_level(body.level)
     logger.warning("log.level_changed", before=before, after=body.level, actor=request.identity.name)
     return get_log(context, request)
@@ -177,7 +177,8 @@ def _node_response(context: ApiContext, name: str, answers: Mapping[str, PeerAns
 @Route("PUT", "/v1/nodes/{name}", "cluster:admin", NodeBody, returns=NodeAdded, query=(DRY_RUN,))
 async def put_node(context: ApiContext, request: Request) -> Response:
     """Add a node, or change its addresses."""
-    body, present = read_model(NodeBody, request), _named_member(context.state(), request)
+    body = read_model(NodeBody, request)
+    present = _named_member(context.state(), request)
     member = Member(
         present.name,
         api=body.api if body.api is not None else present.api,
@@ -195,7 +196,8 @@ async def put_node(context: ApiContext, request: Request) -> Response:
 @Route("PATCH", "/v1/nodes/{name}", "cluster:admin", NodeChange, returns=NodesChanged, query=(DRY_RUN,))
 async def patch_node(context: ApiContext, request: Request) -> Response:
     """Change the addresses or site of a node."""
-    body, present = read_model(NodeChange, request), _existing_member(context.state(), request)
+    body = read_model(NodeChange, request)
+    present = _existing_member(context.state(), request)
     member = Member(
         present.name,
         api=body.api if body.api is not None else present.api,
@@ -217,7 +219,8 @@ async def patch_node(context: ApiContext, request: Request) -> Response:
 @Route("DELETE", "/v1/nodes/{name}", "cluster:admin", returns=NodesChanged, query=(DRY_RUN,))
 async def delete_node(context: ApiContext, request: Request) -> Response:
     """Remove a node from the cluster."""
-    state, name = context.state(), request.values["name"]
+    state = context.state()
+    name = request.values["name"]
     if zones := await run_in_own_thread(zones_listing_node, partial(zones_listing_node, state, name)):
         request.warnings.append(_describe_listing_zones(name, zones))
     if request.is_dry_run:

@@ -183,7 +183,9 @@ def _split_pattern(pattern: str) -> tuple[Glob, str]:
     """Return the parts of a pattern that select the services and their endpoints. Raises ``Problem``."""
     service_pattern, slash, endpoint_pattern = pattern.partition("/")
     if _is_address(pattern):
-        service_pattern, slash, endpoint_pattern = "*", "/", pattern
+        service_pattern = "*"
+        slash = "/"
+        endpoint_pattern = pattern
     if not slash or not endpoint_pattern:
         raise Problem(
             "invalid",
@@ -219,7 +221,8 @@ def without_covered(state: State, keys: Sequence[EndpointKey]) -> list[EndpointK
     Else ``*/192.0.2.1`` would drain a server in a pool and in each service that uses the pool, and it would stay drained
     there when the operator undrains it in the pool.
     """
-    named, covered = set(keys), set()
+    named = set(keys)
+    covered = set()
     for fqdn in {key.fqdn for key in keys}:
         stored = state.services[fqdn]
         for address, health in stored.endpoints:
@@ -515,7 +518,8 @@ def _optional(model: type[Model], request: Request) -> Model:
 
 
 def _read_endpoint(context: ApiContext, request: Request) -> EndpointKey:
-    stored, address = find_service(context.state(), request.values["fqdn"]), read_address(request)
+    stored = find_service(context.state(), request.values["fqdn"])
+    address = read_address(request)
     if address not in dict(stored.endpoints):
         detail = f"{plain(stored.service.fqdn)} has no endpoint {address}"
         raise Problem("not_found", detail, "qdns endpoint list")
@@ -581,5 +585,6 @@ def _changed_endpoint(stored: ServiceState | None, key: EndpointKey) -> ChangedE
     if stored is None:
         return ChangedEndpoint(plain(key.fqdn), key.address, published=False, ttl=None, override=None)
     override = override_row(effective_overrides(stored).get(key.address))
-    is_published, name = key.address in stored.published, endpoint_name(stored.service, key.address)
+    is_published = key.address in stored.published
+    name = endpoint_name(stored.service, key.address)
     return ChangedEndpoint(plain(key.fqdn), key.address, is_published, stored.ttl, override, name)

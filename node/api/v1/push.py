@@ -59,7 +59,8 @@ def find_target(context: ApiContext, request: Request) -> Target:
 @Route("GET", "/v1/push/{name}/diff", TARGET.read_scope, returns=PushDiff)
 async def get_diff(context: ApiContext, request: Request) -> Response:
     """Show the differences between a push target and its desired records."""
-    target, index = find_target(context, request), context.state().index
+    target = find_target(context, request)
+    index = context.state().index
     return json_response(await read_diff(context, target), index)
 
 

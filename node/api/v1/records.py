@@ -45,7 +45,8 @@ def post_records_plan(context: ApiContext, request: Request) -> Response:
 )
 def post_records_apply(context: ApiContext, request: Request) -> Reply:
     """Change up to 10,000 RRsets at once."""
-    body, state = read_model(RecordsBody, request), context.state()
+    body = read_model(RecordsBody, request)
+    state = context.state()
     return propose_plan(plan_records(state, body), body.plan, state, request.identity)
 
 

@@ -76,7 +76,8 @@ def cleanup(context: ApiContext, request: Request) -> Proposal:
 def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRset]:
     """Return the zone and the one record that the body names. Raises ``Problem``."""
     body = read_model(ChallengeBody, request)
-    name, value = names.read_name(body.fqdn), body.value.encode()
+    name = names.read_name(body.fqdn)
+    value = body.value.encode()
     state = context.state()
     zone = names.closest_zone(state, name)
     may_write = zone is not None and allows(
@@ -259,7 +260,8 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
         return proposal
 
     def answer(after: State, accepted: Accepted) -> Response:
-        rdatas, cached_s = _written_rdatas(command.changes), seconds_of_former_addresses(context, zone, name)
+        rdatas = _written_rdatas(command.changes)
+        cached_s = seconds_of_former_addresses(context, zone, name)
         return write_response(after, accepted, RRsetWritten, rdatas=rdatas, replaced_cached_s=cached_s)
 
     return replace(proposal, answer=answer)
@@ -419,7 +421,8 @@ def read_path(state: State, request: Request) -> tuple[Zone, Name, int]:
 
 def _name(state: State, request: Request) -> Name:
     """Read the name of the path; ``@`` is the zone's own."""
-    text, zone = request.values["name"], request.values["zone"]
+    text = request.values["name"]
+    zone = request.values["zone"]
     if text == "@" and zone != "-":
         return names.named_zone(state, zone).name
     return names.read_name(text)

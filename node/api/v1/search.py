@@ -268,7 +268,8 @@ def _record_rows(context: ApiContext, state: State, zone: Zone, query: SearchQue
         names = [name for name, node in until_cancelled(zone.nodes.items()) if query.may_match(name, node)]
         names = sort_names(until_cancelled(names), natural_key) if names else ()
     else:
-        state, zone = listing.state, listing.zone
+        state = listing.state
+        zone = listing.zone
         candidates = until_cancelled(query.narrow(listing))
         names = (name for name in candidates if query.may_match(name, zone.nodes.get(name, NO_NODE)))
     for name in names:

@@ -68,7 +68,8 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
     The command must pass the same checks as for a commit, so a test can send nothing that the client could not
     save.
     """
-    identity, state = request.identity, context.state().whole
+    identity = request.identity
+    state = context.state().whole
     if command is None:
         # The view of a client hides where the addresses of host names come from, and the egress policy needs that.
         stored = state.services[find_service(context.state(), plain(fqdn)).service.fqdn]
@@ -92,7 +93,8 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
 
 async def run_trial(context: ApiContext, request: Request, trial: Trial) -> ServiceTestRow:
     """Run a trial on all voters. Raises ``Problem`` if the client or the node has too many."""
-    actor, fqdn = request.identity.name, plain(trial.service.fqdn)
+    actor = request.identity.name
+    fqdn = plain(trial.service.fqdn)
     if request.identity.is_limited:
         client, now_s = actor.partition("/")[0], time.monotonic()  # a user and all own tokens count as one
         if wait_s := context.trial_counts.wait_s(client, now_s, TESTS_PER_MINUTE):

@@ -29,7 +29,8 @@ _FILTERS = (
 
 
 def _read_filters(context: ApiContext, request: Request) -> TrafficQuestion:
-    state, zone_text = context.state(), request.query.get("zone")
+    state = context.state()
+    zone_text = request.query.get("zone")
     zone = None if zone_text is None else names.named_zone(state, zone_text).name
     return TrafficQuestion(
         context.cluster.now_ms() // 1000,
@@ -62,11 +63,9 @@ def top_rows(traffic: Traffic, position: int, limit: int) -> list[TopRow]:
 )
 async def get_stats(context: ApiContext, request: Request) -> Response:
     """Show the query rate and the most frequent names, zones or clients."""
-    group, limit, question = (
-        request.query.get("by", "name"),
-        read_limit(request, 20),
-        _read_filters(context, request),
-    )
+    group = request.query.get("by", "name")
+    limit = read_limit(request, 20)
+    question = _read_filters(context, request)
     if question.name and group in ("zone", "class", "type"):
         raise Problem("bad_request", f"queries of a name cannot be grouped by {group}", "group them by client")
     if question.name and group == "client" and question.zones is None:

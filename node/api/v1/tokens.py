@@ -116,7 +116,8 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
 
     The body is not the spec: it has a lifetime, so that the cluster's clock decides the end and not the client's.
     """
-    name, body = request.values["name"], read_model(TokenBody, request)
+    name = request.values["name"]
+    body = read_model(TokenBody, request)
     require_not_file_token(context, name)
     expires_ms = 0
     if body.expires_in_s is not None:
@@ -129,7 +130,8 @@ def put_token(context: ApiContext, request: Request) -> Proposal:
 @Route("PATCH", "/v1/tokens/{name}", TOKEN.write_scope, TokenChange)
 def patch_token(context: ApiContext, request: Request) -> Proposal:
     """Change the scopes or expiry of a token, and keep its secret."""
-    name, body = request.values["name"], read_model(TokenChange, request)
+    name = request.values["name"]
+    body = read_model(TokenChange, request)
     require_not_file_token(context, name)
     if "/" in name:
         raise Problem("conflict", f"{name} is the token of a user, and cannot be changed", "create a new one")

@@ -57,7 +57,8 @@ def put_user(context: ApiContext, request: Request) -> Proposal:
 
     The usual handler replaces the whole spec. Clients cannot read the hash of the password, so they could not keep it.
     """
-    name, body = request.values["name"], read_model(UserBody, request)
+    name = request.values["name"]
+    body = read_model(UserBody, request)
     require_not_file_token(context, name)
     scopes = None if body.scopes is None else normalize_scopes(body.scopes)
     command = PutUser(

@@ -197,7 +197,8 @@ async def put_file(context: ApiContext, request: Request) -> Response:
 
     Records of services and leased records stay.
     """
-    apex, if_serial = read_name(request.values["zone"]), request.query.get("if_serial")
+    apex = read_name(request.values["zone"])
+    if_serial = request.query.get("if_serial")
     require_zone_name(context.state(), apex)
     async with import_slot(context, request):
         for attempt in range(ATTEMPTS_MAX):

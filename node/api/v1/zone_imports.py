@@ -109,7 +109,8 @@ async def _apply_all(
         result = await request.submit(request, command, Purpose("import"))
         if isinstance(result, Refused):
             raise refusal_problem(result)
-    body.index, body.changed = result.index, True
+    body.index = result.index
+    body.changed = True
     body.missing_addresses = await _find_missing_addresses(context, request, zones)
     return json_response(body, headers={"Qdns-Index": str(max(result.index, context.state().index))})
 
@@ -124,7 +125,8 @@ async def _find_missing_addresses(
             break
         await asyncio.sleep(_POLL_S)
     # The body lists all of them, so the header need not repeat the first few.
-    first_lookups, request.missing_addresses = request.missing_addresses, []
+    first_lookups = request.missing_addresses
+    request.missing_addresses = []
     return await asyncio.to_thread(list_missing_addresses, context.state(), zones, first_lookups)
 
 
@@ -135,7 +137,8 @@ def _require_service_rights(context: ApiContext, request: Request, plans: list[Z
     """
     with translate_import_refusal():
         steps = class_steps(context.state(), plans) + list(iter_steps([plan.services for plan in plans]))
-    command, state = BatchCommand(tuple(steps)), context.state().whole
+    command = BatchCommand(tuple(steps))
+    state = context.state().whole
     require_allowed(request.identity, command, state)
     require_permitted_checks(context, request.identity, command, state)
 

@@ -73,7 +73,8 @@ async def put_backup(context: ApiContext, request: Request) -> Response:
     body.problems = restore.problems + [f"{row.fqdn}: {row.text}" for row in request.missing_addresses]
     body.problems += _iter_lost_holds(context.state(), restore)
     request.missing_addresses = []
-    body.index, body.changed = index, True
+    body.index = index
+    body.changed = True
     return json_response(body, headers={"Qdns-Index": str(index)})
 
 
@@ -114,7 +115,8 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> ZoneRestore:
 
 async def _check_ds(request: Request, restore: ZoneRestore, apex: Name) -> None:
     """Report a DS that does not fit: the zone may have got its first key, or another one, after the backup."""
-    zone, above = restore.state.zones[apex], parent_zone(restore.state, apex)
+    zone = restore.state.zones[apex]
+    above = parent_zone(restore.state, apex)
     if above is not None:
         rrset = above.get(apex, DS)
         rdatas = frozenset(() if rrset is None else rrset.rdatas)

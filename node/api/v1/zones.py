@@ -129,7 +129,8 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     if body.template:
         settings, rrsets = _copy_template(state, body.template, apex, default_servers)
     else:
-        settings, rrsets = default_settings(apex, default_servers), ()
+        settings = default_settings(apex, default_servers)
+        rrsets = ()
     more_steps: list[Step] = [sign(context, apex, SignBody())] if body.sign else []
     if body.nameservers:
         given["nameservers"] = tuple(_read_name_server(state, server, apex) for server in body.nameservers)

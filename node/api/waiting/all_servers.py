@@ -55,7 +55,8 @@ async def confirm(
     None means all zones that the client may read. The ``services`` must have given up their replaced endpoints.
     It returns after about ``WAIT_S`` or a shorter ``wait_s``, and earlier if no unconfirmed server can catch up by itself.
     """
-    ends_s, view = time.monotonic() + min(wait_s, WAIT_S), context.state()
+    ends_s = time.monotonic() + min(wait_s, WAIT_S)
+    view = context.state()
     affected = await asyncio.to_thread(_find_zones, view.whole, zones)
     own = affected & view.readable if isinstance(view, ZoneView) else affected
     state = view.whole
@@ -73,7 +74,8 @@ async def confirm(
         nodes.confirmed.clear()
     nodes.unconfirmed |= {f"service {plain(row.service.fqdn)}": describe_replacement(row) for row in replacing}
     if context.has_zone_view:
-        secondaries, targets = _without_names(secondaries), _without_names(targets)
+        secondaries = _without_names(secondaries)
+        targets = _without_names(targets)
     return Confirmation(
         state.index,
         ConfirmedServers(sorted(nodes.confirmed), sorted(secondaries.confirmed), sorted(targets.confirmed)),
@@ -148,7 +150,8 @@ class _SecondaryWait:
         self._serving: set[str] = set()
 
     async def ask(self) -> ServerProgress:
-        progress, unasked = ServerProgress(), list(self._pending)
+        progress = ServerProgress()
+        unasked = list(self._pending)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self._ends_s - time.monotonic()):
                 while unasked:
@@ -225,7 +228,8 @@ def _find_push_goals(state: State, zones: Collection[Name]) -> dict[str, int]:
 async def _read_push_targets(
     context: ApiContext, goals: dict[str, int], zones: Collection[Name]
 ) -> ServerProgress:
-    state, progress = context.state().whole, ServerProgress()
+    state = context.state().whole
+    progress = ServerProgress()
     for name in filter(state.targets.__contains__, goals):
         delivery = state.deliveries.get(name, Delivery())
         # A target that has the changes confirms them, even if it would not take the next one.

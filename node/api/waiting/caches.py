@@ -47,7 +47,8 @@ async def confirm(
     wait_s: float = inf,
 ) -> Confirmation:
     """Call ``all_servers.confirm``, and remember for later waits whether a server was behind."""
-    state, started_s = context.state(), time.monotonic()
+    state = context.state()
+    started_s = time.monotonic()
     confirmation = await all_servers.confirm(context, client, zones, services, wait_s)
     known = {*state.zones, *state.former_records} if zones is None else zones
     if confirmation.unconfirmed or time.monotonic() - started_s > LATE_S:
@@ -65,7 +66,8 @@ def _measure(
     margin_ms: int = MARGIN_MS,
 ) -> CacheWait:
     """Return how long resolvers may keep these rows. Those from ``own_index`` on count with their whole TTL."""
-    now_ms, clock = context.cluster.now_ms(), context.cluster.status().clock
+    now_ms = context.cluster.now_ms()
+    clock = context.cluster.status().clock
     # A node whose clock is 4 s behind dates its entries 4 s early. One that is far off uses the time of the majority.
     lags_s = [-offset_s for offset_s in clock.offsets_s.values() if -offset_s <= AGREEMENT_S + OFFSET_S_MAX]
     lag_ms = int(1000 * max([0, *lags_s]))
@@ -97,7 +99,8 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     all_rows = [] if server else [row for _, row in iter_former_records(state)]
     exposure = find_exposure(state, server) if server else Exposure([], all_rows, set(), {}, [], [])
 
-    published, services = exposure.published[:RECORDS_MAX], sorted(exposure.services.items())
+    published = exposure.published[:RECORDS_MAX]
+    services = sorted(exposure.services.items())
     rows = [row for row in exposure.former if row.index > after_index]
     folded_zones = {row.name for row in exposure.former if row.type == ANY}
     hosts = {
@@ -226,9 +229,11 @@ async def measure_write(
 def _find_remaining(state: State, scope: WriteScope) -> tuple[dict[str, str], list[str]]:
     addresses = {server_bytes(key.address): key.address for key in scope.withdrawn}
     withdrawn = {(key.fqdn, key.address) for key in scope.withdrawn}
-    unconfirmed, warnings = {}, []
+    unconfirmed = {}
+    warnings = []
     for server, publications in sorted(find_publications(state, addresses).items()):
-        address, names = addresses[server], sorted({row.name for row in publications})
+        address = addresses[server]
+        names = sorted({row.name for row in publications})
         others = [plain(name) for name in names if (name, address) not in withdrawn]
         for name in names:
             if (name, address) in withdrawn:

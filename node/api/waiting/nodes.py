@@ -48,7 +48,8 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
     progress = ServerProgress()
     cut_off = []
     for name in sorted({*peers, *answers, *status.replica_names} - {context.node}):
-        peer, answer = peers.get(name), answers.get(name, PeerAnswer(error="its API address is not known"))
+        peer = peers.get(name)
+        answer = answers.get(name, PeerAnswer(error="its API address is not known"))
         if peer is not None and peer.halt:
             progress.unconfirmed[name] = describe_halt("it", peer.halt.reason)
             if peer.connected:

@@ -89,7 +89,9 @@ def has_stale_publishers(state: State, index: int, zones: set[Name]) -> bool:
 
 def watched_zones(state: State, request: Request) -> frozenset[Name] | None:
     """Return the zones whose changes end a blocking query; None if any change does. Raises ``Problem``."""
-    readable, pattern, zone = request.identity.readable_zones, request.route.pattern, None
+    readable = request.identity.readable_zones
+    pattern = request.route.pattern
+    zone = None
     if pattern.startswith("/v1/zones/{zone}") and request.values["zone"] != "-":
         zone = read_name(request.values["zone"])
     elif pattern.startswith("/v1/services/{fqdn}"):

@@ -223,18 +223,14 @@ def restore_zone(session: Session, file: Path, zone: str, cluster: str | None) -
         raise Failure(
             f"{file} has no zone {zone}", ExitCode.NOT_FOUND, hint="use a backup from before it was deleted"
         )
-    origin, expected = (
-        reader.header.cluster,
-        cluster or session.client.read(ClusterStatus, "/v1/status").cluster,
-    )
+    origin = reader.header.cluster
+    expected = cluster or session.client.read(ClusterStatus, "/v1/status").cluster
     if origin != expected:
         raise usage(
             f"{file} is from the cluster {origin}, not {expected}", f"to use it, add --cluster {origin}"
         )
-    path, params = (
-        f"/v1/zones/{segment(plain(saved.zone))}/backup",
-        {"dry_run": "true"} if session.settings.dry_run else {},
-    )
+    path = f"/v1/zones/{segment(plain(saved.zone))}/backup"
+    params = {"dry_run": "true"} if session.settings.dry_run else {}
     with show_progress("Restoring the zone") as progress:
         reply = session.client.upload(
             path, msgspec.msgpack.encode(saved), BINARY, params=params, sent=progress.add_bytes

@@ -92,7 +92,8 @@ def _report_signed(session: Session, zone: str, reply: Json, key_files: str = ""
 
 def _wait_until_signed(session: Session, zone: str) -> bool:
     """Show the progress, and return whether the zone is signed. Gives up after ``STALL_S`` without progress."""
-    deadline_s, most_signed = time.monotonic() + STALL_S, 0
+    deadline_s = time.monotonic() + STALL_S
+    most_signed = 0
     with show_progress(f"Signing {zone} (Ctrl-C stops waiting)") as progress:
         while time.monotonic() < deadline_s:
             time.sleep(POLL_S)
@@ -272,7 +273,8 @@ def import_key(session: Session, zone: str, files: tuple[Path, ...], nsec3: bool
     paths = dict.fromkeys(path.with_suffix(_PRIVATE_SUFFIX) if _is_public(path) else path for path in files)
     keys = []
     for path in paths:
-        private_key, beside = _read_key(path), path.with_suffix(_PUBLIC_SUFFIX)
+        private_key = _read_key(path)
+        beside = path.with_suffix(_PUBLIC_SUFFIX)
         has_public = path.suffix == _PRIVATE_SUFFIX and beside.exists()
         keys.append(
             {

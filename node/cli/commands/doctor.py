@@ -430,7 +430,8 @@ def _check_delegations(session: Session) -> Iterator[CheckResult]:
         yield CheckResult("delegations", "skipped", failure.message)
         return
     for number, row in enumerate(rows):
-        subject, status = f"delegation of {row.zone}", row.delegation
+        subject = f"delegation of {row.zone}"
+        status = row.delegation
         if status is None:
             continue
         if status.state in ("missing", "elsewhere", "differs"):

@@ -105,7 +105,8 @@ def _get(session: Session, place: str) -> tuple[ServiceRow, Json]:
 
 def _require(service: ServiceRow, word: str) -> Json:
     """Return the settings of an endpoint of the definition. Raises ``Failure``."""
-    settings, fqdn = _find(service, word), service.fqdn
+    settings = _find(service, word)
+    fqdn = service.fqdn
     if settings is not None:
         return settings
     if row := _find_address(service, word):
@@ -263,9 +264,11 @@ def force(
     if verdict == "auto" and for_s is not None:
         raise usage("--for cannot be used with auto", "remove the option")
     if verdict == "auto":
-        action, word = "release", "released"
+        action = "release"
+        word = "released"
     else:
-        action, word = f"force-{verdict}", f"forced {verdict}"
+        action = f"force-{verdict}"
+        word = f"forced {verdict}"
         session.undo_command = f"qdns endpoint force {shlex.join(places)} auto"
     _override(session, places, action, word, for_s)
 

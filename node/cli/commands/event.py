@@ -328,5 +328,6 @@ def _write(session: Session, events: list[EventRow], *, line_by_line: bool) -> N
 
 def line(event_: EventRow) -> str:
     """Return an event as one line."""
-    when, index = times.clock(event_.at), event_.index
+    when = times.clock(event_.at)
+    index = event_.index
     return f"{when}  {index:>7}  {event_.kind:<16}  {event_.subject:<28}  {event_.text}"

@@ -324,7 +324,8 @@ def init(
 
     If the command is interrupted, run it again.
     """
-    options, cluster = MachineOptions(**values), parse_name(cluster, "--cluster")
+    options = MachineOptions(**values)
+    cluster = parse_name(cluster, "--cluster")
     if not nodes:
         if zones:
             raise usage(
@@ -366,7 +367,8 @@ def _only_address() -> str:
 def _create_first_node(
     session: Session, cluster: str, options: MachineOptions, installation: Installation
 ) -> None:
-    machine, dns_port = installation.machine(options, _only_address), options.dns_port or DNS_PORT
+    machine = installation.machine(options, _only_address)
+    dns_port = options.dns_port or DNS_PORT
     attempt_options = repr((cluster, machine, dns_port))
     new_paths: list[Path] = []
     if attempt := recover_attempt(installation.config_path, attempt_options):
@@ -375,7 +377,8 @@ def _create_first_node(
         installation.require_unused(machine)
         if not options.no_start:
             installation.require_free_ports(machine, dns_port)
-        admin_token, setup_code = _new_admin_token(), _new_setup_code()
+        admin_token = _new_admin_token()
+        setup_code = _new_setup_code()
         tables = tomli.loads(_cluster(cluster) + _api(admin_token, setup_code))
         tables["cluster"]["tls"]["ca_key"] = "tls/ca.key"
         text = for_machine(tables, machine, dns_port, "voter", (), more_dns_addresses(machine, dns_port))
@@ -439,11 +442,14 @@ def _rehearsal_options(machine: LocalMachine, installation: Installation, number
 
 def _first_node_files(config: Config) -> dict[Path, NewFile]:
     """Return the CA, the secrets and the certificates at the paths of the configuration."""
-    tls, node = config.cluster.tls, config.node
+    tls = config.cluster.tls
+    node = config.node
     assert tls is not None
     assert tls.ca_key is not None
     assert tls.revoked is not None
-    ca, raft_key, api_key = create_ca(config.cluster.name), create_key(), create_key()
+    ca = create_ca(config.cluster.name)
+    raft_key = create_key()
+    api_key = create_key()
     identity = NodeIdentity(config.cluster.name, node.name, "voter")
     hosts = node_hosts(node.name, node.raft, node.api)
     issued = issue_certificates(
@@ -473,7 +479,8 @@ def _show_setup_link(session: Session, out: Path, node: str, api_url: str, setup
 def _create_cluster(session: Session, new: NewCluster, out: Path) -> None:
     config_path = out / CONFIG_NAME
     if attempt := recover_attempt(config_path, repr(new)):
-        setup_code, paths = attempt.setup_code, [out / name for name in attempt.digests]
+        setup_code = attempt.setup_code
+        paths = [out / name for name in attempt.digests]
     else:
         setup_code = _new_setup_code()
         files = _cluster_files(new, out, setup_code)

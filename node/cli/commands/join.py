@@ -190,7 +190,8 @@ def join(
     is read from standard input; without it, from QDNS_JOIN_TOKEN. The command starts the node, and waits until it has
     caught up. If it fails or is interrupted, run it again.
     """
-    options, token = MachineOptions(**values), _read_token(session, token_text)
+    options = MachineOptions(**values)
+    token = _read_token(session, token_text)
     installation = Installation(out, session.environ)
     attempt_path = installation.directory / ATTEMPT_NAME
     if _has_written_files(installation, token):
@@ -265,7 +266,8 @@ def _join(
     if not is_repeated:
         write_new({attempt_path: NewFile(secrets.token_hex(32).encode(), PRIVATE)})
     credentials = _credentials(installation, token)
-    raft_key, api_key = create_key(), create_key()
+    raft_key = create_key()
+    api_key = create_key()
     requests = {
         "raft_request": signing_request(raft_key, machine.name).decode(),
         "api_request": signing_request(api_key, machine.name).decode(),
@@ -322,7 +324,8 @@ def _files(
 ) -> dict[Path, NewFile]:
     """Return the files of the new node, with the configuration as the last. Raises ``Failure``."""
     machine = dataclasses.replace(machine, site=admission.site)
-    tables, more_dns = tomli.loads(admission.configuration), more_dns_addresses(machine, dns_port)
+    tables = tomli.loads(admission.configuration)
+    more_dns = more_dns_addresses(machine, dns_port)
     text = for_machine(tables, machine, dns_port, admission.role, admission.nodes, more_dns)
     config = check_config(text, installation.directory)
     if config.cluster.tls is None or config.api.tls is None:
@@ -379,7 +382,8 @@ def _cancel(
 
 def _show_joined(session: Session, installation: Installation, name: str) -> None:
     """Print the result, with the problems that the cluster still has after it had time to settle."""
-    client, deadline_s = installation.client(name), time.monotonic() + HEALTHY_TIMEOUT_S
+    client = installation.client(name)
+    deadline_s = time.monotonic() + HEALTHY_TIMEOUT_S
     status = client.read(ClusterStatus, "/v1/status")
     while cluster_health(status) != "healthy" and time.monotonic() < deadline_s:
         time.sleep(0.5)

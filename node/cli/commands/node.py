@@ -249,7 +249,8 @@ def _print_join_command(session: Session, options: Json) -> None:
     from node.cli.machine.join_token import create_join_token
     from node.util.join_token import join_command
 
-    replaces, address = options.get("replaces"), options["address"]
+    replaces = options.get("replaces")
+    address = options["address"]
     own_status = session.client.read(NodeStatus, "/v1/status", scope="local")
     token, reply = create_join_token(session.client, options)
     command = join_command(own_status.api, token) + (f" --name {replaces}" if replaces else "")
@@ -336,7 +337,8 @@ def repair_node(session: Session, source: str, name: str | None) -> None:
     from raft.storage.stored_log import open_stored_log
 
     config = load_config(session.settings.config, os.environ, name)
-    own, data_dir = config.node.name, config.data_dir
+    own = config.node.name
+    data_dir = config.data_dir
     if source == own:
         raise usage(
             f"{own} cannot be repaired from its own data",

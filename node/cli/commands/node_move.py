@@ -141,7 +141,9 @@ def _check(move: Move, status: ClusterStatus) -> None:
 
 def _prepare(session: Session, move: Move, status: ClusterStatus) -> None:
     """Print the steps up to the start of the node at its new address."""
-    name, old, new = move.name, move.old, move.new
+    name = move.name
+    old = move.old
+    new = move.new
     others = [row for row in status.nodes if row.name != name]
     edit = f"sed -i {shlex.quote(_substitution(old, new))}"
     # A command that reached the node at its old address must use the new one afterwards.
@@ -269,7 +271,9 @@ def _renew_certificate(path: Path, move: Move) -> CertificateFiles | None:
 
 def _finish(session: Session, move: Move) -> int:
     """Change the records and the list of members, and print the last steps."""
-    name, old, new = move.name, move.old, move.new
+    name = move.name
+    old = move.old
+    new = move.new
     records = _find_records(session, move.record_type, old)
     glue = [record for record in records if _find_records(session, "NS", f"{record.name}.")]
     servers = sorted({record.name for record in glue})
@@ -295,7 +299,8 @@ def _finish(session: Session, move: Move) -> int:
 
 
 def _last_steps(move: Move, servers: Sequence[str], left: Sequence[str]) -> Iterator[OperatorStep]:
-    old, new = move.old, move.new
+    old = move.old
+    new = move.new
     if servers:
         yield OperatorStep(f"At the registrar, change the glue records of {_listed(servers)} to {new}.")
     else:

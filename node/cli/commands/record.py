@@ -195,9 +195,12 @@ def set_record(
 
     joined = before if disabled else None
     if joined is not None:  # the other records stay, so nothing is replaced
-        method, key, before = "PATCH", "add", None
+        method = "PATCH"
+        key = "add"
+        before = None
     else:
-        method, key = "PUT", "rdatas"
+        method = "PUT"
+        key = "rdatas"
 
     body: Json = {key: _records(type_, values), "disabled": disabled}
     if comment is not None:

@@ -148,7 +148,8 @@ def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api
     if session.settings.config is not None:
         raise usage("qdns dev does not read a configuration", "remove --config, or use qdns run")
     require_own_packages()
-    login, url = read_login(session.environ), f"http://127.0.0.1:{api_port or 'PORT'}"
+    login = read_login(session.environ)
+    url = f"http://127.0.0.1:{api_port or 'PORT'}"
     _prepare_process()
     from node.cli import demo
     from node.daemon import run as daemon

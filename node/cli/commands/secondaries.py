@@ -86,7 +86,8 @@ def source_fields(source: ZoneSource | None) -> list[tuple[str, object]]:
 
 def _await_refresh(session: Session, name: str, index: int) -> None:
     """Show the result of the refresh that a write requested. Raises ``Failure`` if it failed."""
-    end_s, hint = time.monotonic() + WAIT_S, f"qdns zone show {name}"
+    end_s = time.monotonic() + WAIT_S
+    hint = f"qdns zone show {name}"
     while True:
         row = session.client.read(ZoneRow, f"/v1/zones/{segment(name)}", min_index=index)
         source = row.source

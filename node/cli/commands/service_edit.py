@@ -235,7 +235,8 @@ class _ServiceEdit:
 
 def _edit(draft: EditedFile, editor: list[str], edited: _ServiceEdit, *, is_terminal: bool) -> Json | None:
     """Edit and save the service; return the reply, None without changes. Raises ``Failure``."""
-    shown, failure = "", None
+    shown = ""
+    failure = None
     while True:
         text = draft.edit(editor)
         if failure is not None and text == shown:  # closing the editor without a correction gives up

@@ -103,14 +103,17 @@ def follow(session: Session, name: str | None, zone: str | None, rcode: str | No
 
     Starts with the last ten, and runs until you press Ctrl-C. A busy node shows a sample: "1 of 50" stands for 50 queries.
     """
-    out, after, missing_nodes = session.out, None, set()
+    out = session.out
+    after = None
+    missing_nodes = set()
     while True:
         limit = 10 if after is None else 1000
         reply = session.client.read(
             RecentQueries, "/v1/stats/recent", name=name, zone=zone, rcode=rcode, after=after, limit=limit
         )
         _warn_of_missing(row for row in reply.missing if row.node not in missing_nodes)
-        after, missing_nodes = reply.next, {row.node for row in reply.missing}
+        after = reply.next
+        missing_nodes = {row.node for row in reply.missing}
         if reply.has_gap:
             write_stderr("warning: too many queries to show them all; narrow them down with --name")
         for row in reply.items:

@@ -139,6 +139,7 @@ def _nagios(session: Session) -> int:
     try:
         text, code = status_view.nagios(session.client.read(ClusterStatus, "/v1/status"))
     except Failure as failure:
-        text, code = f"QDNS UNKNOWN - {'; '.join((failure.message, *failure.facts))}", 3
+        text = f"QDNS UNKNOWN - {'; '.join((failure.message, *failure.facts))}"
+        code = 3
     session.out.verbatim(session.out.terminal.symbols(text))
     return code

@@ -119,7 +119,8 @@ def _rights_of(pid: int) -> Iterator[None]:
         return
     lines = Path(f"/proc/{pid}/status").read_text(errors="replace").split("\n")
     status = {key: value.split() for key, _, value in (line.partition(":") for line in lines)}
-    own_group, own_groups = os.getegid(), os.getgroups()
+    own_group = os.getegid()
+    own_groups = os.getgroups()
     groups = [int(group) for group in status["Groups"]]
     has_other_groups = groups != own_groups  # a user namespace may forbid setgroups
     if has_other_groups:

@@ -344,7 +344,8 @@ class Installation:
     def wait_ready(self, name: str) -> None:
         """Wait until the node has caught up, and votes unless it is a replica. Raises ``Failure``."""
         client = self.client(name)
-        deadline_s, reason = time.monotonic() + START_TIMEOUT_S, "the node did not start"
+        deadline_s = time.monotonic() + START_TIMEOUT_S
+        reason = "the node did not start"
         has_answered = has_met_leader = False
         while time.monotonic() < deadline_s:
             if not self._is_running():
@@ -354,13 +355,12 @@ class Installation:
                 if status.state == "ready" and status.member_role != "learner":
                     return
                 if status.leader and not has_met_leader:
-                    deadline_s, reason = time.monotonic() + CATCH_UP_TIMEOUT_S, "the node did not catch up"
+                    deadline_s = time.monotonic() + CATCH_UP_TIMEOUT_S
+                    reason = "the node did not catch up"
                     has_met_leader = True
                 elif not has_answered:
-                    deadline_s, reason = (
-                        time.monotonic() + LEADER_TIMEOUT_S,
-                        _NO_LEADER,
-                    )
+                    deadline_s = time.monotonic() + LEADER_TIMEOUT_S
+                    reason = _NO_LEADER
                 has_answered = True
             time.sleep(POLL_S)
         raise self._start_failure(reason)

@@ -418,7 +418,8 @@ class LocalCluster:
         pids = {member.name: member.program.last_pid() for member in self.members}
         while not is_interrupted():
             for member in self.members:
-                old_pid, pid = pids[member.name], member.program.pid()
+                old_pid = pids[member.name]
+                pid = member.program.pid()
                 if pid == old_pid:
                     continue
                 pids[member.name] = pid

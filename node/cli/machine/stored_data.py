@@ -93,7 +93,8 @@ def write_backup(
     except OSError as error:
         message = f"cannot read {error.filename or folder}: {os_reason(error)}"
         raise Failure(message, ExitCode.CONFIG, hint="run this as root, or as the user of the node") from None
-    state, losses = machine.state, salvaged.losses
+    state = machine.state
+    losses = salvaged.losses
     if not state.seeded:
         raise Failure(f"{folder} does not contain a cluster's data", ExitCode.NOT_FOUND, facts=losses)
     if machine.skipped is not None:

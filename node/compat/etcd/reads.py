@@ -361,7 +361,8 @@ WATCH_S = 300.0
 @keys.etcd_route("GET", "/v2/keys/{key...}", "read", accepts_zone_scopes=True)
 def get_key(context: ApiContext, request: Request) -> Reply:
     """Show or watch a key (etcd v2)."""
-    key, form = keys.read_key(request.values["key"]), keys.read_form(request)
+    key = keys.read_key(request.values["key"])
+    form = keys.read_form(request)
     if not form.wait:
         state = context.state()
         node = KeyTree(context, state).find(key, recursive=form.recursive)
@@ -415,7 +416,8 @@ def list_members(context: ApiContext, request: Request) -> Response:
 @keys.etcd_route("GET", "/v2/members/leader", "read", accepts_zone_scopes=True)
 def get_leader(context: ApiContext, request: Request) -> Response:
     """The leader (etcd v2)."""
-    state, leader = context.state(), context.cluster.status().leader
+    state = context.state()
+    leader = context.cluster.status().leader
     for member in _members(state, context, request):
         if member["name"] == leader:
             return etcd_response(context, member, state.index)

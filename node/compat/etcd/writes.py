@@ -39,7 +39,10 @@ class KeyWrite:
     def __init__(self, context: ApiContext, key: EtcdKey, form: Form) -> None:
         """Look up the zone and the RRset of the key. Raises ``Problem`` if there is no zone."""
         assert key.type is not None
-        self.context, self.key, self.type, self.form = context, key, key.type, form
+        self.context = context
+        self.key = key
+        self.type = key.type
+        self.form = form
         state = self.state = context.state()
         self.zone, self.create = _zone_for_write(context, key.name)
         self.present, self.index = KeyTree(context, state).rrset(key)
@@ -106,7 +109,8 @@ class KeyWrite:
 
     def _members(self) -> tuple[dict[str, bytes], bytes | None]:
         """Return the records by key, and the one of this key. Raises ``EtcdProblem`` if a condition fails."""
-        key, form = self.key, self.form
+        key = self.key
+        form = self.form
         if self.present is not None and not reads.is_directory(self.present):
             raise EtcdProblem(keys.NOT_DIR, key_text(key.name, key.type))
         by_key = {} if self.present is None else keys.members(self.present)
@@ -194,7 +198,9 @@ class KeyWrite:
 
     def _propose(self, command: ChangeZone, answer: Callable[[State, Accepted], Response]) -> Proposal:
         """Propose a command with the conditions of the request."""
-        form, name, conditions = self.form, self.key.name, list(command.prerequisites)
+        form = self.form
+        name = self.key.name
+        conditions = list(command.prerequisites)
         if form.prev_exist is not None:
             conditions.append(
                 Prerequisite("rrset-exists" if form.prev_exist else "rrset-absent", name, self.type)
@@ -352,7 +358,8 @@ def _require_record(key: EtcdKey) -> None:
 @keys.etcd_route("PUT", "/v2/keys/{key...}", "records:write", accepts_zone_scopes=True)
 def put_key(context: ApiContext, request: Request) -> Proposal:
     """Set a key (etcd v2)."""
-    key, form = keys.read_key(request.values["key"]), keys.read_form(request)
+    key = keys.read_key(request.values["key"])
+    form = keys.read_form(request)
     if form.dir or (form.refresh and key.type is None):
         return _put_directory(context, key, form)
     _require_record(key)
@@ -368,7 +375,8 @@ def post_key(context: ApiContext, request: Request) -> Proposal:
 
     Its key is made from the log index, so that keys are in order.
     """
-    key, form = keys.read_key(request.values["key"]), keys.read_form(request)
+    key = keys.read_key(request.values["key"])
+    form = keys.read_form(request)
     _require_record(key)
     if key.member is not None:
         raise EtcdProblem(keys.NOT_FILE, f"{key}: post to the key of the type")
@@ -380,7 +388,8 @@ def post_key(context: ApiContext, request: Request) -> Proposal:
 @keys.etcd_route("DELETE", "/v2/keys/{key...}", "records:write", accepts_zone_scopes=True)
 def delete_key(context: ApiContext, request: Request) -> Proposal:
     """Delete (etcd v2)."""
-    key, form = keys.read_key(request.values["key"]), keys.read_form(request)
+    key = keys.read_key(request.values["key"])
+    form = keys.read_form(request)
     node = KeyTree(context, context.state()).find(key)
     if node.get("dir"):
         return _delete_directory(context, key, form, is_empty=not node.get("nodes"))

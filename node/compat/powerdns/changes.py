@@ -160,7 +160,8 @@ def _title(rrset_change: RRsetChange) -> str:
 
 
 def _read_key(zone: Name, rrset_change: RRsetChange) -> tuple[Name, int]:
-    name, type_ = read_absolute_name(rrset_change.name), read_type(rrset_change.type)
+    name = read_absolute_name(rrset_change.name)
+    type_ = read_type(rrset_change.type)
     if not is_within(name, zone):
         raise Problem("invalid", f"{to_text(name)} is not inside the zone {to_text(zone)}")
     if type_ == ANY:
@@ -233,7 +234,8 @@ def _with_contents(rrset: RRset, rrset_change: RRsetChange, where: str) -> RRset
 
 def _with_comments(rrset: RRset, rrset_change: RRsetChange, present: RRset | None) -> RRset:
     """Return the RRset with the comments of the request. Without that key, the present ones stay."""
-    rrset, text = with_comments_of(rrset, present), _shared_comment(present)
+    rrset = with_comments_of(rrset, present)
+    text = _shared_comment(present)
     comments = present.written.comments if present and present.written else ()
     if rrset_change.comments is not None:
         given = rrset_change.comments

@@ -29,7 +29,8 @@ def record_content(type_: int, rdata: bytes) -> str:
     if type_ == TXT:
         return _text_content(rdata)
     if type_ == _CERT and len(rdata) > 5:  # numbers in place of mnemonics (RFC 4398 section 2.2)
-        form, tag = int.from_bytes(rdata[:2], "big"), int.from_bytes(rdata[2:4], "big")
+        form = int.from_bytes(rdata[:2], "big")
+        tag = int.from_bytes(rdata[2:4], "big")
         return f"{form} {tag} {rdata[4]} {base64.b64encode(rdata[5:]).decode()}"
     text = rdata_to_text(type_, rdata)
     field_count = 2 if text.startswith("\\# ") else _FIELDS_BEFORE_DATA.get(type_)

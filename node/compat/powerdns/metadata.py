@@ -68,7 +68,8 @@ def list_metadata(context: ApiContext, request: Request) -> Response:
 @powerdns_route("GET", _ONE_KIND, "read", accepts_zone_scopes=True)
 def get_metadata(context: ApiContext, request: Request) -> Response:
     """PowerDNS: show one kind of metadata."""
-    state, kind = context.state(), request.values["kind"]
+    state = context.state()
+    kind = request.values["kind"]
     zone = find_zone(state, request)
     if kind not in _HINTS and kind not in _SETTINGS:
         _require_custom(kind)
@@ -96,7 +97,8 @@ def post_metadata(context: ApiContext, request: Request) -> Proposal | Response:
 @powerdns_route("PUT", _ONE_KIND, "records:write", accepts_zone_scopes=True)
 def put_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: replace the values of one kind of metadata."""
-    zone, kind = find_zone(context.state(), request), request.values["kind"]
+    zone = find_zone(context.state(), request)
+    kind = request.values["kind"]
     body = read_model(MetadataBody, request)
     if body.kind not in ("", kind):
         raise Problem("invalid", "/kind must be the kind in the path")
@@ -106,7 +108,8 @@ def put_metadata(context: ApiContext, request: Request) -> Proposal | Response:
 @powerdns_route("DELETE", _ONE_KIND, "records:write", accepts_zone_scopes=True)
 def delete_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: delete one kind of metadata."""
-    zone, kind = find_zone(context.state(), request), request.values["kind"]
+    zone = find_zone(context.state(), request)
+    kind = request.values["kind"]
     return _replace_values(context, zone, kind, [], None)
 
 
@@ -115,7 +118,8 @@ def _replace_values(
 ) -> Proposal | Response:
     """Propose to give a kind these values. Without a ``response``, the status is 204. Raises ``Problem``."""
     if kind in _SETTINGS:
-        field, value = _SETTINGS[kind], _setting_value(kind, values)
+        field = _SETTINGS[kind]
+        value = _setting_value(kind, values)
         if value == zone_row(context.state(), zone)[field]:
             return response or Response(status_code=204)
         command = as_command(settings_steps(context, zone.name, {field: value}))

@@ -24,7 +24,8 @@ _KINDS = ("all", "zone", "record", "comment")
 @powerdns_route("GET", "/api/v1/servers/localhost/search-data", "read", accepts_zone_scopes=True)
 def search(context: ApiContext, request: Request) -> Reply:
     """PowerDNS: find zones, records and comments."""
-    pattern, kind = request.query.get("q", "").lower(), request.query.get("object_type", "all")
+    pattern = request.query.get("q", "").lower()
+    kind = request.query.get("object_type", "all")
     if not pattern:
         raise Problem("invalid", "q is missing: give a search pattern, with the wildcards * and ?")
     if len(pattern) > PATTERN_CHARACTERS_MAX:

@@ -83,25 +83,30 @@ class Capture:
         """Record a query with its result. ``response`` is the message that is sent after rate limiting."""
         if result.opcode != QUERY:
             return
-        name, type_ = result.name, result.type or 0
+        name = result.name
+        type_ = result.type or 0
         if name is None and (query := parse(packet)) is not None and query.question is not None:
-            name, type_ = query.question.name, query.question.type
+            name = query.question.name
+            type_ = query.question.type
         zone = None if name is None else zone_for(view.zones, name, type_)
         apex = b"" if zone is None else zone.name
         answered = AnsweredQuery(packet, response, client.transport, name or b"", type_, result.rcode, apex)
-        address, client_class = partial(_packed_address, client), partial(_find_class, packet, client, view)
+        address = partial(_packed_address, client)
+        client_class = partial(_find_class, packet, client, view)
         self._recorder.record(answered, time.time_ns(), address, client_class)
 
     async def run(self) -> None:
         """Keep a collector running while it is needed. When cancelled, let it save all data."""
-        back_off_s, paused_s = _BACK_OFF_S_MIN, 0.0
+        back_off_s = _BACK_OFF_S_MIN
+        paused_s = 0.0
         while True:
             started_s = time.monotonic()
             ending = await self._run_collector(paused_s)
             if not ending:
                 paused_s = await self._pause()
                 continue
-            self.is_paused, paused_s = False, 0.0
+            self.is_paused = False
+            paused_s = 0.0
             logger.warning("collector.replaced", detail=ending)
             text = "the collector of query statistics hung or ended; statistics may have a gap; see the log"
             faults.begin(Fault("collector_replaced", "warning", text), for_s=REPORT_S)
@@ -111,7 +116,8 @@ class Capture:
 
     def _is_needed(self) -> bool:
         """Return whether a collector has work. Call it once in each ping interval."""
-        now_s, client_answers = time.monotonic(), self.memory.count_answers() - self.test_queries
+        now_s = time.monotonic()
+        client_answers = self.memory.count_answers() - self.test_queries
         # A test query lowers this number until it is answered, or for ever if it is lost. So only the last few count.
         if client_answers > max(self._client_answers):
             self._needed_until_s = now_s + _QUIET_S
@@ -122,7 +128,8 @@ class Capture:
     async def _pause(self) -> float:
         """Wait until the next collector is due; return the seconds that it must add to the history."""
         self.is_paused = True
-        began_s, answers_max = time.monotonic(), self.memory.count_answers() + _PAUSE_ANSWERS_MAX
+        began_s = time.monotonic()
+        answers_max = self.memory.count_answers() + _PAUSE_ANSWERS_MAX
         try:
             while time.monotonic() - began_s < _PAUSE_S_MAX and self.memory.count_answers() < answers_max:
                 await next_period(_PING_INTERVAL_S)
@@ -171,7 +178,8 @@ class Capture:
 
         This counts unanswered pings instead of seconds, because the main process itself may have been paused.
         """
-        unanswered, has_flushed = -_STARTING_PINGS, False
+        unanswered = -_STARTING_PINGS
+        has_flushed = False
         while unanswered < _UNANSWERED_PINGS_MAX and process.poll() is None:
             unanswered += 1
             with contextlib.suppress(OSError):
@@ -191,7 +199,8 @@ class Capture:
 
     def _settings_message(self) -> bytes:
         self.apply_settings()
-        view, dnstap = self._view(), None
+        view = self._view()
+        dnstap = None
         if table := view.settings.table.dnstap:
             address = parse_endpoint(table.server) if table.server else str(Path(table.socket or "").absolute())
             dnstap = {"address": address, "identity": self._node}

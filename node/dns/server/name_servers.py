@@ -109,7 +109,8 @@ def find_host(state: State, name: Name, address: str) -> Name | None:
 def _iter_records(zones: Mapping[Name, Zone], zone: Zone) -> Iterator[str | None]:
     """Yield None for each NS record, so that those without addresses count too, and then its addresses."""
     apex = zone.node(zone.name)
-    servers, soa = enabled_rrset(apex, NS), enabled_rrset(apex, SOA)
+    servers = enabled_rrset(apex, NS)
+    soa = enabled_rrset(apex, SOA)
     if servers is None:
         return
     for rdata in servers.rdatas:
@@ -203,7 +204,8 @@ class NameServerNotifier:
         self._repetitions.zones.pop(zone, None)
         left_out = servers.left_out
         if self._count + len(targets) > NODE_TARGETS_MAX and len(targets) > TARGETS_MIN:
-            targets, left_out = targets[:TARGETS_MIN], f"{NODE_TARGETS_MAX} notifications are unfinished"
+            targets = targets[:TARGETS_MIN]
+            left_out = f"{NODE_TARGETS_MAX} notifications are unfinished"
         self._report(zone, left_out)
         if not targets:
             self._changes.zones.pop(zone, None)
@@ -264,7 +266,8 @@ class NameServerNotifier:
         return next(queue for queue in (preferred, self._changes, self._repetitions) if queue.zones).pop()
 
     def _send(self, notification: _Notification) -> None:
-        zone, target = self._state().zones.get(notification.zone), notification.target
+        zone = self._state().zones.get(notification.zone)
+        target = notification.target
         # The target may have become the address of a node since ``find_name_servers`` decided on private networks.
         if zone is None or self._egress.refusal(target.host, target.port, permits_private=True):
             self._finish(notification)

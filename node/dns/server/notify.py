@@ -183,7 +183,8 @@ class NotifySender:
 
     def _announce(self, name: Name, *, is_change: bool) -> int:
         """Queue a zone for its secondaries, and return their number. All servers in NS records count as one."""
-        state, settings = self.state(), self.settings
+        state = self.state()
+        settings = self.settings
         configured = configured_targets(state, name, settings)
         for target in configured:
             if target not in self._secondaries:
@@ -291,9 +292,11 @@ class NotifySender:
         self, name: Name, target: ListenAddress, secondary: _Secondary
     ) -> asyncio.Future[bytes | None] | None:
         """Send one NOTIFY and return its response; None if the secondary no longer needs it."""
-        state, settings = self.state(), self.settings
+        state = self.state()
+        settings = self.settings
         if self._messages_of[0] is not state or self._messages_of[1] is not settings:
-            self._messages, self._messages_of = {}, (state, settings)
+            self._messages = {}
+            self._messages_of = (state, settings)
         if name not in state.zones:
             return None
         if name not in self._messages:

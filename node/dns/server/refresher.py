@@ -176,7 +176,8 @@ class Refresher:
         if now_s >= self._confirmations_written_s + CONFIRMATIONS_S:
             await self._write_confirmations(list(self._confirmed))
             self._confirmations_written_s = now_s
-        state, now_ms = self._state(), self._now_ms()
+        state = self._state()
+        now_ms = self._now_ms()
         self._overdue_since_s = {
             name: self._overdue_since_s.get(name, now_s)
             for name, secondary in state.secondary_zones.items()
@@ -210,7 +211,8 @@ class Refresher:
 
     def _start_due(self, tasks: asyncio.TaskGroup) -> None:
         """Start the zones that were checked longest ago. A check in the future is from a wrong clock."""
-        state, now_ms = self._state(), self._now_ms()
+        state = self._state()
+        now_ms = self._now_ms()
         self._confirmed = {  # one from the future is from a wrong clock, and would stop all refreshes
             name: waiting
             for name, waiting in self._confirmed.items()
@@ -233,7 +235,8 @@ class Refresher:
 
         counts = Counter(primary for primary, _ in self._running.values())
         for secondary in sorted(map(self._with_confirmation, due), key=lambda secondary: secondary.checked_ms):
-            name, primary = secondary.spec.name, secondary.spec.primaries[0]
+            name = secondary.spec.name
+            primary = secondary.spec.primaries[0]
             if (
                 counts[primary] < TRANSFERS_PER_PRIMARY_MAX
                 and len(self._running) < TRANSFERS_MAX
@@ -267,16 +270,19 @@ class Refresher:
         return True
 
     async def _update(self, state: State, result: FinishRefresh, import_id: str) -> None:
-        name, secondary = result.zone, state.secondary_zones[result.zone]
+        name = result.zone
+        secondary = state.secondary_zones[result.zone]
         transfer = await self._ask_primaries(state, secondary)
-        changes, has_news = transfer.iter_changes(), transfer.has_version
+        changes = transfer.iter_changes()
+        has_news = transfer.has_version
         if secondary.spec.is_catalog:  # members first: a new leader repeats the transfer and finds the rest
             listed = await asyncio.to_thread(list, changes)
             members, problem = await asyncio.to_thread(_plan_members, state, secondary, listed)
             for some_members in secondary_zones.split_members(state, members):
                 names, labels = zip(*some_members, strict=True)
                 await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
-            changes, result = iter(listed), replace(result, problem=problem)
+            changes = iter(listed)
+            result = replace(result, problem=problem)
             has_news = has_news or bool(members)
         is_same = (
             not has_news
@@ -315,7 +321,8 @@ class Refresher:
             state = self._state()
             secondary = state.secondary_zones.get(command.zone)
             if secondary is not None:
-                client, writes_for_records = _client_of(secondary), extra_writes(command)
+                client = _client_of(secondary)
+                writes_for_records = extra_writes(command)
                 self._rates.count(state, client, 1 + writes_for_records, time.monotonic())
                 if writes_for_records:
                     slot = self._entry_slots.setdefault(client, asyncio.Lock())
@@ -330,7 +337,8 @@ class Refresher:
 
     async def _ask_primaries(self, state: State, secondary: SecondaryState) -> IncomingTransfer:
         """Return the first newer version, or else an answer with our serial. Raises ``TransferFailed``."""
-        unchanged, problems = None, []
+        unchanged = None
+        problems = []
         for primary in secondary.spec.primaries:
             try:
                 transfer = await self._ask(state, secondary, primary)
@@ -350,7 +358,8 @@ class Refresher:
         return unchanged
 
     async def _ask(self, state: State, secondary: SecondaryState, primary: str) -> IncomingTransfer:
-        source, zone = secondary.spec, state.zones[secondary.spec.name]
+        source = secondary.spec
+        zone = state.zones[secondary.spec.name]
         key = None
         if source.tsig:
             key = next((key for name, key in self._keys().items() if plain(name) == source.tsig), None)

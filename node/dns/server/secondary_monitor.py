@@ -55,7 +55,8 @@ class SecondaryMonitor:
 
     def has_secondaries(self, name: Name) -> bool:
         """Return whether servers outside the cluster get NOTIFY for a zone."""
-        state, settings = self._state(), self._settings()
+        state = self._state()
+        settings = self._settings()
         return bool(
             configured_targets(state, name, settings)
             or other_targets(state, name, settings, self._egress).targets
@@ -63,7 +64,8 @@ class SecondaryMonitor:
 
     def find_ns_host(self, name: Name, secondary: str) -> Name | None:
         """Return the host name of the NS record that makes ``ip:port`` a secondary of a zone; None if it is configured."""
-        state, target = self._state(), read_address(secondary)
+        state = self._state()
+        target = read_address(secondary)
         if target in configured_targets(state, name, self._settings()):
             return None
         return find_host(state, name, target.host)
@@ -78,7 +80,8 @@ class SecondaryMonitor:
     async def _survey(
         self, names: Sequence[Name], slot: AbstractAsyncContextManager[object], *, name_servers: bool
     ) -> dict[Name, list[SecondaryLag]]:
-        state, settings = self._state(), self._settings()
+        state = self._state()
+        settings = self._settings()
         if not name_servers:
             settings = replace(settings, name_servers=False)
         lags: dict[Name, list[SecondaryLag]] = {}
@@ -98,7 +101,8 @@ class SecondaryMonitor:
                 answers = await asyncio.gather(
                     *(self._ask(requester, target, asked[target]) for target in asked)
                 )
-        state, now_ms = self._state(), self._now_ms()
+        state = self._state()
+        now_ms = self._now_ms()
         for target, serials in zip(asked, answers, strict=True):
             silence: Serial = "unsigned" if requester.has_answered_unsigned(target) else "unreachable"
             for name in filter(state.zones.__contains__, asked[target]):
@@ -108,7 +112,8 @@ class SecondaryMonitor:
     async def _ask(self, requester: Requester, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
         """Return the answers of one secondary; give up when it is silent twice."""
         serials: dict[Name, Serial] = {}
-        key, silences = self._settings().keys.get(target), 0
+        key = self._settings().keys.get(target)
+        silences = 0
         while silences < 2:
             burst = [name for name in names if name not in serials][:_BURST]
             if not burst:

@@ -103,7 +103,8 @@ def with_tsig_keys(
 ) -> DnsComponentSettings:
     """Add TSIG keys with what they permit."""
     access = settings.respond.access
-    updates, transfer_keys = dict(access.updates), set(access.transfer_keys)
+    updates = dict(access.updates)
+    transfer_keys = set(access.transfer_keys)
     for table in tables:
         if table.name not in keys:  # its secret is unreadable
             continue

@@ -40,4 +40,5 @@ class SheddingReport:
         self._seen = total
         if total > self._logged and now_s - self._logged_at_s >= REPORT_S:
             logger.warning(self._log_event, messages=total - self._logged)
-            self._logged, self._logged_at_s = total, now_s
+            self._logged = total
+            self._logged_at_s = now_s

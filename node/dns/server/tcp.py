@@ -276,7 +276,8 @@ class StreamConnection(asyncio.Protocol):
         self.listeners.share.submit(stream_flow(frame, self.network), self._take_turn)
 
     def _take_turn(self) -> None:
-        frame, self.queued = self.queued, None
+        frame = self.queued
+        self.queued = None
         if frame is not None and self.transport is not None and not self.transport.is_closing():
             self._answer(frame)
             self.proceed()

@@ -146,7 +146,9 @@ class TcpSupervisor:
                 theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _QUEUE_BYTES)
                 process = start_module("node.dns.server.tcp_worker", [ipc.version()], theirs.fileno())
             link.setblocking(False)
-            self.process, self._link, self._unanswered = process, link, -_STARTING_PINGS
+            self.process = process
+            self._link = link
+            self._unanswered = -_STARTING_PINGS
             self._send(ipc.POLICY, self._rules)
             self._send_certificate()
             if self._table is not None:
@@ -187,7 +189,8 @@ class TcpSupervisor:
                         if not message:
                             return
                         if message[:1] != ipc.SANDBOX:
-                            has_worked, self._unanswered = True, 0
+                            has_worked = True
+                            self._unanswered = 0
                         elif not has_reported:  # else it could fill the log
                             has_reported = True
                             log_sandbox("TCP", message)
@@ -258,7 +261,8 @@ def _log_stderr(process: "subprocess.Popen[bytes]") -> None:
 
 
 async def _until_readable(*sockets: socket.socket) -> None:
-    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    is_readable = asyncio.Event()
     for watched in sockets:
         loop.add_reader(watched, is_readable.set)
     try:

@@ -58,7 +58,8 @@ class TimeLimit:
                     return respond()
             except OverBudget:
                 return _refuse(packet, zone, view)
-        began_s, processor_s = self._clock_s(), time.thread_time()
+        began_s = self._clock_s()
+        processor_s = time.thread_time()
         outcome = respond()
         elapsed_s = self._clock_s() - began_s
         # The elapsed time comes first: only that clock needs no system call.
@@ -96,7 +97,8 @@ def _find_zone(packet: bytes, view: View) -> Name | None:
 
 def _refuse(packet: bytes, zone: Name, view: View) -> Send:
     """Return SERVFAIL, and report the zone as a problem."""
-    query, subject = parse(packet), plain(zone)
+    query = parse(packet)
+    subject = plain(zone)
     assert query is not None
     assert query.question is not None
     text = f"queries for {subject} take too much processor time, so some get SERVFAIL"

@@ -73,13 +73,16 @@ class IncomingTransfer:
         self.serial = zone.serial
         """The serial of the primary."""
         self.is_done = self.has_version = False
-        self._is_whole, self._is_forced = is_whole, is_forced
+        self._is_whole = is_whole
+        self._is_forced = is_forced
         self._is_deleting = False
         self._reached = zone.serial
         """The serial that the differences have led to."""
         self._records = self._unsigned = 0
-        self._limits, self._present = limits, zone_size(zone)
-        self._memory, self._present_bytes = memory, zone_bytes(zone)
+        self._limits = limits
+        self._present = zone_size(zone)
+        self._memory = memory
+        self._present_bytes = zone_bytes(zone)
         self._received = {"records": 0, "bytes": 0}
         self._rrsets: dict[tuple[Name, int], tuple[int, dict[bytes, bytes]]] = {}
         """TTL and records of each RRset that the transfer touched; the keys of records ignore case."""
@@ -97,7 +100,8 @@ class IncomingTransfer:
         """Add the next message. Raises ``TransferFailed``."""
         import dns.message  # noqa: PLC0415 - few nodes need its memory
 
-        query, previous = self.query, self._previous
+        query = self.query
+        previous = self._previous
         try:
             response = self._previous = dns.message.from_wire(
                 packet,
@@ -166,7 +170,8 @@ class IncomingTransfer:
         An IXFR from serial 1 to 3 is: SOA 3; SOA 1, deleted, SOA 2, added; SOA 2, deleted, SOA 3, added; SOA 3.
         """
         if self._is_deleting:
-            self._is_deleting, self._reached = False, serial
+            self._is_deleting = False
+            self._reached = serial
         elif serial != (self.serial if self._is_whole else self._reached):
             raise BadTransferResponse(f"serial {serial} does not fit the records before it")
         elif serial == self.serial:
@@ -175,7 +180,8 @@ class IncomingTransfer:
             self._is_deleting = True
 
     def _change(self, record: RRset) -> None:
-        place, (rdata,) = (record.name, record.type), record.rdatas
+        place = (record.name, record.type)
+        (rdata,) = record.rdatas
         if place not in self._rrsets:
             old = None if self._is_whole else self.zone.get(*place)
             if old:
@@ -199,7 +205,8 @@ class IncomingTransfer:
 
         Deletions come first, because they may make way for a CNAME.
         """
-        zone, rrsets = self.zone, self._rrsets
+        zone = self.zone
+        rrsets = self._rrsets
         if not self.has_version:
             return
         if self._is_whole:

@@ -27,7 +27,9 @@ def chain_key(name: bytes, apex: bytes) -> bytes:
 
     For example, ``www.eu.example.`` in ``example.`` has the key ``eu``, 0, ``www``, 0.
     """
-    key, position, end = b"", 0, len(name) - len(apex)
+    key = b""
+    position = 0
+    end = len(name) - len(apex)
     while position < end:
         after = position + 1 + name[position]
         # The 0 after a label must sort before every byte in a label, so the bytes 0 and 1 are escaped.
@@ -87,7 +89,8 @@ class ChainWriter:
 
         Readers see the new chain after ``show``, which must wait until the names have changed, too.
         """
-        heap, leaves = self._heap, self._leaves
+        heap = self._heap
+        leaves = self._leaves
         copies: dict[int, _Entries] = {}
         changed: set[int] = set()
         replaced_blocks: list[int] = []
@@ -157,7 +160,8 @@ class ChainWriter:
         def key_at(place: int) -> bytes:
             return _proof_key(buffer, offsets[place] * layout.UNIT_BYTES)
 
-        place, is_present = len(offsets), False
+        place = len(offsets)
+        is_present = False
         if place and key_at(place - 1) >= key:  # else append: the proofs of a new zone come in order
             place = _end_up_to(key, prefixes, 0, place, key_at)
             is_present = place > 0 and key_at(place - 1) == key
@@ -175,7 +179,9 @@ class ChainWriter:
 
     def _write_leaf(self, number: int, leaf: _Entries) -> None:
         """Replace a leaf. An empty one is removed; one that is too large is split into half-full ones."""
-        count, prefixes, offsets = len(leaf.offsets), array("Q"), array("I")
+        count = len(leaf.offsets)
+        prefixes = array("Q")
+        offsets = array("I")
         size = count if count <= layout.LEAF_ENTRIES_MAX else layout.LEAF_ENTRIES_MAX // 2
         for start in range(0, count, size or 1):
             part = _Entries()

@@ -40,7 +40,8 @@ def render_classes(
         if is_fixed and is_followed(tracker, zone, target, ANY):
             renderer.variant_limits.admit_cname(zone.name, target)
         # The target of the alias may differ by class, now or after a later change. So the block depends on it.
-        classes, depends = view.differing(tracker, name, ANY), tracker.depends()
+        classes = view.differing(tracker, name, ANY)
+        depends = tracker.depends()
     else:
         classes = set().union(*classes_by_type.values())
         if CNAME not in classes_by_type:
@@ -50,7 +51,8 @@ def render_classes(
     variants: dict[int, RenderedNode | None] = {}
     renderer.known_slots.clear()
     for class_number in (0, *sorted(classes)):
-        class_zones, class_zone = view.zones_for(zones, class_number), view.zone_for(zone, class_number)
+        class_zones = view.zones_for(zones, class_number)
+        class_zone = view.zone_for(zone, class_number)
         variants[class_number] = renderer.node(class_zones, number, class_zone, name)
     if not classes:
         return variants[0]
@@ -80,7 +82,8 @@ def _join(
     head += struct.pack(f"<{len(types)}H", *types) + bytes(variants)
     present = [variant for variant in variants.values() if variant is not None]
     # A variant has no head of its own. So its place here, after the block's head, is the offset that readers need.
-    places, end = {}, len(head) + 4 * len(variants)
+    places = {}
+    end = len(head) + 4 * len(variants)
     for block in dict.fromkeys(variant.block for variant in present):  # classes with equal answers share one
         places[block], end = end, end + len(block)
     offsets = [0 if variant is None else places[variant.block] for variant in variants.values()]

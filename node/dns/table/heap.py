@@ -202,7 +202,8 @@ class Slots:
         self.used = 0
         """Number of words that are not empty, including deleted ones."""
         self.live = 0
-        self._modulus, self._multiplier = _random_prime(), secrets.randbits(64) | 1
+        self._modulus = _random_prime()
+        self._multiplier = secrets.randbits(64) | 1
         heap.publish(layout.WORD_HASH_MODULUS, self._modulus)
         heap.publish(layout.WORD_HASH_MULTIPLIER, self._multiplier)
         self._switch(self._BITS_MIN)
@@ -229,7 +230,8 @@ class Slots:
 
     def find(self, key: bytes, hash_: int) -> tuple[int, int]:
         """Return the index of the key's word and the offset of its block. For a missing key: where to insert it, and 0."""
-        words, buffer = self._heap.words, self._heap.buffer
+        words = self._heap.words
+        buffer = self._heap.buffer
         mask = (1 << self._bits) - 1
         position = hash_ & mask
         vacant = -1
@@ -257,9 +259,11 @@ class Slots:
 
     def _switch(self, bits: int) -> None:
         """Copy the nodes into a new array of ``2**bits`` slots, and publish it."""
-        heap, words = self._heap, self._heap.words
+        heap = self._heap
+        words = self._heap.words
         start = heap.allocate_zeroed(8 << bits)
-        base, mask = start >> 3, (1 << bits) - 1
+        base = start >> 3
+        mask = (1 << bits) - 1
         if self._bits:  # the first array has no predecessor
             for old in range(self._base, self._base + (1 << self._bits)):
                 word = words[old]

@@ -15,10 +15,14 @@ def pack_records(
     type_: int, ttl: int, rdatas: tuple[bytes, ...], signatures: tuple[bytes, ...], apex: bytes
 ) -> bytes:
     """Pack records of one owner and type, and those of the RRSIG records that cover this type; empty if there are none."""
-    packed, size, count, covering = b"", 0, 0, type_.to_bytes(2, "big")
+    packed = b""
+    size = 0
+    count = 0
+    covering = type_.to_bytes(2, "big")
     for rdata in rdatas[:_RECORDS_MAX]:
         packed += PACKED_RECORD.pack(type_, 0, ttl, len(rdata)) + rdata
-        size, count = size + _RECORD_BYTES + len(rdata), count + 1
+        size = size + _RECORD_BYTES + len(rdata)
+        count = count + 1
     for rdata in signatures:
         if rdata[:2] == covering and count < _RECORDS_MAX:
             # The signer's name is almost always the apex, which readers know and insert again.
@@ -28,5 +32,6 @@ def pack_records(
                 + rdata[:SIGNER_AT]
                 + rdata[SIGNER_AT + omitted :]
             )
-            size, count = size + _RECORD_BYTES + len(rdata), count + 1
+            size = size + _RECORD_BYTES + len(rdata)
+            count = count + 1
     return PACKED_HEAD.pack(min(size, _BYTES_MAX), count) + packed if count else b""

@@ -88,7 +88,8 @@ class VariantLimits:
         _discard(self.deferred, zone, name)
         self._has_time = self.steps_left > 0
         self._has_memory = self._zone_bytes.get(zone, 0) < ZONE_BYTES_MAX
-        self._name_steps, self._target = 0, None
+        self._name_steps = 0
+        self._target = None
         self._former_target = self._forget_cname(zone, name)
 
     def admit_cname(self, zone: Name, target_name: Name) -> None:

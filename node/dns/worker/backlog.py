@@ -69,7 +69,8 @@ def stream_flow(packet: bytes, network: bytes) -> int:
 def _classify(packet: bytes, question: bytes) -> MessageKind:
     if not question.endswith(b"\0\1"):  # malformed, or not class IN
         return MessageKind.OTHER
-    opcode, additional = packet[2] >> 3 & 15, int.from_bytes(packet[10:12])
+    opcode = packet[2] >> 3 & 15
+    additional = int.from_bytes(packet[10:12])
     if opcode == _OPCODE_NOTIFY:
         return MessageKind.NOTIFY
     if opcode:  # an update without additional records has no signature, and will be refused
@@ -133,7 +134,8 @@ class Backlog(ctypes.Structure):
 
     def admit(self, flow: int) -> int:
         """Return a ticket, or ``NO_TICKET`` if the datagram must be shed. The first of a flow always gets one."""
-        waiting, kind = self.by_flow[flow], kind_of(flow)
+        waiting = self.by_flow[flow]
+        kind = kind_of(flow)
         if waiting and waiting + self.by_kind[kind] >= PLACES:
             return NO_TICKET
         self.by_flow[flow] += 1

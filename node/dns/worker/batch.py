@@ -109,7 +109,8 @@ class SocketBatch:
         self._head[: len(self._initial_headers)] = self._initial_headers
         count: int = self._recvmmsg(self._fd, self._received_at, BATCH, socket.MSG_DONTWAIT, None)
         for number in range(count):
-            packet, sender = self._packet(number), self._sender(number, NO_TICKET)
+            packet = self._packet(number)
+            sender = self._sender(number, NO_TICKET)
             ticket = self.backlog.admit(datagram_flow(packet, sender.packed_address, lambda _: 0))
             self._forward(self.number, packet, sender._replace(ticket=ticket))
         return max(count, 0)
@@ -146,7 +147,8 @@ class SocketBatch:
         name_bytes = 16 if family == socket.AF_INET else 28
         control_bytes = _PKTINFO_BYTES[socket.AddressFamily(family)] if self._has_control else 0
         for number in range(BATCH):
-            name, control = base + names + _NAME_BYTES * number, base + controls + _CONTROL_BYTES * number
+            name = base + names + _NAME_BYTES * number
+            control = base + controls + _CONTROL_BYTES * number
             # Both headers point to the same address, ancillary data and buffer, so a response needs no copies.
             shared = (control if self._has_control else 0, control_bytes, 0, 0)
             for start, vectors in ((received, reads), (replies, writes)):
@@ -160,7 +162,8 @@ class SocketBatch:
         self._words = words
         self._initial_headers = bytes(self._head[: BATCH * 64])
         self._received_at, self._replies_at = base + received, base + replies
-        self._names_start, self._controls_start = names, controls
+        self._names_start = names
+        self._controls_start = controls
 
 
 def _has_pktinfo(bound: socket.socket) -> bool:

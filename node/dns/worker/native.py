@@ -144,7 +144,8 @@ def open_library(path: Path) -> ctypes.PyDLL:
     library = open_checked(path)
     if (library.native_format(), library.native_size()) != (layout.FORMAT, ctypes.sizeof(_Reader)):
         raise Unusable(f"{path} was built from another source than {LIBRARY.parent}")
-    pointer, integer = ctypes.c_void_p, ctypes.c_int
+    pointer = ctypes.c_void_p
+    integer = ctypes.c_int
     library.native_answer.argtypes = [pointer, ctypes.c_char_p, integer, ctypes.c_char_p, integer, pointer]
     library.native_answer_stream.argtypes = [
         pointer,
@@ -168,14 +169,17 @@ class NativeReader:
         library = library or load_library()
         if library is None:
             raise OSError(f"there is no usable compiled reader at {LIBRARY}")
-        self._answer_by, self._serve_by = library.native_answer, library.native_serve
-        self._answer_stream_by, self._refresh_by = library.native_answer_stream, library.native_refresh
+        self._answer_by = library.native_answer
+        self._serve_by = library.native_serve
+        self._answer_stream_by = library.native_answer_stream
+        self._refresh_by = library.native_refresh
         self._reader = _Reader()
         self._at = ctypes.addressof(self._reader)
         self._reader.type_places[:] = _type_places()
         self._options = self._reader.options
         self.set_policy(Policy())
-        self._reader.zones, self._reader.zones_mask = (ctypes.c_uint32 * _ZONE_PLACES)(), _ZONE_PLACES - 1
+        self._reader.zones = (ctypes.c_uint32 * _ZONE_PLACES)()
+        self._reader.zones_mask = _ZONE_PLACES - 1
         self.use_counters(memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q"))
         self._answer = ctypes.create_string_buffer(PACKET_BYTES_MAX)
         self._answer_at = ctypes.addressof(self._answer)

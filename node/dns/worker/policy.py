@@ -56,7 +56,8 @@ def to_row(policy: Policy) -> dict[str, Any]:
 
 def from_row(row: dict[str, Any]) -> Policy:
     """Parse the result of ``to_row``. Raises ``ValueError``, ``KeyError`` or ``TypeError``."""
-    limits, master = row["limiter"], row["cookie_master"]
+    limits = row["limiter"]
+    master = row["cookie_master"]
     limiter = None if limits is None else LimiterSettings(**limits | {"exempt": _networks(limits["exempt"])})
     return Policy(
         limiter,

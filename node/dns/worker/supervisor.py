@@ -168,15 +168,18 @@ class Supervisor:
             registration.close()
             raise
         self._close_registration()
-        self._registration, self._directory = registration, directory
+        self._registration = registration
+        self._directory = directory
 
     def _close_registration(self) -> None:
-        registration, self._registration = self._registration, None
+        registration = self._registration
+        self._registration = None
         if registration is not None:
             registration.close()
 
     def _remove_temporary(self) -> None:
-        temporary, self._temporary = self._temporary, None
+        temporary = self._temporary
+        self._temporary = None
         if temporary is not None:
             temporary.cleanup()
 
@@ -287,7 +290,8 @@ class Supervisor:
         if hello.get("identity") != self._identity:
             return None
         # A version is "format of the messages.format of the table.checksum of the code".
-        version, own_version = str(hello.get("version")), ipc.version()
+        version = str(hello.get("version"))
+        own_version = ipc.version()
         number = int(str(hello["number"]))
         slot = next((other for other in self.slots if other.number == number), None)
         if slot is not None:

@@ -316,7 +316,8 @@ class UdpWorker:
 
     def _shed(self, number: int, packet: bytes, sender: Sender) -> None:
         self._line[stats.SHED] += 1
-        response, bound = limited_shed_response(packet, sender.address()[0], self._limiter), self._bound(number)
+        response = limited_shed_response(packet, sender.address()[0], self._limiter)
+        bound = self._bound(number)
         if response and bound is not None:
             send_one(bound, response, sender)
 

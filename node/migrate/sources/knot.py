@@ -74,7 +74,8 @@ class _Server:
             match = _LINE.fullmatch(line)
             if match is None:
                 raise usage(f"{file_line(path, number)}: this is not a Knot setting", "run knotc conf-check")
-            key, place = match["key"], file_line(path, number)
+            key = match["key"]
+            place = file_line(path, number)
             values = [value[value.lastgroup] for value in _VALUE.finditer(match["values"]) if value.lastgroup]
 
             if match["dash"]:
@@ -87,7 +88,9 @@ class _Server:
             elif key == "include" and values:
                 self._include(Setting(key, place, values), path.parent, depth)
             else:
-                section, items, item = key, self.sections.setdefault(key, []), {}
+                section = key
+                items = self.sections.setdefault(key, [])
+                item = {}
 
     def _include(self, setting: Setting, folder: Path, depth: int) -> None:
         name = setting.values[0]

@@ -135,7 +135,8 @@ def read_nsd_conf(path: Path, options: SourceOptions) -> Found:
 def _iter_added_zones(server: _Server, path: Path) -> Iterator[list[Setting]]:
     """Read the lines ``add ZONE PATTERN``; NSD deletes a zone by replacing "add" with "del"."""
     for number, line in enumerate(server.files.read_configuration(path).split("\n"), 1):
-        words, place = line.split(maxsplit=2), file_line(path, number)
+        words = line.split(maxsplit=2)
+        place = file_line(path, number)
         if words[:1] in (["add"], ["cat"]) and len(words) == 3:
             settings = [Setting("name", place, words[1:2]), Setting("include-pattern", place, words[2:])]
             if words[0] == "cat":  # a member of a catalog, with its ID after the pattern
@@ -190,7 +191,9 @@ def _format(formatter: str, zone: str) -> str:
     if formatter == "s":
         return zone
     if formatter.isdigit():
-        parts, index = list(zone), int(formatter) - 1
+        parts = list(zone)
+        index = int(formatter) - 1
     else:
-        parts, index = zone.lower().rstrip(".").split(".")[::-1], "zyx".index(formatter)
+        parts = zone.lower().rstrip(".").split(".")[::-1]
+        index = "zyx".index(formatter)
     return parts[index] if index < len(parts) else "."

@@ -110,7 +110,8 @@ def _iter_entries(path: Path, text: str) -> Iterator[tuple[str, bytes]]:
         listing = _Listing(listing)
     if listing.is_truncated or listing.next_token or listing.next_record_name:
         raise usage(f"{path} contains only part of the zone", "list it without --max-items and --no-paginate")
-    line, previous = 1, -1
+    line = 1
+    previous = -1
     for entry in map(bytes, listing.resource_record_sets):
         start = content.index(entry, previous + 1)
         line += content.count(b"\n", max(previous, 0), start)

@@ -293,7 +293,8 @@ def find_included(pattern: Path) -> list[Path]:
     if "\0" in str(pattern):
         return []
     # Level by level, because each "*/../" multiplies the folders to list, also if nothing matches in the end.
-    paths, count = [Path(pattern.anchor)], 0
+    paths = [Path(pattern.anchor)]
+    count = 0
     for part in pattern.relative_to(pattern.anchor).parts:
         matches: list[Path] = []
         for folder in paths:

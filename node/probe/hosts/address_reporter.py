@@ -113,7 +113,8 @@ class AddressReporter:
         if stored is None:
             return
         for name, host in {host.lookup: host for host in stored.hosts.values() if host.lookup}.items():
-            result, report = self._result_of(fqdn, host), dict(host.reports).get(self._node)
+            result = self._result_of(fqdn, host)
+            report = dict(host.reports).get(self._node)
             # An old result that others contradict may hold up a change, or be published for a CDN.
             is_contradicted = len({other.addresses for _, other in host.reports}) > 1
             patience_s = WITHDRAW_CONTRADICTED_AFTER_S if is_contradicted else WITHDRAW_AFTER_S

@@ -202,7 +202,8 @@ class HostLookups:
     def refresh(self, fqdns: Iterable[Name] | None = None) -> None:
         """Start and end the lookups for these publishers, or for all."""
         state = self._state()
-        was_voter, self._is_voter = self._is_voter, any(member.name == self._node for member in state.members)
+        was_voter = self._is_voter
+        self._is_voter = any(member.name == self._node for member in state.members)
         if fqdns is None or was_voter != self._is_voter:
             fqdns = (*self._names, *sorted(state.services), *state.aliases)
         for fqdn in fqdns:

@@ -90,7 +90,8 @@ class Resolver:
         """Return the records of type A or AAAA within ``timeout_s``. Never raises for a fault of a resolver."""
         if is_within(name, _LOCALHOST):  # resolvers are not asked for these names (RFC 6761 section 6.3)
             return AddressAnswer((_LOOPBACK[type_],), _NO_TTL)
-        errors, is_link_local = [], False
+        errors = []
+        is_link_local = False
         servers = await self._servers()
         if not servers:
             return AddressAnswer(error="the system has no resolver")

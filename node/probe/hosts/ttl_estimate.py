@@ -82,7 +82,8 @@ class TtlEstimate:
         at once. A smaller TTL might just be the countdown of a cache. So it takes three equal answers to lower
         the estimate, or ``_SAMPLES_MAX`` answers if they vary or are close to ``former``.
         """
-        steady, largest = self._steady_samples(), max(self._samples)
+        steady = self._steady_samples()
+        largest = max(self._samples)
         if former is None:
             return _round_ttl(largest)
         has_fallen = (bool(steady) and largest + _JITTER_S < former) or (

@@ -36,7 +36,8 @@ async def probe_exec(
     progress.wait_for_node("not started")
     try:
         async with running_program(arguments, environment, stdin=DEVNULL, stderr=DEVNULL) as process:
-            progress.missing, progress.is_own_work = "no end", False
+            progress.missing = "no end"
+            progress.is_own_work = False
             output = await read_output(process)
             code = await process.wait()
     except OSError as error:

@@ -73,13 +73,15 @@ class GrpcReader:
         self._buffer += data
         # A frame begins with nine bytes: length (3), type, flags and stream (4); see RFC 9113 section 4.1.
         while len(self._buffer) >= 9:
-            size, kind = int.from_bytes(self._buffer[:3]), self._buffer[3]
+            size = int.from_bytes(self._buffer[:3])
+            kind = self._buffer[3]
             if size > _FRAME_BYTES_MAX or (not self._has_settings and kind != _SETTINGS):
                 raise ProbeFailed("not an HTTP/2 answer")
             if len(self._buffer) < 9 + size:
                 break
             self._has_settings = True
-            flags, stream = self._buffer[4], int.from_bytes(self._buffer[5:9]) & 0x7FFFFFFF
+            flags = self._buffer[4]
+            stream = int.from_bytes(self._buffer[5:9]) & 0x7FFFFFFF
             payload = bytes(self._buffer[9 : 9 + size])
             del self._buffer[: 9 + size]
             status = self._handle_frame(kind, flags, stream, payload)

@@ -43,7 +43,8 @@ def encode_request(request: HttpRequest) -> bytes:
     """Return the bytes to send; the check's headers replace the default ones."""
     check = request.check
     custom_names = {name.lower() for name, _ in check.headers}
-    method, body = check.method.upper(), check.body.encode()
+    method = check.method.upper()
+    body = check.body.encode()
     fields = [("Host", authority(request.host, check.port, _PORTS[check.kind])), *_DEFAULT_FIELDS]
     if request.authorization:
         fields.append(("Authorization", request.authorization))

@@ -156,9 +156,11 @@ class HttpReader:
         self._encoded_bytes += len(data)
         is_too_costly = self._encoded_bytes > _ENCODED_BYTES_MAX
         if self._chunks is None:
-            data, is_complete = self._parse_body(data), self._message.is_complete
+            data = self._parse_body(data)
+            is_complete = self._message.is_complete
         else:
-            data, is_complete = self._chunks.feed(data), self._chunks.is_complete
+            data = self._chunks.feed(data)
+            is_complete = self._chunks.is_complete
             is_too_costly |= self._chunks.count > _CHUNKS_MAX
         space = BODY_BYTES_MAX - len(self.body)
         if self._inflater is not None:

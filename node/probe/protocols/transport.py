@@ -144,7 +144,8 @@ class TcpTransport(asyncio.Transport):
     def _flush(self) -> None:
         self._writing = False
         self._loop.remove_writer(self._descriptor)
-        pending, self._unsent = self._unsent, b""
+        pending = self._unsent
+        self._unsent = b""
         self.write(pending)
 
     def _end(self, error: OSError | None) -> None:
@@ -188,7 +189,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         """Begin to connect. Raises ``OSError`` if that fails at once."""
         super().__init__()
         self._protocol = protocol
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         previous = None if tls.acquired is None else tls.acquired.session
         self._session = tls.context.wrap_bio(
             self._incoming, self._outgoing, server_hostname=tls.name, session=previous

@@ -65,7 +65,8 @@ class AwsSignature(AuthBase):
             raise PushError("permanent", "token", "the token for Route 53 is ACCESS_KEY_ID:SECRET_ACCESS_KEY")
 
     def __call__(self, request: requests.PreparedRequest) -> requests.PreparedRequest:
-        url, moment = urlsplit(request.url or ""), self._now().strftime("%Y%m%dT%H%M%SZ")
+        url = urlsplit(request.url or "")
+        moment = self._now().strftime("%Y%m%dT%H%M%SZ")
         headers = {"host": url.netloc, "x-amz-date": moment}
         if self._session:
             headers["x-amz-security-token"] = self._session
@@ -173,7 +174,8 @@ def _batches(replacements: Sequence[PushReplacement]) -> Iterator[list[PushRepla
         )
         if batch and size + record_count > BATCH_RECORDS_MAX:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(replacement)
         size += record_count
     if batch:

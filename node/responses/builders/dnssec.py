@@ -16,7 +16,8 @@ from raft.status import RaftStatus
 
 def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> SignedZone:
     """Show how a zone is signed."""
-    signing, others = state.signing[zone], find_own_rrset(state, state.zones[zone], zone, DNSKEY)
+    signing = state.signing[zone]
+    others = find_own_rrset(state, state.zones[zone], zone, DNSKEY)
     return SignedZone(
         zone=plain(zone),
         step=signing.step,
@@ -53,14 +54,16 @@ def replica_warnings(status: RaftStatus) -> list[str]:
 
 
 def _signing_progress(signing: ZoneSigning, zone: Zone) -> SigningProgress | None:
-    done, total = len(zone.nsec_owners) + len(zone.nsec3_owners), len(zone.nodes) - len(zone.nsec3_owners)
+    done = len(zone.nsec_owners) + len(zone.nsec3_owners)
+    total = len(zone.nodes) - len(zone.nsec3_owners)
     # A zone that was signed elsewhere has its whole chain from the start, so the chain says nothing about progress.
     return SigningProgress(done, total) if signing.step == "signing" and done < total else None
 
 
 def _describe(state: State, zone: Zone) -> str:
     """Return the text of ``describe_step``, with details from the zone and its parent."""
-    signing, above = state.signing[zone.name], zone_for_ds(state, zone.name)
+    signing = state.signing[zone.name]
+    above = zone_for_ds(state, zone.name)
     if progress := _signing_progress(signing, zone):
         return f"{describe_step(signing)}: {progress.signed_names:,} of {progress.total_names:,} names are done"
     is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
@@ -89,7 +92,8 @@ def ds_texts(state: State, zone: Name) -> list[str]:
 
     The CDS records name them (RFC 7344). A new zone has none until resolvers have forgotten unsigned answers.
     """
-    cds, signing = state.zones[zone].get(zone, CDS), state.signing[zone]
+    cds = state.zones[zone].get(zone, CDS)
+    signing = state.signing[zone]
     if cds:
         rdatas = cds.rdatas
     elif signing.wants_ds:

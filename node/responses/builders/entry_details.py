@@ -88,7 +88,8 @@ def _record_change(zone: Name, deltas: list[Delta]) -> RecordChange:
     same = set(removed) & set(added)
     removed = [text for text in removed if text not in same]
     added = [text for text in added if text not in same]
-    shown_removed, shown_added = tuple(removed[:RECORDS_SHOWN_MAX]), tuple(added[:RECORDS_SHOWN_MAX])
+    shown_removed = tuple(removed[:RECORDS_SHOWN_MAX])
+    shown_added = tuple(added[:RECORDS_SHOWN_MAX])
     more = len(removed) + len(added) - len(shown_removed) - len(shown_added)
     return RecordChange(
         plain(zone), deltas[0].serial_from, deltas[-1].serial_to, shown_removed, shown_added, more

@@ -28,7 +28,8 @@ Serial = int | Literal["missing", "unsigned", "unreachable"]
 
 def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: int) -> SecondaryLag:
     """Compare the answer of a secondary (``ip:port``) with a zone of the State."""
-    zone, text = state.zones[name], plain(name)
+    zone = state.zones[name]
+    text = plain(name)
     if serial == zone.serial:
         return SecondaryLag(text, secondary, "current", zone.serial, zone.serial)
     if serial == "unreachable":

@@ -84,7 +84,8 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
     if with_secrets:
         check_text = write_check(stored.service.check)
     else:
-        definition, check_text = hide_secrets(Service, definition), describe_check(stored.service.check)
+        definition = hide_secrets(Service, definition)
+        check_text = describe_check(stored.service.check)
     return ServiceRow(
         **msgspec.structs.asdict(service_row(stored)),
         definition=definition,
@@ -95,7 +96,8 @@ def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
 
 
 def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
-    overrides, reasons = effective_overrides(stored), dict(current_selection(stored).reasons)
+    overrides = effective_overrides(stored)
+    reasons = dict(current_selection(stored).reasons)
     own_overrides = dict(stored.overrides)
     voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(stored)}
     for endpoint, health in iter_endpoints(stored):

@@ -17,7 +17,8 @@ from node.zone.zone import Zone
 
 def zone_row(state: State, zone: Zone) -> ZoneRow:
     """Show a zone with its settings."""
-    catalog, source = catalog_of(state, zone.name), source_row(state, zone.name)
+    catalog = catalog_of(state, zone.name)
+    source = source_row(state, zone.name)
     kind: ZoneKind = "secondary" if source else "primary"
     return ZoneRow(
         zone=plain(zone.name),

@@ -91,7 +91,8 @@ def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
 
 def update_aliases(draft: Draft, command: Command, result: Accepted) -> Result:
     """Create, change and delete the rows of the ALIAS records that a command changed; return its final result."""
-    changes, draft.changed_alias_records = draft.changed_alias_records, {}
+    changes = draft.changed_alias_records
+    draft.changed_alias_records = {}
     refusal = quotas.refuse_many_aliases(draft, sorted({zone for zone, _ in changes}))
     if refusal is not None:
         return refusal
@@ -121,7 +122,8 @@ def update_aliases(draft: Draft, command: Command, result: Accepted) -> Result:
 
 def _read_author(command: Command, changes: Iterable[tuple[Name, Name]]) -> _Author:
     if isinstance(command, RecordsCommand):
-        addresses, ttls = dict(scan(command.first_addresses)), dict(scan(command.first_ttls))
+        addresses = dict(scan(command.first_addresses))
+        ttls = dict(scan(command.first_ttls))
         return _Author(command.is_limited, frozenset(command.limited), addresses, ttls)
     # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited,
     # although an administrator sends the command.
@@ -145,7 +147,8 @@ def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
         draft.with_serial(after, zone.serial, tuple(zone.history)), {alias.name for alias in aliases}
     )
     draft.changed_alias_records.clear()
-    text, names = to_text(apex), list_values("names", [plain(alias.name) for alias in aliases])
+    text = to_text(apex)
+    names = list_values("names", [plain(alias.name) for alias in aliases])
     draft.add_event("zone.aliases_disabled", text, zone=text, **names)
 
 
@@ -163,7 +166,9 @@ def _delete_alias(draft: Draft, apex: Name, name: Name) -> None:
 
 
 def _put_alias(draft: Draft, author: _Author, zone: Name, before: RRset | None, rrset: RRset) -> Refused | None:
-    fqdn, text, target = rrset.name, to_text(rrset.name), target_of(rrset)
+    fqdn = rrset.name
+    text = to_text(rrset.name)
+    target = target_of(rrset)
     alias = read_alias(zone, rrset)
     if alias is None:
         hint = "give a name such as lb.example.net, without scheme or port; for an address, use A or AAAA"

@@ -81,7 +81,8 @@ def name_problem(name: str) -> str | None:
 
 
 def _class_problem(definition: ClientClass) -> str | None:
-    networks, sites = definition.networks, definition.sites
+    networks = definition.networks
+    sites = definition.sites
     if len(networks) > NETWORKS_MAX:
         return f"{_TOO_MANY_NETWORKS}; load more from a file: qdns class load"
     if len(sites) > SITES_MAX or not all(0 < len(site) < 64 for site in sites):
@@ -115,7 +116,8 @@ def refuse_shared_networks(draft: Draft) -> Refused | None:
 
 def _apply(draft: Draft, edit: Edit[ClientClass]) -> Refused | None:
     """Give a new class the first free number. Only a class that nothing uses can be deleted."""
-    name, classes = edit.key, draft.state.classes
+    name = edit.key
+    classes = draft.state.classes
     if edit.after is None:
         if use := class_uses(draft.state).get(name):
             return draft.refused("conflict", f"the class {name} is in use: {use}", f"qdns class show {name}")
@@ -201,7 +203,8 @@ def _map_problem(loaded: ClassMap) -> str | None:
 @applies(PutClassMap)
 def put_map(draft: Draft, command: PutClassMap) -> Result:
     """Create or replace a map."""
-    new, maps = replace(command.map, index=draft.index), draft.state.class_maps
+    new = replace(command.map, index=draft.index)
+    maps = draft.state.class_maps
     old = maps.get(new.name)
     error = check_index(draft, "map", command.if_index, old.index if old else 0)
     if error:
@@ -270,7 +273,8 @@ class ClientMatch(msgspec.Struct, frozen=True):
 def match_client(state: State, address: str) -> ClientMatch:
     """Find the class of an IP address."""
     is_view = state is not state.whole
-    state, parsed = state.whole, read_plain(address)
+    state = state.whole
+    parsed = read_plain(address)
     number, scope = class_map.find_class(compile_stack(state.classes, state.class_maps), parsed.packed)
     class_state = next((row for row in state.classes.values() if row.number == number), None)
     if is_view:
@@ -379,7 +383,8 @@ def _rrset_problem(class_rrset: ClassRRset, *, is_stored: bool = False) -> str |
 @applies(ChangeClassRRset)
 def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
     """Change an RRset of a class. Secondaries do not get it, so the serial changes only with automatic hints."""
-    state, (zone, name, type_, class_name) = draft.state, command.key
+    state = draft.state
+    (zone, name, type_, class_name) = command.key
     if class_name not in state.classes:
         return CLASS.not_found(draft, class_name)
     if zone not in state.zones:
@@ -452,7 +457,8 @@ def _limit_problem(state: State, rrsets: list[ClassRRset]) -> str | None:
 
 def refuse_too_many(draft: Draft) -> Refused | None:
     """Refuse an entry that gives a zone more names or RRsets of classes than its share."""
-    old, new = draft.base.class_rrsets, draft.state.class_rrsets
+    old = draft.base.class_rrsets
+    new = draft.state.class_rrsets
     if old is new:
         return None
     total = sum(map(len, new.values()))

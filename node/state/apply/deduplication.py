@@ -69,11 +69,13 @@ def find_result(state: State, request_id: RequestId, index: int = 0) -> Result |
 
 def add_result(cache: ResultCache, row: CachedResult, rows_max: int) -> ResultCache:
     """Return the cache with a new row, and without the oldest rows beyond the limit."""
-    rows, numbers = cache.rows.mutate(), cache.numbers.mutate()
+    rows = cache.rows.mutate()
+    numbers = cache.numbers.mutate()
     rows[cache.next] = row
     numbers[row.client, row.key] = cache.next
     # The digest is the XOR of those of the rows, so a row is added or removed without reading the others.
-    digest, forgotten_index = cache.digest ^ _digest(cache.next, row), cache.forgotten_index
+    digest = cache.digest ^ _digest(cache.next, row)
+    forgotten_index = cache.forgotten_index
     oldest = cache.next + 1 - len(rows)
     while len(rows) > rows_max:
         gone = rows.pop(oldest)
@@ -87,9 +89,12 @@ def add_result(cache: ResultCache, row: CachedResult, rows_max: int) -> ResultCa
 def _add_client_result(cache: ResultCache, row: CachedResult) -> ResultCache:
     """Return the cache with a new row, and without the oldest row of a client that has too many."""
     # These rows are removed in any order, so they are numbered by log index, which a snapshot keeps in each row.
-    owner, index = owner_of(row.client), row.result.index
-    rows, numbers = cache.rows.set(index, row), cache.numbers.set((row.client, row.key), index)
-    shares, digest = cache.shares.with_item(owner, index, 1), cache.digest ^ _digest(index, row)
+    owner = owner_of(row.client)
+    index = row.result.index
+    rows = cache.rows.set(index, row)
+    numbers = cache.numbers.set((row.client, row.key), index)
+    shares = cache.shares.with_item(owner, index, 1)
+    digest = cache.digest ^ _digest(index, row)
     if shares.by_owner[owner].count <= CLIENT_REQUESTS_MAX:
         if len(rows) <= ALL_CLIENT_REQUESTS_MAX:
             return ResultCache(rows, numbers, cache.next + 1, cache.forgotten_index, digest, shares)
@@ -136,9 +141,12 @@ def _numbered_cache(
 
 
 def _make_row(request_id: RequestId, result: Result) -> CachedResult:
-    client, key, digest = request_id.client, request_id.key, request_id.digest
+    client = request_id.client
+    key = request_id.key
+    digest = request_id.digest
     if isinstance(result, Refused):
-        detail, hint = result.detail[:_TEXT_CHARACTERS_MAX], result.hint[:_TEXT_CHARACTERS_MAX]
+        detail = result.detail[:_TEXT_CHARACTERS_MAX]
+        hint = result.hint[:_TEXT_CHARACTERS_MAX]
         return CachedResult(client, key, digest, None, Refused(result.index, result.code, detail, hint))
     return CachedResult(client, key, digest, result, None)
 

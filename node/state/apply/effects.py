@@ -87,7 +87,9 @@ def _may_change(draft: Draft, zone: Name) -> bool:
 
 def _find_forbidden_change(draft: Draft, apex: Name, own: set[Name]) -> str | None:
     """Return an RRset that the entry must not have changed in a zone that is not its own, or None."""
-    before, after, names = draft.base.zones.get(apex), draft.state.zones.get(apex), draft.changed_zones[apex]
+    before = draft.base.zones.get(apex)
+    after = draft.state.zones.get(apex)
+    names = draft.changed_zones[apex]
     if before is None or after is None or names is None:
         return "all records"
     # The delegation of a new zone replaces a CNAME.
@@ -104,7 +106,8 @@ def _find_forbidden_change(draft: Draft, apex: Name, own: set[Name]) -> str | No
 
 def _changed_types(before: Zone, after: Zone, name: Name) -> list[int]:
     """Return the types that differ at a name, without those that follow from signing."""
-    old, new = before.nodes.get(name, NO_NODE), after.nodes.get(name, NO_NODE)
+    old = before.nodes.get(name, NO_NODE)
+    new = after.nodes.get(name, NO_NODE)
     types = {rrset.type for rrset in (*old.rrsets, *new.rrsets)} - GENERATED_TYPES
     return sorted(type_ for type_ in types if old.get(type_) != new.get(type_))
 

@@ -536,7 +536,8 @@ def without_holds(service_state: ServiceState, addresses: Collection[str]) -> Se
 def write_rrsets(draft: Draft, publisher: Publisher, ttl: int | None = None) -> None:
     """Update the RRsets in our zone at the end of the command; a zone that is not ours is only pushed to."""
     ttl = publisher.ttl if ttl is None else ttl
-    definition, values = publisher.definition, record_values(publisher)
+    definition = publisher.definition
+    values = record_values(publisher)
     charge(15 + 5 * len(values))
     rrsets = {rrset.type: rrset for rrset in address_rrsets(definition, values, ttl)}
     for type_ in managed_types(definition):

@@ -65,7 +65,8 @@ def vote_values(state: EndpointState, voters: Collection[str]) -> dict[str, str]
 
 def report_hold(draft: Draft, service: Service, address: str, hold: Hold) -> None:
     """Add the event for a hold that starts."""
-    limit, failback = service.flap_limit, service.failback
+    limit = service.flap_limit
+    failback = service.failback
     if hold.kind == "flapping" and limit is not None:
         values = {"changes": str(limit.changes), "per_ms": str(limit.per_ms), "wait_ms": str(limit.hold_ms)}
     else:
@@ -81,7 +82,8 @@ def find_held_recoveries(rows: Mapping[str, EndpointState]) -> set[str]:
     """
     held = {key for key, state in rows.items() if state.is_flapping and state.verdict != "down"}
     for key in tuple(held):
-        address, host = rows[key], rows.get(rows[key].host)
+        address = rows[key]
+        host = rows.get(rows[key].host)
         if host is not None and (host.verdict, host.index) == ("up", address.index):
             held.add(address.host)
     return held
@@ -146,8 +148,10 @@ def report_published(draft: Draft, before: Publisher, after: Publisher, former_t
     withdrawn = [address for address in before.published if address not in after.published]
     published = [address for address in after.published if address not in before.published]
     reasons = _selection_reasons(after)
-    fqdn, records = to_text(after.definition.fqdn), record_values(after)
-    is_cname, has_new_ttl = after.definition.answer == "cname", former_ttl != after.ttl
+    fqdn = to_text(after.definition.fqdn)
+    records = record_values(after)
+    is_cname = after.definition.answer == "cname"
+    has_new_ttl = former_ttl != after.ttl
     draft.add_event(
         "service.records_changed",
         fqdn,

@@ -128,7 +128,8 @@ def _end_replaced(draft: Draft, before: Zone, change: object, requested: frozens
     """End the leases on records that are written without one, so that they no longer expire."""
     if not isinstance(change, PutRRset | AddRdatas):
         return
-    name, type_ = change.rrset.name, change.rrset.type
+    name = change.rrset.name
+    type_ = change.rrset.type
     charge_comparison(type_, change.rrset.rdatas)
     keys = [LeaseKey(before.name, name, type_, rdata) for rdata in change.rrset.rdatas]
     if isinstance(change, PutRRset):
@@ -144,7 +145,8 @@ def _apply_request(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refu
     if error:
         return error
 
-    key, present = request.key, draft.state.leases.get(request.key)
+    key = request.key
+    present = draft.state.leases.get(request.key)
     # A directory without an end keeps its row, as that row is what makes an empty directory exist.
     if request.ttl_s is None or (request.ttl_s == 0 and key.type != SUBTREE):
         draft.put_lease(key, None)
@@ -166,10 +168,12 @@ def _apply_request(draft: Draft, zone_name: Name, request: LeaseRequest) -> Refu
 
 def refuse_too_many(draft: Draft) -> Refused | None:
     """Refuse an entry that gives a zone more leases than its share."""
-    old, new = draft.base.leases, draft.state.leases
+    old = draft.base.leases
+    new = draft.state.leases
     if len(new) <= max(LEASES_MAX, len(old)):
         return None
-    before, after = draft.base.usage, draft.state.usage
+    before = draft.base.usage
+    after = draft.state.usage
     for zone in sorted(draft.grown_zones):
         count = after.get((zone, "leases"), 0)
         if count > before.get((zone, "leases"), 0) and not fits_share(len(new), count, LEASES_MAX):

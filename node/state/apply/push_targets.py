@@ -43,7 +43,8 @@ class PushProgress(msgspec.Struct, frozen=True):
 
 def _apply(draft: Draft, edit: Edit[Target]) -> None:
     """Store a push target. A deleted one takes its token and its progress with it."""
-    name, state = edit.key, draft.state
+    name = edit.key
+    state = draft.state
     store(draft, edit)
     if edit.after is None and name in state.push_tokens:
         draft.put_row("push_tokens", name, None)

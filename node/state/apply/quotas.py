@@ -117,7 +117,8 @@ def zone_size(zone: Zone | None) -> dict[str, int]:
 
 def zone_usage(state: State, zone: Name) -> dict[str, int]:
     """Return how much of each limit a zone uses."""
-    size, usage = zone_size(state.zones.get(zone)), state.whole.usage
+    size = zone_size(state.zones.get(zone))
+    usage = state.whole.usage
     return {limit: size.get(limit, 0) + usage.get((zone, limit), 0) for limit in DEFAULTS["zone"]}
 
 
@@ -133,7 +134,8 @@ def with_usage(state: State) -> State:
 
 def update_usage(draft: Draft) -> None:
     """Add what the entry changed to ``usage``. A later call in the same entry replaces the result."""
-    before, after = draft.base, draft.state
+    before = draft.base
+    after = draft.state
     if before.restored != after.restored:
         draft.state = with_usage(after)
         return
@@ -170,7 +172,8 @@ def update_usage(draft: Draft) -> None:
 
 def _schedule_omitted(draft: Draft, zone: Name) -> None:
     """Let ``ApplySchedule`` evaluate the services that left out addresses while the zone's quota was full."""
-    services, stale = draft.state.services, draft.state.stale_publishers
+    services = draft.state.services
+    stale = draft.state.stale_publishers
     fqdns = [fqdn for fqdn in services_in(draft, zone) if services[fqdn].omitted and fqdn not in stale]
     if fqdns:
         draft.update(stale_publishers=stale.update(dict.fromkeys(fqdns, draft.index)))
@@ -209,7 +212,8 @@ def refuse_excess(draft: Draft) -> Refused | None:
     """Refuse an entry that lets a zone grow beyond its quota."""
     if not draft.entry.command.has_quota:
         return None
-    before, after = draft.base, draft.state
+    before = draft.base
+    after = draft.state
     for zone in (*draft.changed_zones, *sorted(draft.grown_zones - draft.changed_zones.keys())):
         if zone not in draft.grown_zones and _surely_fits(after, zone):
             continue
@@ -270,7 +274,9 @@ def _surely_fits(state: State, name: Name) -> bool:
 
 def _refuse_large_signing(draft: Draft) -> Refused | None:
     """Refuse to sign a zone whose quota is too small for the signatures that later entries will add."""
-    before, after, command = draft.base, draft.state, draft.entry.command
+    before = draft.base
+    after = draft.state
+    command = draft.entry.command
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
     for name in sorted({step.zone for step in steps if isinstance(step, SignZone)}):
         state = before if name in before.zones else after

@@ -94,7 +94,8 @@ def _apply(draft: Draft, edit: Edit[SecondaryZone]) -> Refused | None:
 
     ``force`` allows a zone that is the cluster's own. The rows have timers, so this does not use ``store``.
     """
-    name, source = edit.key, edit.after
+    name = edit.key
+    source = edit.after
     if source is None:
         result = delete_zone(draft, DeleteZone(name))
         return result if isinstance(result, Refused) else None
@@ -161,7 +162,8 @@ SECONDARY_ZONE = Kind(
 
 
 def _own_zone_refusal(draft: Draft, source: SecondaryZone, *, may_replace: bool) -> Refused | None:
-    state, name = draft.state, source.name
+    state = draft.state
+    name = source.name
     text = plain(name)
     if name not in state.zones:
         return None
@@ -275,7 +277,9 @@ def _unchanged(draft: Draft, command: FinishRefresh | FollowCatalog) -> Secondar
 @applies(FinishRefresh)
 def finish_refresh(draft: Draft, command: FinishRefresh) -> Result:
     """Store the new version or the failure, and set the timers."""
-    before, name, now_ms = _unchanged(draft, command), command.zone, draft.entry.at_ms
+    before = _unchanged(draft, command)
+    name = command.zone
+    now_ms = draft.entry.at_ms
     if isinstance(before, Refused):
         return before
     draft.writable.add(name)
@@ -306,7 +310,8 @@ def finish_refresh(draft: Draft, command: FinishRefresh) -> Result:
 
 def _after_failure(draft: Draft, secondary: SecondaryState) -> SecondaryState:
     """Retry after 2, 8, 32 ... seconds, at most after the SOA retry, and a last time before the zone expires."""
-    name, now_ms = secondary.spec.name, draft.entry.at_ms
+    name = secondary.spec.name
+    now_ms = draft.entry.at_ms
     settings = zone_settings(draft.state.zones[name])
     if not secondary.failures:
         _add_event(draft, "zone.refresh_failed", name, problem=secondary.problem)
@@ -338,7 +343,8 @@ def update_timers(draft: Draft, command: UpdateTimers) -> Result:
         return draft.refused("invalid", f"an entry has the timers of up to {TIMERS_PER_ENTRY} zones")
     for confirmation in command.confirmed:
         if is_news(draft.state, confirmation):
-            name, at_ms = confirmation.zone, confirmation.at_ms
+            name = confirmation.zone
+            at_ms = confirmation.at_ms
             due_ms = at_ms + refresh_interval_ms(draft.state.zones[name])
             secondary = draft.state.secondary_zones[name]
             _store(draft, replace(secondary, refreshed_ms=at_ms, checked_ms=at_ms, due_ms=due_ms))
@@ -479,7 +485,8 @@ def split_members(state: State, members: Iterable[tuple[Name, bytes]]) -> Iterat
         steps = _member_steps(state, name, is_deleted=not label)
         if part and (len(part) == MEMBERS_PER_ENTRY or part_steps + steps > LIMITED_STEPS_MAX):
             yield part
-            part, part_steps = [], 0
+            part = []
+            part_steps = 0
         part.append((name, label))
         part_steps += steps
     if part:

@@ -155,7 +155,9 @@ def _with_first_health(
     draft: Draft, stored: ServiceState, first_health: tuple[FirstHealth, ...]
 ) -> ServiceState:
     by_address = {health.address: health for health in scan(first_health)}
-    index, at_ms, service = draft.index, draft.entry.at_ms, stored.service
+    index = draft.index
+    at_ms = draft.entry.at_ms
+    service = stored.service
     rows = {}
     for key, row in stored.endpoints:
         health = by_address.get(key, FirstHealth(key))
@@ -440,7 +442,8 @@ def name_problem(draft: Draft, definition: Service | Alias) -> Refused | None:
 
 def _records_problem(draft: Draft, zone: Zone, definition: Service | Alias) -> Refused | None:
     """Refuse a service if existing records at its name conflict with those that it would publish."""
-    text, old = to_text(definition.fqdn), find_publisher(draft.state, definition.fqdn)
+    text = to_text(definition.fqdn)
+    old = find_publisher(draft.state, definition.fqdn)
     node = zone.node(definition.fqdn)
     types = set() if node is None else {rrset.type for rrset in scan(node.plain)}
     if old is not None:

@@ -298,7 +298,8 @@ def refuse_undelegated(draft: Draft) -> Refused | None:
     if not draft.changed_delegations:
         return None
     for name in sorted(draft.changed_delegations):
-        before, zone = draft.base.zones.get(name), draft.state.zones.get(name)
+        before = draft.base.zones.get(name)
+        zone = draft.state.zones.get(name)
         signing = draft.state.signing.get(name)
         if before is None or zone is None or signing is None or signing.step == "unsign":
             continue
@@ -316,7 +317,8 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
         if error := _key_refusal(draft, zone.name, key):
             return error
 
-    text, zsk = to_text(zone.name), command.zsk
+    text = to_text(zone.name)
+    zsk = command.zsk
     if zsk is not None and (zsk.algorithm != command.key.algorithm or zsk.tag == command.key.tag):
         detail = "the ZSK needs the algorithm of the KSK, and a different key tag"
         return draft.refused("invalid", detail, "import only the KSK, which then signs everything")
@@ -567,7 +569,8 @@ def _needs_old_key(signing: ZoneSigning, ds_tags: tuple[int, ...]) -> bool:
 @applies(KeepSignatures)
 def keep_signatures(draft: Draft, command: KeepSignatures) -> Result:
     """Renew signatures, and do the next step of the keys if it is due."""
-    signing, zone = draft.state.signing.get(command.zone), draft.state.zones.get(command.zone)
+    signing = draft.state.signing.get(command.zone)
+    zone = draft.state.zones.get(command.zone)
     if signing is None or zone is None:
         return _refuse_unsigned(draft, command.zone)
     # The leader prepared this command for one step. An operator may have started another step since.
@@ -775,7 +778,8 @@ def _update_parent(draft: Draft, name: Name) -> None:
     zone = zone_for_ds(draft.state, name)
     if zone is None:
         return
-    ds, present = signing.ds_key.ds(name), zone.get(name, DS)
+    ds = signing.ds_key.ds(name)
+    present = zone.get(name, DS)
     has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s
     is_named = present is not None and any(
         is_ds_of(name, signing.ds_key.dnskey, rdata) for rdata in scan(present.rdatas, 5)
@@ -816,14 +820,17 @@ def signing_work(state: State, name: Name, now_s: int) -> Iterator[KeepSignature
     Yields None after each thousand names without work. It looks at the zone as it is now: changes that follow are signed
     when they are applied.
     """
-    zone, signing = state.zones[name], state.signing[name]
+    zone = state.zones[name]
+    signing = state.signing[name]
     if signing.is_ahead_of(now_s):
         yield KeepSignatures(name, now_s, signing.index)  # sets the time back; a new pass follows
     signing = advanced(signing, now_s)
-    signer, weight = signing.signer_with(name, lambda _: _refuse_to_sign), signing.name_weight
+    signer = signing.signer_with(name, lambda _: _refuse_to_sign)
+    weight = signing.name_weight
     names: list[Name] = []
     count = 0
-    longest_ttl, valid_until_s = 0, now_s + VALIDITY_S - SPREAD_S
+    longest_ttl = 0
+    valid_until_s = now_s + VALIDITY_S - SPREAD_S
     for number, owner in enumerate(signer.in_order(zone), 1):
         rrsets = zone.nodes[owner].rrsets
         longest_ttl = max(longest_ttl, *(rrset.ttl for rrset in rrsets), 0)

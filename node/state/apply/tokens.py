@@ -54,7 +54,8 @@ def scopes_problem(scopes: tuple[str, ...]) -> str | None:
 
 def _apply(draft: Draft, edit: Edit[ApiToken]) -> Refused | None:
     """Keep names and secrets unique. ``force`` allows a change after which nobody could create tokens."""
-    name, tokens = edit.key, draft.state.tokens
+    name = edit.key
+    tokens = draft.state.tokens
     if edit.after is not None:
         if any(row.spec.sha256 == edit.after.sha256 for row in tokens.values() if row.spec.name != name):
             return draft.refused("conflict", "another token has this secret", "generate a new secret")
@@ -192,7 +193,8 @@ def lockout(draft: Draft, name: str) -> Refused | None:
 
     This also covers two administrators who are removed at the same time: their entries are applied in order.
     """
-    before, after = draft.base, draft.state
+    before = draft.base
+    after = draft.state
     was_open = not before.tokens and not before.users
     is_open = not after.tokens and not after.users
     if is_open or has_administrator(after) or not (was_open or has_administrator(before)):

@@ -134,7 +134,8 @@ def _changed_totp(user: UserState, command: PutUser) -> Totp | None:
 @applies(TryTotpCode)
 def try_totp_code(draft: Draft, command: TryTotpCode) -> Result:
     """Use up a right code, or count a wrong one. Both are accepted, as a refusal would store nothing."""
-    user, now_ms = draft.state.users.get(command.user), draft.entry.at_ms
+    user = draft.state.users.get(command.user)
+    now_ms = draft.entry.at_ms
     if user is None or user.totp is None or user.index != command.if_index:
         return draft.refused("conflict", f"the user {command.user} has changed")
     if now_ms < user.totp.locked_until_ms:
@@ -202,7 +203,8 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
         if isinstance(result, Refused):
             return result
 
-    user, token = draft.state.users.get(command.user), command.token
+    user = draft.state.users.get(command.user)
+    token = command.token
     if user is None:
         return USER.not_found(draft, command.user)
     error = check_index(draft, "user", command.if_index, user.index)

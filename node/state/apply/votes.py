@@ -169,7 +169,8 @@ def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | 
 def _with_withdrawn_vote(
     draft: Draft, node: str, withdrawn: WithdrawnVote, endpoint_state: EndpointState
 ) -> EndpointState:
-    reasons, vote = dict(endpoint_state.withdrawn_votes), dict(endpoint_state.votes).get(node)
+    reasons = dict(endpoint_state.withdrawn_votes)
+    vote = dict(endpoint_state.votes).get(node)
     if node in reasons:
         return endpoint_state
     evidence = withdrawn.evidence[:EVIDENCE_CHARACTERS_MAX]
@@ -218,7 +219,8 @@ def _vote_text(vote: Vote | None) -> str:
 def _add_vote_event(
     draft: Draft, kind: str, vote: HealthVote | WithdrawnVote, node: str, /, **data: str
 ) -> None:
-    fqdn, evidence = to_text(vote.fqdn), vote.evidence[:EVIDENCE_CHARACTERS_MAX]
+    fqdn = to_text(vote.fqdn)
+    evidence = vote.evidence[:EVIDENCE_CHARACTERS_MAX]
     draft.add_event(
         kind,
         f"{fqdn} {vote.address}",

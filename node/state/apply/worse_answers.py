@@ -76,7 +76,8 @@ def find_worse_answers(
     """Return all reasons to refuse an entry. ``changed`` has the services and ALIAS records that it changed."""
     worse: list[WorseAnswer] = []
     for fqdn in sorted(_checked_publishers(after, entry, changed), key=plain):
-        old, new = before.services.get(fqdn), after.services.get(fqdn)
+        old = before.services.get(fqdn)
+        new = after.services.get(fqdn)
         if old is not None and new is not None:
             # The evaluation has cost more, and is paid for. Services that follow must not exhaust the budget.
             try_charge(5 + len(new.endpoints))

@@ -503,7 +503,8 @@ def set_zone_metadata(draft: Draft, command: SetZoneMetadata) -> Result:
     for key, values in scan(command.metadata):
         merged[key] = tuple(dict.fromkeys(scan(merged.get(key, ()) + values))) if command.is_added else values
     after = tuple(sorted((key, values) for key, values in merged.items() if values))
-    text, size = to_text(command.zone), len(msgspec.msgpack.encode(after))
+    text = to_text(command.zone)
+    size = len(msgspec.msgpack.encode(after))
     if size > METADATA_BYTES_MAX:
         return draft.refused("invalid", f"{text} can have {METADATA_BYTES_MAX} bytes of metadata, not {size}")
     if after != before:
@@ -515,7 +516,8 @@ def set_zone_metadata(draft: Draft, command: SetZoneMetadata) -> Result:
 
 
 def _store_policy(draft: Draft, command: PutZone | SetZoneMetadata) -> None:
-    policies, policy = draft.state.serial_policies, command.serial_policy
+    policies = draft.state.serial_policies
+    policy = command.serial_policy
     if policy is None or policies.get(command.zone, "increment") == policy:
         return
     draft.put_row("serial_policies", command.zone, None if policy == "increment" else policy)
@@ -664,12 +666,14 @@ class _ChangeMerger:
 
     def take(self, change: Change) -> Refused | None:
         """Apply one change, or refuse it."""
-        draft, zone = self._draft, self._zone
+        draft = self._draft
+        zone = self._zone
         if isinstance(change, DeleteRRset):
             return _outside_refusal(draft, zone, change.name) or self._delete(change.name, change.type)
 
         rrset = change.rrset
-        name, type_ = rrset.name, rrset.type
+        name = rrset.name
+        type_ = rrset.type
         if len(rrset.rdatas) > 1:
             rrset = msgspec.structs.replace(rrset, rdatas=unique_rdatas(rrset.type, rrset.rdatas))
 
@@ -742,7 +746,8 @@ class _ChangeMerger:
     def _apex_problem(self, type_: int) -> Refused | None:
         if type_ not in (SOA, NS):
             return None
-        rrset, edit = self._overlay[self._zone.name, type_], self._edits.get((self._zone.name, type_))
+        rrset = self._overlay[self._zone.name, type_]
+        edit = self._edits.get((self._zone.name, type_))
         if rrset is None or rrset.disabled or (edit is not None and not edit.has_enabled):
             return self._draft.refused("conflict", f"a zone must keep its {type_to_text(type_)} record")
         return None

@@ -179,14 +179,16 @@ def finish_with_audit(draft: Draft, result: Result) -> Applied:
 
 
 def _make_entry(draft: Draft, changed: Changed) -> AuditEntry:
-    entry, after = draft.entry, draft.state
+    entry = draft.entry
+    after = draft.state
     is_restore = isinstance(entry.command, RestorePieces)  # everything is new then
     changes = _NO_CHANGES if is_restore else _find_changes(draft, changed)
     encoded = b"" if changes == _NO_CHANGES else _encode(changes)
     if len(encoded) > 2 * ENTRY_BYTES_MAX:  # thousands of services
         encoded = _encode(AuditedChanges(missing=TOO_LARGE))
 
-    asked, zones = changed.events, set(map(to_text, changed.zones))
+    asked = changed.events
+    zones = set(map(to_text, changed.zones))
     if after.catalogs or draft.followed_zones:
         # Catalogs follow their members, and services their host names. If the entry named their zones, its author
         # could not see or undo it.
@@ -230,13 +232,15 @@ def _find_changes(draft: Draft, changed: Changed) -> AuditedChanges:
 
 
 def _find_zones(draft: Draft) -> Iterator[tuple[Name, PutZone | None, PutZone | None]]:
-    before, after = draft.base, draft.state
+    before = draft.base
+    after = draft.state
     for name in sorted({*draft.changed_zones, *draft.touched_keys("serial_policies")}):
         if is_automatic(before, name) or is_automatic(after, name):
             continue
         if name in before.zones and name in after.zones and before.serial_policies is after.serial_policies:
             continue
-        was, now = zone_definition(before, name), zone_definition(after, name)
+        was = zone_definition(before, name)
+        now = zone_definition(after, name)
         if was is not None and now is not None:  # the settings are in the records
             was = msgspec.structs.replace(was, settings=now.settings)
         if was != now:
@@ -246,7 +250,8 @@ def _find_zones(draft: Draft) -> Iterator[tuple[Name, PutZone | None, PutZone | 
 def _find_metadata(draft: Draft) -> Iterator[tuple[Name, str, Values, Values]]:
     for zone in sorted(draft.touched_keys("zone_metadata")):
         if zone in draft.base.zones:
-            old, new = draft.base.zone_metadata.get(zone, ()), draft.state.zone_metadata.get(zone, ())
+            old = draft.base.zone_metadata.get(zone, ())
+            new = draft.state.zone_metadata.get(zone, ())
             for key, was, now in _differences(dict(old), dict(new)):
                 yield zone, key, was or (), now or ()
 
@@ -275,12 +280,14 @@ def _find_class_rrsets(draft: Draft) -> Iterator[tuple[ClassRRsetKey, RRset | No
 
 
 def _find_class_maps(draft: Draft) -> list[str]:
-    old, new = draft.base.class_maps, draft.state.class_maps
+    old = draft.base.class_maps
+    new = draft.state.class_maps
     return sorted(name for name in draft.touched_keys("class_maps") if old.get(name) != new.get(name))
 
 
 def _find_objects(draft: Draft) -> Iterator[_EncodedChange]:
-    before, after = draft.base, draft.state
+    before = draft.base
+    after = draft.state
     for kind in _AUDITED_KINDS.values():
         if getattr(before, kind.table) is getattr(after, kind.table):
             continue
@@ -296,14 +303,16 @@ def _differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[tuple[K, V 
     if old is new:
         return
     for key in sorted({*old, *new}):  # type: ignore[type-var]
-        was, now = old.get(key), new.get(key)
+        was = old.get(key)
+        now = new.get(key)
         if was != now:
             yield key, was, now
 
 
 def zone_definition(state: State, name: Name) -> PutZone | None:
     """Return the command that gives a zone its present settings, None if it does not exist."""
-    zone, policy = state.zones.get(name), state.serial_policies.get(name, "increment")
+    zone = state.zones.get(name)
+    policy = state.serial_policies.get(name, "increment")
     return None if zone is None else PutZone(name, zone_settings(zone), serial_policy=policy)
 
 
@@ -320,7 +329,8 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
     for apex in sorted({*changed.zones, *names}):
         if is_automatic(before, apex) or is_automatic(after, apex):
             continue
-        old, new = before.zones.get(apex), after.zones.get(apex)
+        old = before.zones.get(apex)
+        new = after.zones.get(apex)
         touched = _touched_names(old, new, names.get(apex, ()))
         if isinstance(touched, str):
             return (), touched
@@ -330,7 +340,8 @@ def _find_records(before: State, after: State, changed: Changed) -> tuple[tuple[
 
         for name in _edited_names(old, new, touched, fqdns):
             is_signed_below = name in before.signing or name in after.signing
-            former, present = _own_rrsets(before, old, name), _own_rrsets(after, new, name)
+            former = _own_rrsets(before, old, name)
+            present = _own_rrsets(after, new, name)
             if len(former) > 1 and not try_charge(len(former)):
                 return (), TOO_LARGE
             for was, now in _iter_edits(
@@ -435,7 +446,8 @@ def _own_rrsets(state: State, zone: Zone | None, name: Name) -> dict[int, RRset]
     node = None if zone is None else zone.nodes.get(name)
     if zone is None or node is None:
         return {}
-    publisher, hidden = find_publisher(state, name), SIGNING_TYPES
+    publisher = find_publisher(state, name)
+    hidden = SIGNING_TYPES
     if publisher is not None and publisher.zone == zone.name:
         hidden = hidden.union(managed_types(publisher.definition))
     return {rrset.type: written_rrset(rrset) for rrset in node.plain if rrset.type not in hidden}

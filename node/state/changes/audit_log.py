@@ -47,7 +47,8 @@ def entry_size(entry: AuditEntry) -> int:
 
 def with_entry(log: AuditLog, entry: AuditEntry) -> AuditLog:
     """Add an entry, and drop what exceeds the limits."""
-    changes, owner = entry.changes, owner_of(entry.actor)
+    changes = entry.changes
+    owner = owner_of(entry.actor)
     log = replace(
         log,
         entries=log.entries.set(log.next, entry),
@@ -122,7 +123,9 @@ def _without_entries(log: AuditLog, owner: str, count: int, now_ms: int) -> Audi
 def _summarize(owner: str, entries: list[AuditEntry], old: AuditSummary | None) -> AuditSummary:
     """Add dropped entries of one day to their summary."""
     old = old or AuditSummary(owner, entries[0].at_ms, entries[0].at_ms, 0, (), ())
-    times, kinds, zones = [old.first_ms, old.last_ms], set(old.kinds), list(old.zones)
+    times = [old.first_ms, old.last_ms]
+    kinds = set(old.kinds)
+    zones = list(old.zones)
     for entry in entries:
         times.append(entry.at_ms)
         zones += entry.zones
@@ -170,7 +173,8 @@ def with_restored(log: AuditLog, rows: list[tuple[int, AuditEntry]]) -> AuditLog
         raise ValueError("the entries of the audit log are out of order")
     if not rows:
         return log
-    log, number = with_rows(log, rows), numbers[-1]
+    log = with_rows(log, rows)
+    number = numbers[-1]
     return replace(log, next=number + 1, dropped=number - len(log.entries), first_own=number + 1)
 
 

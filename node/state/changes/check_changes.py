@@ -17,7 +17,8 @@ def describe_check_changes(before: Check, after: Check, *, may_read: bool) -> li
     """
     if before == after:
         return []
-    old_url, new_url = describe_check(before, with_path=may_read), describe_check(after, with_path=may_read)
+    old_url = describe_check(before, with_path=may_read)
+    new_url = describe_check(after, with_path=may_read)
     changes = [] if old_url == new_url else [f"check {old_url} -> {new_url}"]
     changes += _iter_option_changes(to_data(before), to_data(after), may_read=may_read)
     return changes or ["options of check"]
@@ -26,18 +27,18 @@ def describe_check_changes(before: Check, after: Check, *, may_read: bool) -> li
 def _iter_option_changes(
     before: Mapping[str, Any], after: Mapping[str, Any], *, may_read: bool
 ) -> Iterator[str]:
-    public_old, public_new = list_public_options(before), list_public_options(after)
-    old, new = list_options(before), list_options(after)
+    public_old = list_public_options(before)
+    public_new = list_public_options(after)
+    old = list_options(before)
+    new = list_options(after)
     compared_old, compared_new = (old, new) if may_read else (public_old, public_new)
     for name in compared_old | compared_new:
         if compared_old.get(name) == compared_new.get(name):
             continue
         values = old.get(name), new.get(name)
         if values == (public_old.get(name), public_new.get(name)):
-            old_text, new_text = (
-                write_typed(old.get(name, "(default)")),
-                write_typed(new.get(name, "(default)")),
-            )
+            old_text = write_typed(old.get(name, "(default)"))
+            new_text = write_typed(new.get(name, "(default)"))
             yield f"{name} {old_text} -> {new_text}"
         else:
             yield f"{name} {change_word(*values)}"

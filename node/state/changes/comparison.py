@@ -57,7 +57,8 @@ def compare(
     yield from _compare_tables("zone", _metadata(before), _metadata(after), str)
     yield from _compare_tables("service", _services(before), _services(after), _service_text)
     if before.service_defaults != after.service_defaults:
-        old, new = before.service_defaults, after.service_defaults
+        old = before.service_defaults
+        new = after.service_defaults
         yield _difference("service", "defaults", old, new, lambda _defaults: "")
     yield from _compare_tables("rrset", _class_rrsets(before), _class_rrsets(after), _rrset_text)
     yield from _compare_tables(
@@ -140,7 +141,8 @@ class _ZoneRow(msgspec.Struct, frozen=True):
 
 def _compare_zones(olds: Iterator[_ZoneRow], news: Iterator[_ZoneRow]) -> Iterator[Difference]:
     # Both streams are sorted by key, so this is a merge: the smaller key is missing from the other side.
-    old, new = next(olds, None), next(news, None)
+    old = next(olds, None)
+    new = next(news, None)
     while old is not None or new is not None:
         if new is None or (old is not None and old.key < new.key):
             assert old is not None
@@ -152,7 +154,8 @@ def _compare_zones(olds: Iterator[_ZoneRow], news: Iterator[_ZoneRow]) -> Iterat
         else:
             if old.rrset is not None and new.rrset is not None and not is_same(old.rrset, new.rrset):
                 yield Difference("changed", new.kind, new.name, old.text, new.text)
-            old, new = next(olds, None), next(news, None)
+            old = next(olds, None)
+            new = next(news, None)
 
 
 def _zone_rows(pieces: Iterable[bytes], publishers: Collection[Name]) -> Iterator[_ZoneRow]:

@@ -22,7 +22,8 @@ def services_after_write(state: State, index: int, fqdns: Collection[Name]) -> d
 
     for event in reversed(list(iter_events_after(state, index))):
         if event.kind == "service.records_changed" and (fqdn := from_text(event.subject)) in services:
-            added, removed = event.data.get("published", "").split(), event.data.get("withdrawn", "").split()
+            added = event.data.get("published", "").split()
+            removed = event.data.get("withdrawn", "").split()
             kept = [address for address in services[fqdn].published if address not in added]
             services[fqdn] = replace(services[fqdn], published=(*kept, *removed))
 

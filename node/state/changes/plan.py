@@ -221,7 +221,8 @@ def _split_rrsets(rrsets: tuple[RRset, ...]) -> Iterator[tuple[RRset, ...]]:
     for position, rrset in enumerate(rrsets):
         if position - begin >= _PART_ITEMS or size >= _PART_BYTES:
             yield rrsets[begin:position]
-            begin, size = position, 0
+            begin = position
+            size = 0
         size += sum(map(len, rrset.rdatas))
     yield rrsets[begin:]
 
@@ -523,7 +524,8 @@ def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
 
 
 def _plan_defaults(builder: PlanBuilder) -> None:
-    state, desired = builder.state, builder.desired.service_defaults
+    state = builder.state
+    desired = builder.desired.service_defaults
     if state is not state.whole:
         return  # a file for some zones says nothing about the services of others
     present = state.service_defaults

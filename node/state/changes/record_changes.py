@@ -71,7 +71,8 @@ def plan_change(
 
     Raises ``TooManyDifferences``.
     """
-    builder, pattern = RecordPlanBuilder(state, pause), Glob(selected.names)
+    builder = RecordPlanBuilder(state, pause)
+    pattern = Glob(selected.names)
 
     def is_named(name: Name) -> bool:
         return not selected.names or pattern.matches(plain(name))
@@ -113,7 +114,8 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
     """List the matching services as unchanged, because they manage their own records."""
     if selected.type not in (None, A, AAAA):
         return
-    rdata, type_ = selected.rdata, selected.type or A
+    rdata = selected.rdata
+    type_ = selected.type or A
     address = None if rdata is None else rdata_to_text(type_, rdata)
     for fqdn in sorted(builder.state.services, key=sort_key):
         service = builder.state.services[fqdn].service

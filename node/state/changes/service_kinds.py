@@ -52,7 +52,9 @@ class _ServiceKind(BaseKind[Service]):
 
     def differences(self, change: Change[Service]) -> Iterator[PlanDifference]:
         """Yield one difference for the settings, and one for each changed endpoint."""
-        name, before, after = change.name, change.before, change.after
+        name = change.name
+        before = change.before
+        after = change.after
         if before is None or after is None:
             yield make_difference(self.label, name, before, after, self.describe(change.spec))
             return
@@ -62,7 +64,8 @@ class _ServiceKind(BaseKind[Service]):
         old = {endpoint.key: endpoint for endpoint in before.endpoints}
         new = {endpoint.key: endpoint for endpoint in after.endpoints}
         for address in dict.fromkeys((*old, *new)):
-            was, now = old.get(address), new.get(address)
+            was = old.get(address)
+            now = new.get(address)
             if was != now:
                 yield make_difference("endpoint", f"{name}/{address}", was, now, describe_changes(was, now))
         if list(old) != list(new) and set(old) == set(new):
@@ -87,7 +90,8 @@ class _OverrideKind(BaseKind[Override]):
         self, before: State, after: State, fqdns: Collection[Name] | None = None, /
     ) -> Iterator[Change[Override]]:
         for fqdn in sorted({*before.services, *after.services} if fqdns is None else fqdns):
-            old, new = _overrides_of(before, fqdn), _overrides_of(after, fqdn)
+            old = _overrides_of(before, fqdn)
+            new = _overrides_of(after, fqdn)
             for address in sorted({*old, *new}):
                 if old.get(address) != new.get(address):
                     yield Change(self, (fqdn, address), old.get(address), new.get(address))

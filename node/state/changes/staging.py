@@ -91,7 +91,10 @@ def stage_changes(
         weight = change_weight(change, zone, signing)
         if part and (part_weight + weight > PART_CHANGES or part_bytes + size > PART_BYTES):
             yield StageImport(id_, zone, number, tuple(part), if_serial, create)
-            part, number, part_bytes, part_weight = [], number + 1, 0, 0
+            part = []
+            number = number + 1
+            part_bytes = 0
+            part_weight = 0
         part.append(change)
         part_bytes += size
         part_weight += weight
@@ -112,7 +115,9 @@ def batch_parts(state: State, parts: Iterable[StageImport]) -> Iterator[BatchCom
         weight = 1 + _weight_in(state, part.zone, part.changes)
         if batch and (changes + weight > PART_CHANGES or size + part_bytes > PART_BYTES):
             yield BatchCommand(tuple(batch))
-            batch, changes, size = [], 0, 0
+            batch = []
+            changes = 0
+            size = 0
         batch.append(part)
         changes += weight
         size += part_bytes
@@ -139,12 +144,14 @@ def split_steps(
     first: list[Step] = []
     rest: list[Step] = []
     for number, original in enumerate(steps):
-        step, zone_id = zones.get(number), f"{id_}.{number}"
+        step = zones.get(number)
+        zone_id = f"{id_}.{number}"
         if step is None:
             rest.append(original)
             continue
 
-        present, signing = state.zones.get(step.zone), state.signing.get(step.zone)
+        present = state.zones.get(step.zone)
+        signing = state.signing.get(step.zone)
         create = step.settings if isinstance(step, PutZone) else None
         # The first part is refused if the zone no longer has this serial: the steps were planned for this version.
         serial = present.serial if present is not None else None

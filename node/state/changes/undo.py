@@ -168,7 +168,8 @@ def _rank(step: Step) -> int:
 
 def find_differences(entry: AuditEntry, pause: Callable[[], None]) -> tuple[PlanDifference, ...]:
     """Return what an entry changed, as plans show it."""
-    changes, builder = read_changes(entry), _ChangeBuilder(State(), pause)
+    changes = read_changes(entry)
+    builder = _ChangeBuilder(State(), pause)
     with suppress(TooManyDifferences):
         for zone in changes.zones:
             builder.change_zone(*zone)
@@ -215,7 +216,8 @@ class _ChangedSince(Exception):
 
 def plan_undo(state: State, entry: AuditEntry, pause: Callable[[], None]) -> Plan:
     """Plan to undo an entry, whose log index must be one of this cluster. Raises ``TooManyDifferences``."""
-    changes, builder = read_changes(entry), _ChangeBuilder(state, pause)
+    changes = read_changes(entry)
+    builder = _ChangeBuilder(state, pause)
     objects = object_changes(changes)
     # Services come first: the addresses at their names are not undone as records, and a zone with a service must stay.
     services = _undo_services(builder, objects, changes, entry.index)
@@ -251,7 +253,8 @@ def _undo_class_rrsets(builder: _ChangeBuilder, changes: AuditedChanges) -> None
     state = builder.state
     zones = {step.zone for step in builder.steps if isinstance(step, PutZone)}
     for key, was, became in changes.class_rrsets:
-        row, change = find_class_rrset(state, key), partial(builder.change_class_rrset, key)
+        row = find_class_rrset(state, key)
+        change = partial(builder.change_class_rrset, key)
         if key[0] in state.zones or key[0] in zones:
             _undo(builder, "record", describe_key(key), was, became, row.rrset if row else None, change)
         else:
@@ -297,7 +300,8 @@ def _undo_object(builder: _ChangeBuilder, change: Change[Any]) -> Change[Any] | 
 
     If the object must stay as it is, add the reason and return None.
     """
-    kind, present = change.kind, _present(builder.state, change)
+    kind = change.kind
+    present = _present(builder.state, change)
     try:
         _require_no_obstacle(builder.state, change, present)
         reverse = Change(kind, change.key, present, _undone(change.before, change.after, present))
@@ -441,9 +445,11 @@ def _why_name_stays(state: State, zone: Name, name: Name, index: int, restored: 
 
 
 def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, with_services: set[Name]) -> None:
-    state, records = builder.state, _by_zone(changes)
+    state = builder.state
+    records = _by_zone(changes)
     for apex, old, new in changes.zones:
-        present, pairs = zone_definition(state, apex), records.pop(apex, [])
+        present = zone_definition(state, apex)
+        pairs = records.pop(apex, [])
         # Undoing the creation deletes the zone, which must not take later work with it.
         if old is None and present is not None:
             aliases = (rrset.name for _, rrset in pairs if rrset is not None and rrset.type == ALIAS)
@@ -548,7 +554,9 @@ def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | No
         return present
     # Take out what the entry added and put back what it removed. If it changed {a, b} to {a, c} and d was added
     # later, the result is {a, b, d}. If c is gone, the RRset was changed since.
-    old, new, now = _records(before), _records(after), _records(present)
+    old = _records(before)
+    new = _records(after)
+    now = _records(present)
     if not new - old <= now:
         return present
     # A record that was added again since stays enabled or disabled as it is now.
@@ -559,7 +567,8 @@ def _undone_rrset(before: RRset | None, after: RRset | None, present: RRset | No
     enabled = sorted(rdata for rdata, is_enabled in records.items() if is_enabled)
     disabled = sorted(records.keys() - enabled)
     undone = with_records(with_rdatas(present, enabled or disabled, ttl), enabled, disabled)
-    comments, written = record_comments(without_deletion(present)), record_comments(after)
+    comments = record_comments(without_deletion(present))
+    written = record_comments(after)
     restored = {
         key: text for key, text in record_comments(before).items() if comments.get(key) == written.get(key)
     }

@@ -25,9 +25,11 @@ def settings_of(soa: RRset, nameservers: Iterable[Name] = ()) -> ZoneSettings:
 
     Without name servers it is the only one.
     """
-    rdata, servers = soa.rdatas[0], tuple(nameservers)
+    rdata = soa.rdatas[0]
+    servers = tuple(nameservers)
     end = _name_end(rdata)
-    primary, contact = from_wire(rdata[:end]), from_wire(rdata[end:-20])
+    primary = from_wire(rdata[:end])
+    contact = from_wire(rdata[end:-20])
     # The SOA ends with five numbers of 4 bytes: the serial, and these four.
     refresh, retry, expire, negative = (
         int.from_bytes(rdata[at : at + 4], "big") for at in range(len(rdata) - 16, len(rdata), 4)
@@ -48,7 +50,8 @@ def settings_of(soa: RRset, nameservers: Iterable[Name] = ()) -> ZoneSettings:
 
 def zone_settings(zone: Zone) -> ZoneSettings:
     """Return the settings of a zone."""
-    soa, servers = zone.get(zone.name, SOA), zone.get(zone.name, NS)
+    soa = zone.get(zone.name, SOA)
+    servers = zone.get(zone.name, NS)
     assert soa is not None
     assert servers is not None
     return settings_of(soa, nameservers_of(servers))

@@ -47,7 +47,8 @@ def with_endpoint(label: str, text: str) -> str:
 
 def named_event_text(event: Event, names: Mapping[str, str]) -> str:
     """Like ``event_text``, but begin with the name of the event's endpoint, because the subject has only its address."""
-    text, name = event_text(event, names), names.get(event.data.get("endpoint", ""))
+    text = event_text(event, names)
+    name = names.get(event.data.get("endpoint", ""))
     return with_endpoint(name, text) if name else text
 
 
@@ -146,7 +147,8 @@ def _with_evidence(text: str, values: Values) -> str:
 
 
 def _verdict_changed(values: Values) -> str:
-    change, evidence = f"{values['before']} -> {values['after']}", verdict_evidence(values)
+    change = f"{values['before']} -> {values['after']}"
+    evidence = verdict_evidence(values)
     if values.get("cause") in _REPEATED_VERDICTS:
         change = f"it {_REPEATED_VERDICTS[values['cause']]}"
     return _join(
@@ -217,7 +219,8 @@ _MOVE_REASONS = {
 
 def _moved(values: Values, key: str) -> str:
     """Return ``192.0.2.1 withdrawn (down)``; ``key`` is ``withdrawn`` or ``published``."""
-    addresses, reasons = values.get(key, "").split(), values.get(f"{key}_reasons", "").split(",")
+    addresses = values.get(key, "").split()
+    reasons = values.get(f"{key}_reasons", "").split(",")
     pairs = zip(addresses, reasons, strict=False)
     texts = [
         f"{_label(values, address)} {key} ({_MOVE_REASONS.get(reason, reason)})" for address, reason in pairs
@@ -342,7 +345,8 @@ def _step_changed(values: Values) -> str:
 
 
 def _time_set_back(values: Values) -> str:
-    before, after = format_minute(int(values["before_s"])), format_minute(int(values["after_s"]))
+    before = format_minute(int(values["before_s"]))
+    after = format_minute(int(values["after_s"]))
     return f"the clock went back from {before} to {after}; signatures from the future are replaced"
 
 
@@ -428,7 +432,8 @@ def _setting(values: Values) -> str:
     if values.get("change") == "removed":
         return "removed"
     if values["subject"] == "settings":
-        text, source = f"also notify {values.get('also_notify', 'nobody')}", values.get("nameservers_from")
+        text = f"also notify {values.get('also_notify', 'nobody')}"
+        source = values.get("nameservers_from")
         return f"new zones get the name servers of {source}; {text}" if source else text
     if "tenant_zone" in values:
         return f"others may change the name servers of {values['tenant_zone']}, so new zones get them only if nameservers_from says so"
@@ -438,12 +443,14 @@ def _setting(values: Values) -> str:
 
 
 def _node_added(values: Values) -> str:
-    node, role = values["node"], values["role"]
+    node = values["node"]
+    role = values["role"]
     return f"{node} is joining the cluster" if role == "learner" else f"{node} joined as a {role}"
 
 
 def _role_changed(values: Values) -> str:
-    node, role = values["node"], values["role"]
+    node = values["node"]
+    role = values["role"]
     return f"{node} votes once it has caught up" if role == "learner" else f"{node} is now a {role}"
 
 

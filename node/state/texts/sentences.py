@@ -130,7 +130,8 @@ def describe_event(event: Event, state: State | None = None) -> str:
 def describe_request(entry: AuditEntry, state: State | None = None) -> str:
     """Return what the author of an audit entry asked for, as a sentence without a full stop."""
     request = entry.request
-    sentence, more = _describe(request, entry.actor, state), request.data.get("more")
+    sentence = _describe(request, entry.actor, state)
+    more = request.data.get("more")
 
     if request.kind in ("zone.changed", "change.undone") and len(entry.changes) <= CHANGES_BYTES_MAX:
         changes = read_changes(entry)
@@ -158,7 +159,8 @@ def _describe(event: Event | EventValues, actor: str, state: State | None) -> st
     owner = owner.removesuffix(".")
     label = endpoint_label(address, event.data.get("host", ""), endpoint_names([find_service(state, event)]))
     name = f"{label} in {owner}" if address else owner
-    text, author = event_text(event), actor or "The cluster"
+    text = event_text(event)
+    author = actor or "The cluster"
     if event.kind in _SENTENCES:
         values = {**event.data, "actor": author, "name": name, "owner": owner, "label": label, "text": text}
         with suppress(*BAD_VALUES):
@@ -172,10 +174,15 @@ def _describe(event: Event | EventValues, actor: str, state: State | None) -> st
 
 
 def _describe_records(pairs: tuple[RecordPair, ...]) -> str:
-    added, removed, changed, types = 0, 0, 0, set()
+    added = 0
+    removed = 0
+    changed = 0
+    types = set()
     for _, before, after in pairs:
-        old, new = _records_of(before), _records_of(after)
-        added, removed = added + len(new - old), removed + len(old - new)
+        old = _records_of(before)
+        new = _records_of(after)
+        added = added + len(new - old)
+        removed = removed + len(old - new)
         changed += len(new) if old == new else 0
         types |= {type_to_text(rrset.type) for rrset in (before, after) if rrset is not None}
 

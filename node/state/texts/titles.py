@@ -28,7 +28,8 @@ def write_title(events: Sequence[Event], state: State | None) -> str:
     services = [find_service(state, event) for event in events]
     names = endpoint_names(services)
 
-    subjects, statements = set(), []
+    subjects = set()
+    statements = []
     for event, service in zip(events, services, strict=True):
         subject, statement = _subject_and_statement(event, service, names)
         subjects.add(subject)
@@ -79,7 +80,8 @@ def _subject_and_statement(
 
 
 def _describe_endpoint(event: Event, stored: ServiceState | None, names: Mapping[str, str], text: str) -> str:
-    address, verdict = event.data["endpoint"], event.data.get("after")
+    address = event.data["endpoint"]
+    verdict = event.data.get("after")
     label = endpoint_label(address, event.data.get("host", ""), names)
     if event.kind != "verdict.changed":
         return with_endpoint(label, text)

@@ -177,7 +177,8 @@ def decode_private(algorithm: int, secret: bytes, public: bytes = b"") -> Privat
         return ed25519.Ed25519PrivateKey.from_private_bytes(secret)
     if algorithm == ED448:
         return ed448.Ed448PrivateKey.from_private_bytes(secret)
-    numbers, p = _decode_rsa_public(public), int.from_bytes(secret)
+    numbers = _decode_rsa_public(public)
+    p = int.from_bytes(secret)
     # Primes of very different sizes would sign several times slower than ``signature_steps`` says.
     if abs(2 * p.bit_length() - numbers.n.bit_length()) > 128 or p < 2 or numbers.n % p:
         raise ValueError("the prime does not match the modulus")
@@ -214,7 +215,8 @@ def sign_function(algorithm: int, private: PrivateKey) -> Sign:
         # DER is 0x30, a length, and then twice 0x02, a length and a number. A number may have a leading zero byte, or
         # be short. DNSSEC wants exactly 32 or 48 bytes of each (RFC 6605 section 4).
         r_end = 4 + der[3]
-        r, s = der[4:r_end], der[r_end + 2 :]
+        r = der[4:r_end]
+        s = der[r_end + 2 :]
         return r[-size:].rjust(size, b"\0") + s[-size:].rjust(size, b"\0")
 
     return sign
@@ -250,6 +252,7 @@ def signs_correctly(private: PrivateKey) -> bool:
     but it stops all threads for 0.3 s. Such a key signs at least half of all messages wrongly, so a few test
     signatures detect it, too.
     """
-    sign, public = sign_function(RSASHA256, private), encode_public(private)
+    sign = sign_function(RSASHA256, private)
+    public = encode_public(private)
     texts = (ChaCha20Poly1305.generate_key() for _ in range(_TRIAL_SIGNATURES))  # random bytes
     return all(is_signature(RSASHA256, public, sign(text), text) for text in texts)

@@ -104,7 +104,8 @@ def _read_fields(text: str) -> PrivateKeyFile:
     if algorithm in RSA_ALGORITHMS:
         numbers = (int.from_bytes(_field(fields, name)) for name in ("PublicExponent", "Modulus", "Prime1"))
         return PrivateKeyFile(_checked_rsa_key(*numbers), algorithm)
-    secret, size = _field(fields, "PrivateKey"), BY_NUMBER[algorithm].secret_bytes
+    secret = _field(fields, "PrivateKey")
+    size = BY_NUMBER[algorithm].secret_bytes
     # The number of ECDSA may lack leading zeros. More than two are so rare that the file is probably cut off.
     if algorithm in CURVES and not size - 2 <= len(secret) <= size:
         raise BadKey("its PrivateKey is damaged")

@@ -183,7 +183,8 @@ class Keyring:
         secret_id = encrypted[:_ID_BYTES].hex()
         if secret_id not in self._secrets:
             raise CannotDecrypt(_OTHER_SECRET if self._secrets else _NO_SECRET)
-        nonce, data = encrypted[_ID_BYTES:][: len(_NONCE)], encrypted[_ID_BYTES + len(_NONCE) :]
+        nonce = encrypted[_ID_BYTES:][: len(_NONCE)]
+        data = encrypted[_ID_BYTES + len(_NONCE) :]
         try:
             return self._secret_cipher(secret_id, purpose).decrypt(nonce, data, None)
         except (InvalidTag, ValueError):  # ValueError: the nonce is too short
@@ -255,10 +256,12 @@ class Keyring:
         A key that neither has is a KSK.
         """
         key, algorithm = read_private_key(private)
-        flags, public_key = KSK_FLAGS, encode_public(key)
+        flags = KSK_FLAGS
+        public_key = encode_public(key)
         for dnskey in [read_dnskey(public, zone)] if public else dnskeys:
             if dnskey[4:] == public_key and dnskey[3] in algorithms_of(key):
-                flags, algorithm = int.from_bytes(dnskey[:2]), dnskey[3]
+                flags = int.from_bytes(dnskey[:2])
+                algorithm = dnskey[3]
                 break
         else:
             if public:

@@ -250,7 +250,8 @@ def _bitmap_problem(name: Name, type_: int, bitmap: bytes, expected: set[int]) -
     """Compare the listed types with those at the name (RFC 4034 section 4.1.2)."""
     listed = set()
     while len(bitmap) > 2:
-        window, length = bitmap[0], bitmap[1]
+        window = bitmap[0]
+        length = bitmap[1]
         for at, bits in enumerate(bitmap[2 : 2 + length]):
             listed |= {window * 256 + at * 8 + bit for bit in range(8) if bits & 0x80 >> bit}
         bitmap = bitmap[2 + length :]

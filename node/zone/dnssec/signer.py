@@ -215,7 +215,9 @@ class Signer:
 
     def _prepare(self, key: _Key, rrset: RRset) -> _Unsigned:
         """Return an RRSIG without its signature (RFC 4034 section 3.1)."""
-        name, type_, ttl = rrset.name, rrset.type, served_ttl(rrset)
+        name = rrset.name
+        type_ = rrset.type
+        ttl = served_ttl(rrset)
         charge(key.steps + covering_steps(rrset))
         labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
         # A checksum in place of a random number, so that all nodes get the same end.
@@ -406,7 +408,8 @@ class Signer:
 
     def _own_rrsets(self, nodes: Nodes, name: Name) -> list[RRset]:
         """Return the RRsets of a name without generated and hidden ones; of a delegation only NS and DS."""
-        rrsets, is_delegated = [], False
+        rrsets = []
+        is_delegated = False
         for rrset in nodes.get(name, NO_NODE).plain:
             if rrset.type not in GENERATED_TYPES and rrset.is_served:
                 rrsets.append(rrset)
@@ -424,7 +427,8 @@ class Signer:
         present = before.get(RRSIG)
         usable = self._usable_signatures(present) if present else {}
         former = {rrset.type: rrset for rrset in before.plain} if usable else {}
-        kept, new = [], []
+        kept = []
+        new = []
         for rrset in rrsets:
             for key in self._keys_for(rrset):
                 is_unchanged = rrset == (former.get(rrset.type) or before.get(rrset.type))
@@ -460,7 +464,8 @@ class Signer:
     def is_current(self, zone: Zone, name: Name) -> bool:
         """Return whether a name has all signatures and its NSEC or NSEC3, and none needs renewal or must go."""
         rrsets = self._own_rrsets(zone.nodes, name)
-        signed, signatures = self._signed(name, rrsets), zone.get(name, RRSIG)
+        signed = self._signed(name, rrsets)
+        signatures = zone.get(name, RRSIG)
         if signed and signatures is None:
             return False
         needs_denial = self._bitmap(zone.nodes, name, rrsets, is_empty=False) is not None

@@ -74,10 +74,12 @@ def iter_lines(rrsets: Iterable[RRset], origin: Name, *, whole_names: bool = Fal
     """
     data_origin = None if whole_names else origin
     yield f"$ORIGIN {to_text(origin)}\n"
-    owner_name, owner = origin, "@"
+    owner_name = origin
+    owner = "@"
     for rrset in rrsets:
         if rrset.name != owner_name:
-            owner_name, owner = rrset.name, relative_text(rrset.name, origin)
+            owner_name = rrset.name
+            owner = relative_text(rrset.name, origin)
         head = f"{owner} {rrset.ttl} IN {type_to_text(rrset.type)} "
         lines = []
         for prefix, rdatas in zip(("", DISABLED), split_records(rrset), strict=True):
@@ -422,7 +424,8 @@ class _ZoneFileParser:
 
     def _generate(self, entry: str) -> None:
         """Parse the records of a $GENERATE, up to the first invalid one."""
-        count, owner = len(self.problems), self.owner
+        count = len(self.problems)
+        owner = self.owner
         records, lines = read_generate(without_comments(entry))
         self.before_generate(records)
         for number, line in enumerate(lines):
@@ -523,7 +526,8 @@ class _ZoneFileParser:
         if owner is not None:
             self.owner = owner
 
-        name, ttl = self.owner, self._ttl(stated_ttl, type_, rdata)
+        name = self.owner
+        ttl = self._ttl(stated_ttl, type_, rdata)
         self.records += 1
         self.record_bytes += len(name) + len(rdata)
         if self.on_progress is not None and self.records % PAUSE_LINES == 0:
@@ -657,7 +661,10 @@ class _ZoneFileParser:
             raise _BadEntry("$INCLUDE is not allowed here")
         if depth >= INCLUDE_DEPTH_MAX:
             raise _BadEntry(f"$INCLUDE goes deeper than {INCLUDE_DEPTH_MAX} files")
-        origin, owner, place, default_ttl = self.origin, self.owner, self.place, self.default_ttl
+        origin = self.origin
+        owner = self.owner
+        place = self.place
+        default_ttl = self.default_ttl
         file = words[0].strip('"')
         if self.dialect is Dialect.KNOT and depth:  # the path is relative to the including file
             file = posixpath.join(posixpath.dirname(place.file), file)

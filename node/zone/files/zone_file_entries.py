@@ -21,7 +21,9 @@ _NO_STRUCTURE = re.compile(r'\\.|"(?:[^"\\]|\\.)*"?|;.*')
 def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) -> Iterator[tuple[int, str]]:
     """Yield every entry with its first line number; one that is too long is truncated."""
     pending: list[str] = []
-    first, depth, length = 1, 0, 0
+    first = 1
+    depth = 0
+    length = 0
     for number, line in enumerate(_lines(text), start=1):
         joins = "(" in line or ")" in line
         if not pending and not joins:
@@ -33,7 +35,8 @@ def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) ->
             continue
 
         if not pending:
-            first, length = number, 0
+            first = number
+            length = 0
         if joins:
             depth = max(0, depth + _parentheses(line))
         pending.append(line)
@@ -43,7 +46,8 @@ def iter_entries(text: str | TextIO, *, with_commented_aliases: bool = False) ->
 
         if len(pending) > 1 or not line.lstrip().startswith(";") or line.startswith(DISABLED):
             yield first, "\n".join(pending)
-        pending, depth = [], 0
+        pending = []
+        depth = 0
 
     if pending:
         yield first, "\n".join(pending)
@@ -137,7 +141,9 @@ def read_generate(directive: str) -> tuple[int, Iterator[str]]:
     match = _RANGE.fullmatch(words[1]) if len(words) == 4 else None
     if match is None:
         raise ValueError("write $GENERATE START-STOP[/STEP] NAME TYPE DATA")
-    start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
+    start = int(match[1])
+    stop = int(match[2])
+    step = int(match[3] or 1)
     if step < 1 or stop < start:
         raise ValueError(f"{words[1]} is not a range")
     if (stop - start) // step >= GENERATED_MAX:
@@ -177,7 +183,9 @@ def _format_number(number: int, form: str | None) -> str:
     match = _FORMAT.fullmatch(form)
     if match is None or int(match[2] or 0) > WIDTH_MAX:
         raise ValueError(f"${form[:40]} is not ${{OFFSET,WIDTH,BASE}}")
-    value, width, base = number + int(match[1]), int(match[2] or 0), match[3] or "d"
+    value = number + int(match[1])
+    width = int(match[2] or 0)
+    base = match[3] or "d"
     if base == "d":
         return f"{value:0{width}d}"
     value &= 0xFFFFFFFF  # as C writes a negative number

@@ -65,8 +65,10 @@ def write_queries(path: Path, names: int, kind: str, count: int = 100_000) -> No
     chance = random.Random(7)
     rows = []
     for _ in range(count):
-        number, die = chance.randrange(names), chance.random()
-        name, type_ = f"h{number}", "A"
+        number = chance.randrange(names)
+        die = chance.random()
+        name = f"h{number}"
+        type_ = "A"
         if kind == "flood" or (kind == "half" and len(rows) % 2):
             name = f"x{chance.getrandbits(48):x}"
         elif die < 0.05:
@@ -135,7 +137,8 @@ def _signed_update(number: int) -> bytes:
     head = struct.pack("!5H", number & 0xFFFF, 5 << 11, 1, 0, 1)
     body = b"\x05bench\x07example\x00\x00\x06\x00\x01\x09u%08d\xc0\x0c" % number
     body += struct.pack("!HHIHI", 1, 1, 300, 4, number)
-    key, fields = b"\x05bench\x00", b"\x0bhmac-sha256\x00" + struct.pack("!HIH", 0, int(time.time()), 300)
+    key = b"\x05bench\x00"
+    fields = b"\x0bhmac-sha256\x00" + struct.pack("!HIH", 0, int(time.time()), 300)
     signed = head + bytes(2) + body + key + struct.pack("!HI", 255, 0) + fields + bytes(4)
     mac = hmac.digest(base64.b64decode(UPDATE_SECRET), signed, "sha256")
     rdata = fields + b"\x00\x20" + mac + head[:2] + bytes(4)

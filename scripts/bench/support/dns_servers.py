@@ -169,7 +169,8 @@ class Server:
 
 def _mapped_kib(pid: int, measure: str, name: str = "") -> int:
     """Sum one field of smaps(5) over the mappings of a process whose name contains ``name``."""
-    total, is_meant = 0, False
+    total = 0
+    is_meant = False
     for line in Path(f"/proc/{pid}/smaps").read_text().splitlines():
         word, _, rest = line.partition(":")
         if word == measure and is_meant:

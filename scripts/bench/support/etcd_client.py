@@ -62,7 +62,8 @@ class EtcdConnection(asyncio.Protocol):
             end = begin + 9 + length
             if len(self._buffer) < end:
                 break
-            kind, flags = self._buffer[begin + 3], self._buffer[begin + 4]
+            kind = self._buffer[begin + 3]
+            flags = self._buffer[begin + 4]
             stream = int.from_bytes(self._buffer[begin + 5 : begin + 9], "big")
             self._take(kind, flags, stream, begin + 9, end)
             begin = end

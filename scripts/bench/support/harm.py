@@ -162,11 +162,9 @@ class Bench:
     async def _measure_load(self, seconds: int) -> Result:
         machine = self._machines["measured"]
         await asyncio.sleep(WARM_UP_S)  # the first probes of the nodes come sooner
-        started_s, requests_before, bytes_before = (
-            time.monotonic(),
-            machine.application.requests,
-            machine.traffic_bytes(),
-        )
+        started_s = time.monotonic()
+        requests_before = machine.application.requests
+        bytes_before = machine.traffic_bytes()
         await asyncio.sleep(seconds)
         took_s = time.monotonic() - started_s
         rate = (machine.application.requests - requests_before) / took_s

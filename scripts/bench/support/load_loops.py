@@ -18,7 +18,8 @@ async def closed_loop(workers: int, seconds: float, act: Callable[[], Awaitable[
         now_s = time.perf_counter()
         while now_s - begun_s < seconds:
             await act()
-            before_s, now_s = now_s, time.perf_counter()
+            before_s = now_s
+            now_s = time.perf_counter()
             took_s.append(now_s - before_s)
 
     await asyncio.gather(*(work() for _ in range(workers)))

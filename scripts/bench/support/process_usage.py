@@ -24,7 +24,8 @@ def process_tree(pid: int) -> list[int]:
 
 def processor_s(pid: int, *, with_children: bool = True) -> float:
     """Return the processor time so far. The ticks in ``/proc`` are too coarse for an idle server."""
-    total_s, clock = 0.0, ctypes.c_int()
+    total_s = 0.0
+    clock = ctypes.c_int()
     for member in process_tree(pid) if with_children else [pid]:
         if ctypes.CDLL(None).clock_getcpuclockid(member, ctypes.byref(clock)) == 0:
             total_s += time.clock_gettime(clock.value)

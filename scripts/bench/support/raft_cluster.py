@@ -103,7 +103,8 @@ class Cluster:
 
     async def idle_percents(self, seconds: float) -> list[float]:
         """Wait, and return how much of a core each node used meanwhile."""
-        before_s, began_s = [processor_s(pid) for pid in self.pids], time.monotonic()
+        before_s = [processor_s(pid) for pid in self.pids]
+        began_s = time.monotonic()
         await asyncio.sleep(seconds)
         used_s = [processor_s(pid) - was_s for pid, was_s in zip(self.pids, before_s, strict=True)]
         return [100 * node_s / (time.monotonic() - began_s) for node_s in used_s]

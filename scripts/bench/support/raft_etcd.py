@@ -23,7 +23,8 @@ class Etcd(Cluster):
     def __init__(self, folder: Path, size: int = NODES) -> None:
         super().__init__(folder, size)
         ports = free_ports(2 * size)
-        self._peers, self.ports = ports[:size], ports[size:]
+        self._peers = ports[:size]
+        self.ports = ports[size:]
         self._number = 0
         self._connection: tuple[int, etcd_client.EtcdConnection] | None = None
 

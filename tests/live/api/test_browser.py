@@ -184,10 +184,8 @@ def test_accessibility_of_every_page(cluster: FakeCluster) -> None:
     cluster.do(
         ReportPush("knot", "ns1", 1, ok=False, detail="192.0.2.53:5300 refuses connections; does it run?")
     )
-    secret, scope = (
-        "qdns_admin_of_the_pages",
-        "records:write zone=example.org name=**.lab.example.org type=A,AAAA",
-    )
+    secret = "qdns_admin_of_the_pages"
+    scope = "records:write zone=example.org name=**.lab.example.org type=A,AAAA"
     for name, scopes in (("admin", ("admin",)), ("ci-of-the-laboratory", (scope, "acme"))):
         cluster.do(
             TOKEN.put(ApiToken(name, hashlib.sha256(f"{secret}{name}".encode()).digest(), scopes), force=True)

@@ -109,7 +109,8 @@ def test_find_and_change_a_record(has_mouse: bool) -> None:
 
 def test_import_of_file_that_is_not_utf8(has_mouse: bool) -> None:
     def task(user: User) -> None:
-        page, content = user.page, "@ NS ns1.example.net.\n".encode("utf-16")
+        page = user.page
+        content = "@ NS ns1.example.net.\n".encode("utf-16")
         page.goto(urljoin(page.url, "/new-zone?start=file"))
         page.get_by_label("Domain name").fill("new.test")
         page.set_input_files("[type=file]", {"name": "zone", "mimeType": "text/plain", "buffer": content})

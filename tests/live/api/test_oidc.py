@@ -46,7 +46,8 @@ createServer(provider.callback()).listen(new URL(ISSUER).port, "localhost", () =
 
 def test_log_in() -> None:
     """The session has the scopes of the user's groups; who is in none of them cannot log in."""
-    cluster, errors = FakeCluster(), []
+    cluster = FakeCluster()
+    errors = []
     cluster.do(SEED)
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     issuer = f"http://localhost:{free_ports(1)[0]}"

@@ -45,7 +45,8 @@ def is_listening(port: int) -> bool:
 
 
 def test_log_in_and_write_behind_nginx(tmp_path: Path) -> None:
-    cluster, port = FakeCluster(), free_port()
+    cluster = FakeCluster()
+    port = free_port()
     cluster.do(SEED)
     cluster.do(PutUser("alice", ("admin",), password_hash()))
 

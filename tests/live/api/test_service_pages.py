@@ -77,7 +77,8 @@ def test_give_an_a_record_a_health_check(cluster: FakeCluster, device: str) -> N
     """It takes four clicks from Home."""
     record = {"ttl": 600, "rdatas": ["192.0.2.7"]}
     Api(cluster).put("/v1/zones/example.org/rrsets/shop.example.org/A", json=record).raise_for_status()
-    index, errors = cluster.state.index, list[str]()
+    index = cluster.state.index
+    errors = list[str]()
 
     def work(server: ApiServer) -> None:
         with page_of(server, errors, viewport=DESKTOP) as page:

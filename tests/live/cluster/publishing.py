@@ -146,7 +146,8 @@ class PushCluster:
     def cause_fault(self, kind: str, chance: random.Random) -> None:
         """Cause one fault and end it."""
         name = chance.choice(sorted(self.servers))
-        server, node = self.servers[name], chance.choice(list(self.nodes.numbers))
+        server = self.servers[name]
+        node = chance.choice(list(self.nodes.numbers))
         if kind == "stopped":
             server.stop()
             pause(1.0)

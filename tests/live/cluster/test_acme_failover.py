@@ -34,7 +34,8 @@ class AcmeProxy:
     """Forwards requests of lego to a running node, and kills the leader after the second challenge."""
 
     def __init__(self, nodes: Nodes, leader: int) -> None:
-        self.nodes, self.leader = nodes, leader
+        self.nodes = nodes
+        self.leader = leader
         self.presented: list[str] = []
         self.cleaned: list[str] = []
         self.statuses: list[int] = []

@@ -308,7 +308,8 @@ def test_old_version_restores_its_backup_after_a_finished_upgrade(tmp_path: Path
     tmp_path.chmod(0o755)
     next_version = make_next_version(tmp_path / "next")
     cluster = NewCluster(tmp_path, "dev", 1)
-    before, after = str(tmp_path / "before.qdns"), str(tmp_path / "after.qdns")
+    before = str(tmp_path / "before.qdns")
+    after = str(tmp_path / "after.qdns")
     config = ("-c", str(tmp_path / "ns1.toml"))
 
     def run(*words: str, code: Path = ROOT, exit_code: int = 0) -> str:

@@ -205,7 +205,8 @@ def test_timers_of_a_zone_from_bind_over_tls_survive_the_leader(nodes: Nodes) ->
     """BIND sends no NOTIFY, and requires the certificate that the test before has set up."""
     named = Named(nodes.folder.parent / "named", PRIMARY, 53, "short.test")
     issue(named.folder)
-    config, zone = named.folder / "named.conf", named.folder / "zone"
+    config = named.folder / "named.conf"
+    zone = named.folder / "zone"
     tls = 'tls own { ca-file "ca.pem"; cert-file "cert.pem"; key-file "key.pem"; };\n'
     config.write_text(
         tls + config.read_text().replace("notify no;", f"notify no; listen-on tls own {{ {PRIMARY}; }};")

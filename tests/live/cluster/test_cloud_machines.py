@@ -29,7 +29,8 @@ class Cloud:
     """A machine for the node, a router, and a visitor beyond the router. No parent zone answers."""
 
     def __init__(self, lab: Lab, folder: Path) -> None:
-        self.lab, self.folder = lab, folder
+        self.lab = lab
+        self.folder = folder
 
     def add_address(self, address: str) -> None:
         """Give the machine another address, which the router can reach."""

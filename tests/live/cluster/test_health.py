@@ -67,7 +67,8 @@ def wait_evidence(cluster: HealthCluster, fqdn: str, address: str, reason: str) 
 
 
 def test_refused_connection_and_http_error(cluster: HealthCluster) -> None:
-    refused, failing = cluster.endpoint(WWW, 0), cluster.endpoint(WWW, 1)
+    refused = cluster.endpoint(WWW, 0)
+    failing = cluster.endpoint(WWW, 1)
     with only_expected_answers(cluster, www=[ALL - {ONE}, ALL - {TWO}, {THREE, FOUR}], dark=[{TWO}]):
         failing.mode = "error"
         refused.stop()
@@ -184,7 +185,8 @@ def test_fail_open(cluster: HealthCluster) -> None:
 
 @pytest.mark.safety
 def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
-    nodes, dying = cluster.nodes, cluster.endpoint(WWW, 3)
+    nodes = cluster.nodes
+    dying = cluster.endpoint(WWW, 3)
     before = cluster.index()
     leader = nodes.leader()
     others = [number for number in nodes.numbers if number != leader]
@@ -232,7 +234,8 @@ def test_partitioned_node_votes_by_new_probes(cluster: HealthCluster) -> None:
 
 @pytest.mark.safety
 def test_event_follower_survives_restarts(cluster: HealthCluster) -> None:
-    nodes, flipping = cluster.nodes, cluster.endpoint(CALM, 0)
+    nodes = cluster.nodes
+    flipping = cluster.endpoint(CALM, 0)
     with (
         only_expected_answers(cluster, calm=[{cluster.endpoint(CALM, 1).address}]),
         cluster.follow_events("verdict.*") as shown,

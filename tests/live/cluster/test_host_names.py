@@ -45,7 +45,8 @@ def _nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 def set_address(nodes: Nodes, name: str, address: str) -> None:
     """Write an A record, and wait until all nodes answer with it."""
-    path, body = f"/v1/zones/example.org/rrsets/{name}.example.org/A", {"ttl": 300, "rdatas": [address]}
+    path = f"/v1/zones/example.org/rrsets/{name}.example.org/A"
+    body = {"ttl": 300, "rdatas": [address]}
     wait_until(lambda: nodes.api("PUT", 1, path, json=body, timeout_s=30).ok, "a write", START_S)
     wait_until(lambda: nodes.everywhere({address}, name=f"{name}.example.org"), "the new record", START_S)
 
@@ -57,7 +58,8 @@ def test_cluster_starts_moves_and_restarts(nodes: Nodes) -> None:
     assert any("cannot be resolved" in nodes.log(number) for number in NUMBERS)
 
     for number in NUMBERS:
-        namespace, address = lab.namespace(number), f"{PREFIX}.{number}.3"
+        namespace = lab.namespace(number)
+        address = f"{PREFIX}.{number}.3"
         run_ip("-n", namespace, "addr", "add", f"{address}/24", "dev", f"v{number}")
         run_ip("-n", namespace, "route", "replace", "default", "via", f"{PREFIX}.{number}.1", "src", address)
         set_address(nodes, f"node{number}", address)

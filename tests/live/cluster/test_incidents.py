@@ -96,7 +96,11 @@ class Shift:
     """The cluster, the chat, and a phone that is logged in to ns1."""
 
     def __init__(self, nodes: Nodes, disks: SmallDisks, web: WebServer, chat: Chat, page: Any) -> None:
-        self.nodes, self.disks, self.web, self.chat, self.page = nodes, disks, web, chat, page
+        self.nodes = nodes
+        self.disks = disks
+        self.web = web
+        self.chat = chat
+        self.page = page
 
     def titles(self) -> list[str]:
         return [message["title"] for message in self.chat.messages]
@@ -157,7 +161,8 @@ class Shift:
 
 @pytest.fixture(name="running", scope="module")
 def _running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shift]:
-    folder, lab = tmp_path_factory.mktemp("incidents"), Lab(3)
+    folder = tmp_path_factory.mktemp("incidents")
+    lab = Lab(3)
     url_file = folder / "chat-url"
     url_file.write_text(f"ntfy://{CHAT}:8000/dns")
     url_file.chmod(0o600)

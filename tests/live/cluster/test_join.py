@@ -181,7 +181,8 @@ def test_replica_has_changes_that_no_voter_has(machines: Machines) -> None:
     machines.run(1, "qdns zone create example.org --sign")
     (digest,) = re.findall(r"[0-9a-f]{64}", machines.run(1, "qdns dnssec ds example.org"))
     # This copy stands for a voter that was down while the others confirmed a write.
-    data, lagging = machines.home(1) / "data/ns1", machines.folder / "lagging"
+    data = machines.home(1) / "data/ns1"
+    lagging = machines.folder / "lagging"
     machines.stop(1)
     shutil.copytree(data, lagging, ignore=shutil.ignore_patterns("*.sock"))
     machines.run(1, "qdns cluster up --detach")

@@ -146,7 +146,8 @@ def check_record_after_restart(setup: Setup) -> None:
 
 def check_drain_of_most_servers(setup: Setup) -> None:
     """Four of the zone's six addresses leave DNS in one change."""
-    nodes, (one, two, three) = setup.nodes, setup.addresses
+    nodes = setup.nodes
+    (one, two, three) = setup.addresses
     shop = {"healthcheck": "http://{}:8080/", "endpoints": setup.addresses, "fallback": [FALLBACK]}
     nodes.api("PUT", 1, f"/v1/services/{SHOP}", json=shop).raise_for_status()
     setup.wait_everywhere({one, two, three}, name=SHOP)

@@ -109,7 +109,8 @@ def test_full_cluster(tmp_path: Path) -> None:
     tmp_path.chmod(0o755)
     lab = LimitedLab(3)
     nodes = Nodes(lab, tmp_path / "cluster", [FIRST, SECOND], {})
-    first, second = Endpoint(FIRST, 8080), Endpoint(SECOND, 8080)
+    first = Endpoint(FIRST, 8080)
+    second = Endpoint(SECOND, 8080)
     with contextlib.ExitStack() as stack:
         stack.callback(lab.stop)
         lab.start()

@@ -193,7 +193,8 @@ def finish_move(machines: Machines, command: str, code: int) -> str:
 
 def follow_steps(machines: Machines, output: str) -> str:
     """Do what the steps say; return the output of the last command."""
-    machine, last_output = OLD_MACHINE, ""
+    machine = OLD_MACHINE
+    last_output = ""
     for text, commands in read_steps(output):
         if text.startswith(f"Give the machine the address {NEW}."):
             machine = NEW_MACHINE

@@ -313,9 +313,11 @@ def wait_for(condition: Callable[[], object], what: str) -> None:
 def test_upgrade_from_the_last_release_and_back(tmp_path: Path) -> None:
     """Without the git history, the working tree stands in for the release."""
     if tag := versions.find_last_release():
-        old, new = versions.extract_release(tag, tmp_path / "release"), ROOT
+        old = versions.extract_release(tag, tmp_path / "release")
+        new = ROOT
     else:
-        old, new = ROOT, versions.make_patch_version(tmp_path / "patch")
+        old = ROOT
+        new = versions.make_patch_version(tmp_path / "patch")
     with cluster_under_load(tmp_path, old) as cluster:
         leader = cluster.nodes.leader()
         first, second = (number for number in cluster.nodes.numbers if number != leader)

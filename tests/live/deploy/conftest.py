@@ -29,7 +29,8 @@ def check_demo(qdns: list[str], folder: Path) -> None:
     """Run the README's demo with this command, in a network of its own. It must answer, and stop without error."""
     if reason := why_not():
         pytest.skip(reason)
-    lab, log = Lab(0), folder / "demo.log"
+    lab = Lab(0)
+    log = folder / "demo.log"
     lab.start()
     try:
         with lab.entered(), log.open("wb") as output:

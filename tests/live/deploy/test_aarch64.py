@@ -92,7 +92,8 @@ def unpack_python(root: Path, downloads: Path) -> None:
 @pytest.fixture(name="root", scope="module")
 def _root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with Python for aarch64, in which the wheel and the tests are installed."""
-    root, work = tmp_path_factory.mktemp("aarch64"), tmp_path_factory.mktemp("work")
+    root = tmp_path_factory.mktemp("aarch64")
+    work = tmp_path_factory.mktemp("work")
     unpack_python(root, work)
     with zipfile.ZipFile(build_wheel(build_archive(work / "source"), work / "wheel", "aarch64")) as wheel:
         wheel.extractall(root / LIBRARIES)

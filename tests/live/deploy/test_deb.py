@@ -150,7 +150,8 @@ def test_removal_stops_a_node_without_systemd(package: Path, debian: Path, tmp_p
 @pytest.mark.machines
 @needs("systemd-nspawn")
 def test_node_survives_an_upgrade_of_the_distribution(package: Path, debian: Path, tmp_path: Path) -> None:
-    root, lab = tmp_path / "root", Lab(1)
+    root = tmp_path / "root"
+    lab = Lab(1)
     run("cp", "-a", debian, root)
     shutil.copy(package, root / "quorumdns.deb")
     # The booted machine cannot reach the mirror, so the packages are downloaded first.
@@ -225,7 +226,8 @@ def test_removal_after_a_failed_restart_and_reinstallation(package: Path, debian
 @needs("systemd-nspawn")
 def test_cluster_under_systemd(package: Path, debian: Path, tmp_path: Path) -> None:
     """The commands that ``qdns init`` prints start a cluster, which survives a crash and an upgrade."""
-    lab, machines = Lab(3), []
+    lab = Lab(3)
+    machines = []
     nodes = [f"--node=ns{number}={Lab.address(number)}" for number in (1, 2, 3)]
     printed = run(QDNS, "init", "--cluster=prod", *nodes, "--out", tmp_path / "files").splitlines()
     (start,) = (line for line in printed if "systemctl" in line)

@@ -310,7 +310,8 @@ def test_api_server_gets_the_changes_of_the_upgrade_guide(kubernetes: Kubernetes
 def test_nodes_run_from_the_objects_of_kubernetes(
     buildah_run: Callable[[list[str]], list[str]], kubernetes: Kubernetes, lab: Lab, tmp_path: Path
 ) -> None:
-    pod, secrets_folder = get_pod_spec(kubernetes), kubernetes.folder / "secrets"
+    pod = get_pod_spec(kubernetes)
+    secrets_folder = kubernetes.folder / "secrets"
     with start_containers(buildah_run, lab, prepare_pods(kubernetes, tmp_path)) as in_pod:
         wait_for_probes(pod)
         wait_until(lambda: succeeds(*in_pod, "qdns", "status"), "the cluster is healthy")

@@ -62,7 +62,8 @@ def steps(heading: str) -> list[list[str]]:
 
 def next_package(package: Path, folder: Path) -> Path:
     """Return the same package with a higher version."""
-    stage, result = folder / "stage", folder / "next.deb"
+    stage = folder / "stage"
+    result = folder / "next.deb"
     run("dpkg-deb", "--raw-extract", package, stage)
     (metadata,) = stage.glob("usr/lib/quorumdns/lib/python3/site-packages/quorumdns-*.dist-info/METADATA")
     for path, present in ((metadata, version()), (stage / "DEBIAN/control", debian_version(version()))):

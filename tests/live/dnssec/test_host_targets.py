@@ -65,7 +65,8 @@ class NodeResolver(socketserver.UDPServer):
 
     def _resolve(self, query: dns.message.Message) -> dns.message.Message:
         (question,) = query.question
-        name, response = question.name.to_text(omit_final_dot=True), dns.message.make_response(query)
+        name = question.name.to_text(omit_final_dot=True)
+        response = dns.message.make_response(query)
         if name in self.own_addresses and question.rdtype == 1:
             response.answer.append(dns.rrset.from_text(question.name, 1, "IN", "A", self.own_addresses[name]))
             return response
@@ -183,10 +184,8 @@ def watch_answers(world: World, is_over: Callable[[float], bool]) -> set[str]:
     addresses = set()
     while not is_over(0.1):
         for name, type_ in ((ZONE, "A"), (ZONE, "HTTPS"), (f"geo.{ZONE}", "A"), (f"img.{ZONE}", "CNAME")):
-            validated, transferred = (
-                world.resolve(name, type_),
-                ask(world.named.address, world.named.port, name, type_),
-            )
+            validated = world.resolve(name, type_)
+            transferred = ask(world.named.address, world.named.port, name, type_)
             assert validated, f"Unbound has no {name} {type_}"
             assert transferred, f"BIND has no {name} {type_}"
             if (name, type_) == (ZONE, "A"):

@@ -42,7 +42,8 @@ def test_the_zone_is_valid_after_a_change(
     sign: Callable[[Path, int], SignedZone], algorithm: int, tmp_path: Path
 ) -> None:
     signed = sign(tmp_path, algorithm)
-    file, ds = tmp_path / "whole", tmp_path / "ds"
+    file = tmp_path / "whole"
+    ds = tmp_path / "ds"
     file.write_text(signed.text)
     ds.write_text(run("dnssec-dsfromkey", "-2", "-f", str(file), "example.org"))
     api = import_zone(signed)

@@ -25,7 +25,8 @@ def test_a_zone_moves_with_its_keys(
     tmp_path.chmod(0o755)
     (tmp_path / "old").mkdir()
     text, key_files = sign(tmp_path / "old", algorithm)
-    file, anchor = tmp_path / f"{ZONE}.zone", tmp_path / "anchor"
+    file = tmp_path / f"{ZONE}.zone"
+    anchor = tmp_path / "anchor"
     file.write_text(text)
     ds = run("dnssec-dsfromkey", "-2", "-f", str(file), ZONE).split(" DS ")[1].strip()
     write_anchor(anchor, ZONE, ds)

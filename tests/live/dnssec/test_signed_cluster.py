@@ -176,7 +176,8 @@ def is_delegated(zone: dns.zone.Zone, label: str) -> bool:
 
 def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None:
     """Names, wildcards, delegations, DNAMEs and services come and go."""
-    numbers, begun_s = random.Random(CHANGES), time.monotonic()
+    numbers = random.Random(CHANGES)
+    begun_s = time.monotonic()
     for type_ in ("NS", "DS"):  # a short run may not make this pair by chance
         put = world.nodes.api("PUT", 1, f"{PATH}/rrsets/zz.{ZONE}/{type_}", json={"rdatas": [RECORDS[type_]]})
         assert put.ok, put.text

@@ -70,7 +70,8 @@ def _cluster(tmp_path: Path) -> Iterator[SignedCluster]:
 def _single(tmp_path: Path) -> Iterator[SignedCluster]:
     """One node that is not started yet."""
     tmp_path.chmod(0o755)
-    lab, clocks = Lab(1), Clocks(tmp_path)
+    lab = Lab(1)
+    clocks = Clocks(tmp_path)
     nodes = Nodes(
         lab, tmp_path / "cluster", [ENDPOINT], {}, around=clocks.command_prefix, more=encryption_table(tmp_path)
     )

@@ -72,7 +72,8 @@ class Hosting:
         )
 
     def call(self, token: str, method: str, path: str, body: Any = None) -> requests.Response:
-        url, headers = f"http://127.0.0.1:{self.node.api}/v1/{path}", {"Authorization": f"Bearer {token}"}
+        url = f"http://127.0.0.1:{self.node.api}/v1/{path}"
+        headers = {"Authorization": f"Bearer {token}"}
         return requests.request(method, url, json=body, headers=headers, timeout=60)
 
     def write(self, name: str, type_: str, *rdatas: str) -> requests.Response:

@@ -170,7 +170,8 @@ def test_a_resolver_follows_the_delegation(tmp_path: Path) -> None:
         "$TTL 300\n@ SOA ns hostmaster 1 7200 900 1209600 60\n@ NS ns\nns A 127.0.0.1\n"
         + printed("the delegation")
     )
-    parent, resolver = free_port(), free_port()
+    parent = free_port()
+    resolver = free_port()
     stub = f'stub-zone:\n    name: "example.com"\n    stub-addr: 127.0.0.1@{parent}\n'
     zone = 'zone "example.com" { type primary; file "example.com.zone"; };\n'
     with (

@@ -255,7 +255,8 @@ def test_updates_of_cert_manager(shell: Shell) -> None:
     """cert-manager adds and removes one TXT record with TTL 60, over UDP and without prerequisites."""
     issuer = yaml.safe_load(titled(ROOT / "docs" / "guides" / "lets-encrypt.md", "issuer.yaml"))
     solver = issuer["spec"]["acme"]["solvers"][0]["dns01"]["rfc2136"]
-    name, algorithm = solver["tsigKeyName"], solver["tsigAlgorithm"].replace("HMAC", "hmac-")
+    name = solver["tsigKeyName"]
+    algorithm = solver["tsigAlgorithm"].replace("HMAC", "hmac-")
     created = shell(ADMIN + f"qdns tsig create {name} --grant '_acme-challenge.**.example.com TXT'")
     key = dns.tsig.Key(name, created.partition('secret "')[2].partition('"')[0], algorithm)
     adding, removing = (dns.update.UpdateMessage("example.com", keyring=key) for _ in range(2))

@@ -56,7 +56,8 @@ class Bind(Named):
     """BIND as Debian sets it up, below a folder of its own."""
 
     def write(self) -> None:
-        etc, zones = self.folder / "etc" / "bind", self.folder / "var" / "lib" / "bind"
+        etc = self.folder / "etc" / "bind"
+        zones = self.folder / "var" / "lib" / "bind"
         for folder in (etc, zones, self.folder / "var" / "cache" / "bind"):
             folder.mkdir(parents=True, exist_ok=True)
         (etc / "key").write_text(f'key "move" {{ algorithm hmac-sha256; secret "{TSIG_SECRET}"; }};\n')
@@ -127,7 +128,8 @@ def test_powerdns(tmp_path: Path, shell: Shell) -> None:
 
 @pytest.mark.skipif(not Path("/usr/sbin/gdnsd").exists(), reason="needs gdnsd")
 def test_weights_are_compared_with_gdnsd(tmp_path: Path, shell: Shell) -> None:
-    folder, address = tmp_path / "gdnsd", ("127.0.0.1", free_port())
+    folder = tmp_path / "gdnsd"
+    address = ("127.0.0.1", free_port())
     config = (
         f'options => {{ listen => 127.0.0.1:{address[1]}, run_dir => "{folder}/run", state_dir => "{folder}/state" }}\n'
         "plugins => { weighted => { web => { a => [192.0.2.1, 3], b => [192.0.2.2, 1] } } }"

@@ -65,7 +65,8 @@ class Guide:
 
     def cached_until_s(self, name: str) -> float:
         """Return when a resolver that asks now forgets the answer, on ``time.monotonic``."""
-        asked_s, (address, port) = time.monotonic(), self.node.servers[0]
+        asked_s = time.monotonic()
+        (address, port) = self.node.servers[0]
         response = dns.query.udp(dns.message.make_query(self.localize(name), "A"), address, 30, port)
         return asked_s + response.answer[0].ttl
 
@@ -254,7 +255,8 @@ class ExternalDns:
 @pytest.mark.parametrize("guide", [("kubernetes", 3)], indirect=True)
 def test_kubernetes_clusters_under_one_name(guide: Guide) -> None:
     guide.run("\n".join(re.findall(r"qdns token create .*", guide.page.read_text())))
-    fra, nyc = ExternalDns(guide, "fra"), ExternalDns(guide, "nyc")
+    fra = ExternalDns(guide, "fra")
+    nyc = ExternalDns(guide, "nyc")
     assert fra.synchronize(7) is True
     assert nyc.synchronize(8) is True
     assert fra.synchronize(7) is False

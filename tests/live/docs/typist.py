@@ -11,7 +11,8 @@ def main(command: str, *answers: str) -> int:
     pid, terminal = pty.fork()
     if pid == 0:
         os.execve("/bin/bash", ["bash", "-c", command], os.environ | {"TERM": "dumb", "COLUMNS": "200"})
-    screen, answers_left = b"", list(answers)
+    screen = b""
+    answers_left = list(answers)
     with contextlib.suppress(OSError):  # Linux reports the end of a terminal as an error
         while text := os.read(terminal, 65_536):
             screen += text

@@ -73,7 +73,8 @@ def ask(address: Address, question: Question, timeout_s: float = 30) -> Answer:
     rrsets = [rrset for rrset in response.answer if rrset.name == query.question[0].name]
     rcode = "NOERROR" if rrsets else dns.rcode.to_text(response.rcode())
     if rcode == "NOERROR" and not response.flags & dns.flags.AA:
-        rcode, rrsets = "referral", response.authority
+        rcode = "referral"
+        rrsets = response.authority
     records = []
     for rrset in rrsets:
         for rdata in rrset:
@@ -118,7 +119,8 @@ def find_differences(old: Address, node: Process, questions: Iterable[Question])
     differences = []
     has_records = False
     for question in questions:
-        theirs, ours = ask(old, question), ask(("127.0.0.1", node.port), question)
+        theirs = ask(old, question)
+        ours = ask(("127.0.0.1", node.port), question)
         has_records |= bool(ours.records)
         if theirs != ours and (theirs, ours) != (Answer("NXDOMAIN"), Answer("NOERROR")):
             differences.append(f"{question}: {theirs} there, {ours} here")

@@ -71,10 +71,8 @@ def test_named_conf(node: Process, tmp_path: Path) -> None:
         "zones/including": INCLUDING,
     }
     write_files(tmp_path, files | PARTS)
-    public, private = (
-        in_zone("bind", "plain nested acl including"),
-        in_zone("bind", "inherited staff negated hidden interface"),
-    )
+    public = in_zone("bind", "plain nested acl including")
+    private = in_zone("bind", "inherited staff negated hidden interface")
     with running("named -g -n 1 -c named.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "named.conf")
         assert (done.code, done.zones, done.losses.keys()) == (3, public, private)
@@ -268,7 +266,8 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
         "zones/including": INCLUDING,
     }
     write_files(tmp_path, files | PARTS)
-    public, private = in_zone("nsd", "plain sorted open including more added"), in_zone("nsd", "private staff")
+    public = in_zone("nsd", "plain sorted open including more added")
+    private = in_zone("nsd", "private staff")
     with running("nsd -d -c nsd.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "nsd.conf")
         assert (done.zones, done.losses.keys(), done.skipped) == (public, private, {"secondary.nsd"}), done

@@ -120,7 +120,8 @@ def write_database(path: Path, zones: dict[str, list[Row]]) -> None:
 
 @contextlib.contextmanager
 def powerdns(folder: Path, zones: dict[str, list[Row]], rectified: list[str]) -> Iterator[PowerDns]:
-    port, api = free_port(), free_port()
+    port = free_port()
+    api = free_port()
     write_database(folder / "db", zones)
     (folder / "key").write_text("secret")
     (folder / "pdns.conf").write_text(

@@ -67,7 +67,9 @@ def fixture_node(tmp_path: Path) -> Iterator[Node]:
     public = issue_server_certificate(ca, "public", ("localhost",))  # inadyn asks for this name
     write_private(tmp_path / "public.pem", public.certificate.decode())
     write_private(tmp_path / "public.key", public.key.decode())
-    api, dns, digest = free_port(), free_port(), hashlib.sha256(TOKEN.encode()).hexdigest()
+    api = free_port()
+    dns = free_port()
+    digest = hashlib.sha256(TOKEN.encode()).hexdigest()
     write_private(tmp_path / "ca.pem", ca.certificate.decode())
     write_private(tmp_path / "api.pem", pair.certificate.decode())
     write_private(tmp_path / "api.key", pair.key.decode())
@@ -107,7 +109,8 @@ def run(*words: str | Path) -> str:
 
 def test_ddclient(node: Node, tmp_path: Path) -> None:
     def update(address: str, token: str = TOKEN) -> str:
-        config, cache = tmp_path / "ddclient.conf", tmp_path / "cache"
+        config = tmp_path / "ddclient.conf"
+        cache = tmp_path / "cache"
         write_private(config, documented_config("ddclient", tmp_path, token))
         cache.unlink(missing_ok=True)
         return run("ddclient", "-daemon=0", "-file", config, "-cache", cache, "-use=ip", f"-ip={address}")

@@ -70,7 +70,9 @@ def without_alternative_names(authority: trustme.CA, model: trustme.LeafCert) ->
 
 def server_contexts(folder: Path) -> dict[str, ssl.SSLContext]:
     """Return the servers' TLS settings by kind; write ca.pem and client.pem."""
-    authority, now, day = trustme.CA(), datetime.now(UTC), timedelta(days=1)
+    authority = trustme.CA()
+    now = datetime.now(UTC)
+    day = timedelta(days=1)
     authority.cert_pem.write_to_path(folder / "ca.pem")
     authority.issue_cert("probe.test").private_key_and_cert_chain_pem.write_to_path(folder / "client.pem")
     (folder / "client.pem").chmod(0o600)
@@ -135,7 +137,8 @@ async def ask_curl(check: Check, url: str, folder: Path) -> Verdict:
         "curl", *arguments, url, stdout=subprocess.PIPE, stderr=subprocess.PIPE
     )
     output, errors = await curl.communicate()
-    body, status = output[:-3], int(output[-3:])
+    body = output[:-3]
+    status = int(output[-3:])
     up = (
         curl.returncode == 0 and 200 <= status < 400 and re.search(check.expect_body.encode(), body) is not None
     )
@@ -143,7 +146,8 @@ async def ask_curl(check: Check, url: str, folder: Path) -> Verdict:
 
 
 def exporter_module(case: Case, folder: Path) -> dict[str, Any]:
-    check, client = check_of(case), str(folder / "client.pem")
+    check = check_of(case)
+    client = str(folder / "client.pem")
     tls = {"ca_file": str(folder / "ca.pem"), "insecure_skip_verify": not check.verify}
     http = {
         "preferred_ip_protocol": "ip4",

@@ -352,7 +352,8 @@ def compare_answers(theirs: Server, ours: Server, call: Call) -> int:
     for rrset in (call.body or {}).get("rrsets", []):
         if rrset["type"] not in ("SOA", "NS"):
             question = (rrset["name"].lower(), rrset["type"])
-            expected, answer = ask(theirs.address, question), ask(ours.address, question)
+            expected = ask(theirs.address, question)
+            answer = ask(ours.address, question)
             # PowerDNS may deny a name that only has names below it.
             assert expected == answer or (expected, answer) == (Answer("NXDOMAIN"), Answer("NOERROR")), call
             count += bool(answer.records)
@@ -368,7 +369,9 @@ def connect(api_port: int, dns_port: int) -> Iterator[Server]:
 
 @pytest.fixture(name="theirs")
 def _theirs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    folder, port, api = tmp_path_factory.mktemp("pdns"), free_port(), free_port()
+    folder = tmp_path_factory.mktemp("pdns")
+    port = free_port()
+    api = free_port()
     with contextlib.closing(sqlite3.connect(folder / "db")) as database:
         database.executescript(f"PRAGMA synchronous = OFF; {SCHEMA.read_text()}")
     (folder / "pdns.conf").write_text(
@@ -405,7 +408,8 @@ def test_generated_requests(theirs: Server, ours: Server) -> None:
         statuses[status] += 1
         if not call.zone:
             continue
-        read, read_metadata = Call("GET", path_of(call.zone)), Call("GET", f"{path_of(call.zone)}/metadata")
+        read = Call("GET", path_of(call.zone))
+        read_metadata = Call("GET", f"{path_of(call.zone)}/metadata")
         shown = send(theirs, read)
         assert shown == send(ours, read), (number, call)
         generator.zones.pop(call.zone, None)

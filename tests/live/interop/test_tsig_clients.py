@@ -57,7 +57,9 @@ pytestmark = [
 
 @pytest.fixture(name="node", scope="module")
 def fixture_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    folder, api, port = tmp_path_factory.mktemp("node"), free_port(), free_port()
+    folder = tmp_path_factory.mktemp("node")
+    api = free_port()
+    port = free_port()
     (folder / "secret").touch(0o600)
     (folder / "secret").write_text(TSIG_SECRET)
     (folder / "cluster.toml").write_text(CONFIG.format(raft=free_port(), api=api, dns=port))
@@ -85,7 +87,8 @@ def running(folder: Path, config: str, *words: str) -> Iterator[Path]:
 
 
 def test_kea_adds_and_removes_lease(node: Node, tmp_path: Path) -> None:
-    port, name = free_port(), "pc.lan.example.com."
+    port = free_port()
+    name = "pc.lan.example.com."
     server = {"key-name": "dhcp", "dns-servers": [{"ip-address": HOST, "port": node.dns}]}
     config = {
         "port": port,

@@ -176,8 +176,12 @@ def test_missing_certificate_is_an_error_at_start(tmp_path: Path) -> None:
 
 def cluster_stub(state: State, has_quorum: Callable[[], bool]) -> Any:
     class Status:
-        ready, role, halt = True, "follower", None
-        hears_of_majority, stuck_s, data_dir_id = False, 0.0, ""
+        ready = True
+        role = "follower"
+        halt = None
+        hears_of_majority = False
+        stuck_s = 0.0
+        data_dir_id = ""
 
         @property
         def has_quorum(self) -> bool:

@@ -94,7 +94,8 @@ def collector_pid(node: Process) -> int:
 @pytest.mark.parametrize("workers", [1, 0])
 def test_each_query_and_response_is_read(tmp_path: Path, workers: int) -> None:
     """The receiver starts late, and a reload has switched dnstap on."""
-    port, output = str(free_port()), tmp_path / "output"
+    port = str(free_port())
+    output = tmp_path / "output"
     with Process(tmp_path, CONFIG.format(workers=workers, dnstap="")) as node:
         ask(node, "unseen")
         node.reload(CONFIG.format(workers=workers, dnstap=f'dnstap = {{ server = "127.0.0.1:{port}" }}'))
@@ -122,7 +123,8 @@ def test_each_query_and_response_is_read(tmp_path: Path, workers: int) -> None:
 
 @pytest.mark.safety
 def test_failures_of_the_collector_delay_no_answer(tmp_path: Path) -> None:
-    output, address = tmp_path / "output", ("-u", str(tmp_path / "tap"))
+    output = tmp_path / "output"
+    address = ("-u", str(tmp_path / "tap"))
     with Process(tmp_path, CONFIG.format(workers=1, dnstap=BY_SOCKET)) as node:
         with receiver(output, *address) as capture:
             wait_until(lambda: not has_problem(node, "dnstap_unreachable"), "the receiver is connected")

@@ -105,7 +105,8 @@ class ControlledNamed(Named):
 
     def write(self) -> None:
         super().write()
-        port, path = free_port(), self.folder / "named.conf"
+        port = free_port()
+        path = self.folder / "named.conf"
         key = f'key rndc {{ algorithm hmac-sha256; secret "{WRONG_SECRET}"; }};'
         controls = f"{key} controls {{ inet 127.0.0.1 port {port} allow {{ any; }} keys {{ rndc; }}; }};"
         path.write_text(path.read_text().replace("controls { };", controls))

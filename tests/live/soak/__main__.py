@@ -74,7 +74,9 @@ def wait_for(condition: Callable[[], object], what: str) -> None:
 
 class Soak:
     def __init__(self, cluster: LoadedCluster, seed: int) -> None:
-        self._cluster, self._nodes, self._writes = cluster, cluster.nodes, cluster.writes
+        self._cluster = cluster
+        self._nodes = cluster.nodes
+        self._writes = cluster.writes
         self._chance = random.Random(seed)
         self._endpoints = [Endpoint(address, 8080) for address in ENDPOINTS]
         self._next_down = itertools.cycle(self._endpoints)
@@ -109,7 +111,8 @@ class Soak:
             yield from self._chance.sample(names, len(names))
 
     def _run_round(self, number: int, name: str) -> None:
-        cluster, everyone = self._cluster, list(self._nodes.numbers)
+        cluster = self._cluster
+        everyone = list(self._nodes.numbers)
         history = History(self._nodes, HISTORY_PAUSE_S, first_register=1_000 * number)
         cluster.queries = Queries(self._nodes, QUERY_PAUSE_S)
         clients = (history.use_names, history.use_keys, cluster.queries.ask)
@@ -128,8 +131,10 @@ class Soak:
     def _cause_fault(self, number: int, name: str) -> None:
         cluster = self._cluster
         candidates = others(cluster, WATCHED) if name in RESTARTING_FAULTS else list(self._nodes.numbers)
-        node, duration_s = self._chance.choice(candidates), self._chance.uniform(*FAULT_S)
-        prefers_leader, leader = self._chance.random() < 0.4, self._nodes.find_leader()
+        node = self._chance.choice(candidates)
+        duration_s = self._chance.uniform(*FAULT_S)
+        prefers_leader = self._chance.random() < 0.4
+        leader = self._nodes.find_leader()
         if prefers_leader and leader in candidates:
             node = leader
         report(f"fault {number}: ns{node} {name}, for at least {duration_s:.0f} s; the leader is ns{leader}")
@@ -182,9 +187,11 @@ class Soak:
         """Record and print the figures of a quiet time."""
         nodes, count_writes = self._nodes, self._writes.acknowledged_by.total
         before = {node: read_machine(nodes.lab.namespace(node)) for node in nodes.numbers}
-        start_s, writes_before = time.monotonic(), count_writes()
+        start_s = time.monotonic()
+        writes_before = count_writes()
         threading.Event().wait(QUIET_S)
-        elapsed_s, writes = time.monotonic() - start_s, count_writes() - writes_before
+        elapsed_s = time.monotonic() - start_s
+        writes = count_writes() - writes_before
         after = {node: read_machine(nodes.lab.namespace(node)) for node in nodes.numbers}
         cpu_s = sum(
             usage.cpu_s - before[node][pid].cpu_s
@@ -192,7 +199,8 @@ class Soak:
             for pid, usage in after[node].items()
             if pid in before[node]
         )
-        watched, main_mb = after[WATCHED].values(), after[WATCHED][nodes.pid(WATCHED)].memory_mb
+        watched = after[WATCHED].values()
+        main_mb = after[WATCHED][nodes.pid(WATCHED)].memory_mb
         sample = Sample(
             writes=count_writes(),
             main_mb=main_mb,

@@ -44,7 +44,8 @@ def compare_samples(samples: Sequence[Sample]) -> list[tuple[bool, str]]:
     results = []
     for figure in (*GROWTH_MAX, "achieved_share"):
         values = [getattr(sample, figure) for sample in warm]
-        early, late = statistics.median(values[:third]), statistics.median(values[-third:])
+        early = statistics.median(values[:third])
+        late = statistics.median(values[-third:])
         if figure in GROWTH_MAX:
             is_flat = late <= early * (1 + GROWTH_MAX[figure])
         else:

@@ -154,7 +154,8 @@ class FakeCluster:
         if self.refusal is not None:
             return self.refusal
         if self.before is not None:
-            first, self.before = self.before, None
+            first = self.before
+            self.before = None
             first()
         result = self.do(
             command,
@@ -266,7 +267,8 @@ class Api:
         async def go() -> Any:
             # Closing the application closes these two, so each run gets new ones.
             directory = self.context.directory
-            peers, watchers = Peers(directory.urls_to_ask, directory.tokens), Watchers(self.context.cluster)
+            peers = Peers(directory.urls_to_ask, directory.tokens)
+            watchers = Watchers(self.context.cluster)
             app = ApiApp(self.settings, replace(self.context, peers=peers, watchers=watchers))
             transport = httpx.ASGITransport(app, client=(self.client_address, 40000))
             try:

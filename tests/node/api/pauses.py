@@ -104,7 +104,8 @@ class Ticks:
                 self.longest_s, self.where = pause_s, places()
             self.last = now
             own_s = time.thread_time()
-            self.own_s, self.last_own_s = max(self.own_s, own_s - self.last_own_s), own_s
+            self.own_s = max(self.own_s, own_s - self.last_own_s)
+            self.last_own_s = own_s
 
 
 def places() -> str:
@@ -130,7 +131,8 @@ def serve(pipe: Connection) -> None:
     async def go() -> None:
         server = ApiServer(ApiSettings(listen=("127.0.0.1:0",)), filled().context(tokens=TOKENS))
         await server.start()
-        ticks, before_mib = Ticks(), peak_mib(restart=True)
+        ticks = Ticks()
+        before_mib = peak_mib(restart=True)
         ticking = asyncio.create_task(ticks.run())
         pipe.send(server.addresses[0])
         while True:
@@ -139,7 +141,9 @@ def serve(pipe: Connection) -> None:
             if not pipe.recv():
                 break
             pipe.send((ticks.longest_s * 1000, ticks.own_s * 1000, ticks.where, peak_mib() - before_mib))
-            before_mib, ticks.longest_s, ticks.own_s = peak_mib(restart=True), 0.0, 0.0
+            before_mib = peak_mib(restart=True)
+            ticks.longest_s = 0.0
+            ticks.own_s = 0.0
         ticking.cancel()
         await server.stop()
 
@@ -255,7 +259,8 @@ QUERIES = {
 def cases(wanted: Glob) -> Iterator[tuple[str, str, str, bytes | None]]:
     """Yield a name, a method, a path and a body for each request."""
     for route in ROUTES:
-        key, path = f"{route.method} {route.pattern}", route.pattern
+        key = f"{route.method} {route.pattern}"
+        path = route.pattern
         for part, value in VALUES.items():
             path = path.replace(part, value)
         path += QUERIES.get(route.pattern, "")

@@ -31,7 +31,8 @@ def _alias(cluster: FakeCluster) -> None:
 
 
 def test_conditions(api: Api) -> None:
-    path, body = f"{RRSETS}/shop.example.org/ALIAS", {"rdatas": ["www.example.org"]}
+    path = f"{RRSETS}/shop.example.org/ALIAS"
+    body = {"rdatas": ["www.example.org"]}
     present = api.get(path)
     assert present.json()["addresses"] == ["198.51.100.1"]
     assert api.get(f"{RRSETS}/shop.example.org/A").status_code == 404

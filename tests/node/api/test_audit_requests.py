@@ -60,7 +60,8 @@ def test_further_objects_are_counted(api: Api) -> None:
 
 def test_step_without_effect_is_not_named(cluster: FakeCluster) -> None:
     """Its zone is not among those of the entry, so the entry's readers may not know it."""
-    api, secret_zone = Api(cluster), PutZone(from_text("secret.test"), SETTINGS)
+    api = Api(cluster)
+    secret_zone = PutZone(from_text("secret.test"), SETTINGS)
     cluster.do(secret_zone)
     api.put("/v1/tokens/admin", json=body("admin", secret=ADMIN))
     api.put("/v1/tokens/ci", json=body("read zone=example.org"), headers=bearer(ADMIN))

@@ -174,7 +174,8 @@ def test_wrong_tokens_are_limited(cluster: FakeCluster) -> None:
 
 
 def test_ipv6_addresses_share_the_limit_of_their_network(cluster: FakeCluster) -> None:
-    api, codes = with_token(cluster, "admin"), []
+    api = with_token(cluster, "admin")
+    codes = []
     for number in range(ATTEMPTS_MAX + 1):
         api.client_address = f"2001:db8::{number}"
         codes.append(api.get("/v1/status", headers=bearer("wrong")).status_code)
@@ -221,7 +222,8 @@ def test_loopback_addresses() -> None:
 def test_readers_see_no_secrets_of_checks(cluster: FakeCluster) -> None:
     """A token that only reads finds them in no answer, page, plan or event; what it read cannot be written back."""
     writer = with_token(cluster, "services:write")
-    url, headers = "/v1/services/web.example.org", {"Authorization": "Basic hunter2"}
+    url = "/v1/services/web.example.org"
+    headers = {"Authorization": "Basic hunter2"}
     check = {"url": "http://{}:80/?token=hunter2", "headers": headers}
     body = {"zone": "example.org", "healthcheck": check, "endpoints": ["192.0.2.1"]}
     writer.put(url, json=body | {"healthcheck": check | {"url": "http://{}:80/hunter2"}}, headers=bearer())

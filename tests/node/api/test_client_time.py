@@ -84,7 +84,8 @@ def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> No
     assert _quota_wait_s(refused) > 60
 
     refused.headers["Retry-After"] = "7"
-    responses, waits = iter([refused, httpx.Response(200)]), []
+    responses = iter([refused, httpx.Response(200)])
+    waits = []
     monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=waits.append))
     sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses))
     assert (Client._send(sender, "GET", "", None).status_code, waits) == (200, [7])
@@ -116,7 +117,8 @@ def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.Monke
 
 
 def test_quick_steps_of_administrators_stay_in_the_loop(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    in_loop, work_s = [], 0.0
+    in_loop = []
+    work_s = 0.0
 
     def work() -> Response:
         in_loop.append(threading.current_thread() is threading.main_thread())

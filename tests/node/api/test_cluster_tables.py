@@ -38,7 +38,8 @@ KEY = {"secret": SECRET, "grant": ["**.dyn.example.org A"], "transfer": True}
 
 def test_tsig_key(cluster: FakeCluster) -> None:
     """Every node uses it at once. The secret is nowhere else."""
-    first, second = Node(cluster), Node(cluster)
+    first = Node(cluster)
+    second = Node(cluster)
     api = first.api(cluster)
     headers = {"Idempotency-Key": "one"}
     assert api.put("/v1/tsig/Dyn.", json=KEY, headers=headers).status_code == 200
@@ -67,8 +68,10 @@ def test_tsig_key(cluster: FakeCluster) -> None:
 
 
 def test_powerdns_metadata_names_the_key_of_a_secondary_zone(cluster: FakeCluster) -> None:
-    api, server = Node(cluster).api(cluster), "/api/v1/servers/localhost"
-    path, body = f"{server}/zones/new.example./metadata/AXFR-MASTER-TSIG", {"metadata": ["key"]}
+    api = Node(cluster).api(cluster)
+    server = "/api/v1/servers/localhost"
+    path = f"{server}/zones/new.example./metadata/AXFR-MASTER-TSIG"
+    body = {"metadata": ["key"]}
     api.call(
         "POST", f"{server}/zones", json={"name": "new.example.", "kind": "Slave", "masters": ["192.0.2.1"]}
     )
@@ -81,7 +84,8 @@ def test_powerdns_metadata_names_the_key_of_a_secondary_zone(cluster: FakeCluste
 
 def test_powerdns_tsigkeys(cluster: FakeCluster) -> None:
     """A generated secret is shown once and works. A new secret keeps the key's permissions."""
-    node, path = Node(cluster), "/api/v1/servers/localhost/tsigkeys"
+    node = Node(cluster)
+    path = "/api/v1/servers/localhost/tsigkeys"
     api = node.api(cluster)
     secret = api.call("POST", path, json={"name": "new", "algorithm": "hmac-sha256"}).json()["key"]
     assert base64.b64decode(secret) == node.dns.settings.respond.keys[from_text("new")].secret
@@ -147,7 +151,8 @@ def test_receiver(cluster: FakeCluster) -> None:
     (receiver,) = node.notifier.settings.receivers.values()
     assert Webhook("https://hooks.example.net/hidden", b"hidden") == receiver.channel
     assert receiver.subscription.severity == "critical"
-    listed, events = api.get("/v1/notify"), api.get("/v1/events")
+    listed = api.get("/v1/notify")
+    events = api.get("/v1/events")
     assert listed.json()["items"][0]["source"] == "cluster"
     assert (
         events.json()["items"][-1]["text"]
@@ -280,7 +285,8 @@ def test_undo_restores_secrets(
 ) -> None:
     """No page shows them."""
     node = Node(cluster)
-    api, history = node.api(cluster), []
+    api = node.api(cluster)
+    history = []
     for action, given in (("add", added), ("change", changed), ("delete", {})):
         before = (node.notifier.settings, node.pusher.settings)
         assert send(api, path, action=action, name="ops", **given).status_code == 303
@@ -396,7 +402,8 @@ def test_patch_confirms_no_guess_of_a_secret(cluster: FakeCluster) -> None:
 
 def test_patch_keeps_the_signing_secret_from_another_url(cluster: FakeCluster) -> None:
     """Whoever gets signed webhooks can send them on to the real receiver."""
-    api, path = Node(cluster).api(cluster), "/v1/notify/ops"
+    api = Node(cluster).api(cluster)
+    path = "/v1/notify/ops"
     api.put(path, json={"type": "webhook", "url": "https://hook.test", "secret": SECRET}).raise_for_status()
     assert "secret again" in api.call("PATCH", path, json={"url": "https://thief.test"}).text
     assert api.call("PATCH", path, json={"url": "https://new.test", "secret": SECRET}).json()["changed"]
@@ -407,15 +414,19 @@ def test_patch_on_a_node_that_is_behind_keeps_the_new_secret(cluster: FakeCluste
     """The client has read the version with the new secret from another node."""
     api = Node(cluster).api(cluster, tokens=(Token("root", digest_of("qdns_admin_1"), ("admin",)),))
     if kind == "tsig":
-        first, second, change = KEY, KEY | {"secret": "bmV3"}, {"transfer": False}
+        first = KEY
+        second = KEY | {"secret": "bmV3"}
+        change = {"transfer": False}
     else:
         first, second = ({"sha256": digit * 64, "scopes": ["admin"]} for digit in "12")
         change = {"scopes": ["read"]}
-    path, headers = f"/v1/{kind}/ci", bearer("qdns_admin_1")
+    path = f"/v1/{kind}/ci"
+    headers = bearer("qdns_admin_1")
     api.put(path, json=first, headers=headers).raise_for_status()
     behind = cluster.state
     api.put(path, json=second, headers=headers).raise_for_status()
-    current, rotation = cluster.state, cluster.entries[-1].command
+    current = cluster.state
+    rotation = cluster.entries[-1].command
     cluster.state, cluster.before = behind, lambda: cluster.do(rotation)
     patched = api.call("PATCH", path, json=change, headers=headers | {"If-Match": f'"{current.index}"'})
     assert patched.status_code == 412, patched.text

@@ -132,7 +132,8 @@ def test_session_of_a_token_ends(api: Api) -> None:
     def status(session: str) -> int:
         return api.get("/v1/status", headers=bearer(session)).status_code
 
-    first, second = token_session_of(api), token_session_of(api)
+    first = token_session_of(api)
+    second = token_session_of(api)
     for session in (first, session_of(api)):
         assert api.call("POST", "/login", data={"token": session}).status_code == 401
     api.call("POST", "/logout", headers={"Cookie": f"qdns_token={first}"})
@@ -156,7 +157,8 @@ def test_session_of_a_token_ends(api: Api) -> None:
 def test_check_does_not_carry_secrets_away(api: Api, check: object, address: str, status: int) -> None:
     """Also if only other nodes have the credentials."""
     api = Api(api.cluster, prober__permissions__refusal=CheckPermissions().refusal)
-    path, headers = "/v1/services/thief.example.org", bearer(session_of(api))
+    path = "/v1/services/thief.example.org"
+    headers = bearer(session_of(api))
     body = {"healthcheck": check, "endpoints": [{"address": address}]}
     response = api.put(path, json=body, headers=headers)
     assert status == response.status_code, response.text
@@ -167,8 +169,10 @@ def test_check_does_not_carry_secrets_away(api: Api, check: object, address: str
 @pytest.mark.parametrize("is_user_last", [True, False])
 def test_session_does_not_open_the_api(api: Api, is_user_last: bool) -> None:
     """Without any user or token, each client on the machine is an administrator, also a reverse proxy."""
-    first, last = "/v1/users/alice", "/v1/tokens/admin"
-    session, secret = token_session_of(api), ADMIN
+    first = "/v1/users/alice"
+    last = "/v1/tokens/admin"
+    session = token_session_of(api)
+    secret = ADMIN
     if is_user_last:
         first, last, session, secret = last, first, session_of(api), PASSWORD
     assert api.call("DELETE", first, headers=bearer(session)).status_code == 200
@@ -184,7 +188,8 @@ def test_session_does_not_open_the_api(api: Api, is_user_last: bool) -> None:
 def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: dict[str, str]) -> None:
     """Both sessions share the limit for changes of the account, and the quota of writes."""
     api.cluster.do(PutUser("alice", ("write",)))
-    stolen, own = session_of(api), session_of(api)
+    stolen = session_of(api)
+    own = session_of(api)
     for _ in range(ATTEMPTS_MAX):
         send(api, stolen, "/settings/tokens", own="on", name="thief", scopes="read", confirmation="")
     with patch.object(WriteRates, "wait_s", return_value=60.0):
@@ -195,7 +200,8 @@ def test_thief_cannot_keep_the_user_from_ending_the_session(api: Api, fields: di
 
 def test_session_of_a_token_is_valid_on_all_nodes(api: Api) -> None:
     """And after a restart. A log-out at any node ends it."""
-    session, other = token_session_of(api), Api(api.cluster)
+    session = token_session_of(api)
+    other = Api(api.cluster)
     assert other.get("/v1/backup", headers=bearer(session) | {"Qdns-Confirmation": ADMIN}).status_code == 200
     other.call("POST", "/logout", headers={"Cookie": f"qdns_token={session}"})
     assert api.get("/v1/status", headers=bearer(session)).status_code == 401

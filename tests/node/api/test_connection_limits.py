@@ -35,7 +35,9 @@ class Held:
     """A connection that remembers why it was closed."""
 
     def __init__(self, network: str, *, is_served: bool = False) -> None:
-        self.network, self.is_served, self.problem = network, is_served, ""
+        self.network = network
+        self.is_served = is_served
+        self.problem = ""
         self.is_idle = not is_served
 
     def close_for(self, problem: Problem) -> None:
@@ -49,7 +51,8 @@ def test_order_of_closing() -> None:
     crowd = [Held("192.0.2.1") for _ in range(4)]
     assert all(open_.add(each) for each in crowd)
     assert [each.problem for each in crowd] == ["too_many", "", "", ""]
-    served, idle = Held("192.0.2.1", is_served=True), Held("192.0.2.2")
+    served = Held("192.0.2.1", is_served=True)
+    idle = Held("192.0.2.2")
     for each in (idle, served):
         assert open_.add(each)
         open_.authenticated(each, Holder(str(id(each)), is_admin=True))
@@ -262,7 +265,8 @@ def test_unread_responses_of_others_stay(cluster: FakeCluster, monkeypatch: pyte
 
     async def work(server: ApiServer, _client: httpx.AsyncClient) -> None:
         host, _, port = server.addresses[0].rpartition(":")
-        readers, paused = [], []
+        readers = []
+        paused = []
         for source in ("127.0.0.2", "127.0.0.3", "127.0.0.3"):
             readers.append(socket.create_connection((host, int(port)), source_address=(source, 0)))
             readers[-1].send(b"GET /openapi.json HTTP/1.1\r\nHost: x\r\n\r\n" * 100)

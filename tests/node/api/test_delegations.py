@@ -82,7 +82,8 @@ class Internet:
     """The server of all parent zones, and the addresses at which other servers run."""
 
     def __init__(self, api: Api) -> None:
-        self.api, self.now_s = api, 0.0
+        self.api = api
+        self.now_s = 0.0
         self.glue = dict(zip(SERVERS, (ONE, TWO), strict=True))
         self.ds: list[str] = []
         self.running = {PARENT}
@@ -108,7 +109,8 @@ class Internet:
         if server[0] not in self.running:
             raise TimeoutError
         response = dns.message.make_response(dns.message.from_wire(packet))
-        name, type_ = response.question[0].name, response.question[0].rdtype.name
+        name = response.question[0].name
+        type_ = response.question[0].rdtype.name
         self.asked.add(str(name))
         if server[0] in self.without_zones:
             response.set_rcode(dns.rcode.REFUSED)
@@ -256,7 +258,8 @@ def test_stale_glue_is_one_problem(api: Api, internet: Internet) -> None:
 def test_address_behind_nat_is_dead_only_after_it_has_answered(api: Api, internet: Internet) -> None:
     api.put(f"{NS2}/A", json={"rdatas": [OTHER]})
     set_nodes(api, ONE, "10.0.0.2")
-    internet.glue[SERVERS[1]], internet.source = OTHER, "10.0.0.2"
+    internet.glue[SERVERS[1]] = OTHER
+    internet.source = "10.0.0.2"
     for running, count in (({PARENT}, 0), ({PARENT, OTHER}, 0), ({PARENT}, 1)):
         internet.running = running
         internet.check()
@@ -518,7 +521,8 @@ def test_zone_of_the_name_servers_can_be_deleted_together_with_its_users(api: Ap
 def test_new_address_that_refuses_is_reported_at_once(
     api: Api, internet: Internet, type_: str, address: str, parent: str
 ) -> None:
-    internet.source, internet.closed = "10.0.0.1", {address}
+    internet.source = "10.0.0.1"
+    internet.closed = {address}
     internet.glue = {} if parent == "does not delegate" else internet.glue | {SERVERS[1]: OTHER}
     internet.running = set() if parent == "is silent" else {PARENT}
     api.put(f"{NS2}/A", json={"rdatas": [OTHER if type_ == "AAAA" else NEW]})
@@ -573,13 +577,15 @@ def test_wrong_ds_is_critical(api: Api, internet: Internet, is_signed: bool) -> 
     for internet.running in ({PARENT}, set()):  # a parent that does not answer has not corrected it
         internet.check()
         assert severities(api, "ds_mismatch") == ["critical"]
-    internet.ds, internet.running = [], {PARENT}
+    internet.ds = []
+    internet.running = {PARENT}
     internet.check(after_s=delegation_checks.RETRY_S)
     assert severities(api, "ds_mismatch") == []
 
 
 def test_ds_for_the_former_provider_is_no_problem(api: Api, internet: Internet) -> None:
-    internet.ds, internet.glue = [WRONG_DS], {"ns.other.net.": OTHER}
+    internet.ds = [WRONG_DS]
+    internet.glue = {"ns.other.net.": OTHER}
     internet.check()
     assert severities(api, "ds_mismatch") == []
 
@@ -587,7 +593,8 @@ def test_ds_for_the_former_provider_is_no_problem(api: Api, internet: Internet) 
 def test_wrong_ds_at_configured_servers(api: Api, internet: Internet) -> None:
     create(api, "a.internal", sign=True)
     api.context.delegations.parent_servers = {from_text("a.internal"): [f"{NEW}:53"]}
-    internet.ds, internet.running = [WRONG_DS], {NEW}
+    internet.ds = [WRONG_DS]
+    internet.running = {NEW}
     internet.check()
     assert severities(api, "ds_mismatch") == ["critical"]
 
@@ -686,7 +693,8 @@ def test_doctor_waits_for_a_slow_check(api: Api, internet: Internet, monkeypatch
 
 def test_zone_that_is_signed_before_its_move_is_no_problem(api: Api, internet: Internet) -> None:
     create(api, "signed.com", sign=True)
-    internet.ds, internet.glue = [WRONG_DS], {"ns.other.net.": OTHER}
+    internet.ds = [WRONG_DS]
+    internet.glue = {"ns.other.net.": OTHER}
     internet.check()
     assert severities(api, "ds_mismatch") == []
 
@@ -701,7 +709,8 @@ def test_wrong_ds_with_own_names_for_the_servers_behind_nat(api: Api, internet: 
     set_nodes(api, "10.0.0.1", "10.0.0.2")
     create(api, "brand.com", nameservers=["ns.brand.com"])
     api.put("/v1/zones/brand.com/rrsets/ns.brand.com/A", json={"rdatas": [ONE]}).raise_for_status()
-    internet.ds, internet.glue = [WRONG_DS], {"ns.brand.com.": ONE}
+    internet.ds = [WRONG_DS]
+    internet.glue = {"ns.brand.com.": ONE}
     internet.check()
     assert "resolvers refuse brand.com" in api.get("/v1/status").text
 

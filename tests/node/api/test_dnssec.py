@@ -210,7 +210,8 @@ def problems(api: Api) -> dict[str, str]:
 
 
 def test_the_status_reports_signatures_from_the_future_until_all_are_replaced(api: Api) -> None:
-    cluster, now_s = api.cluster, NOW_MS // 1000
+    cluster = api.cluster
+    now_s = NOW_MS // 1000
     cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), now_s + 3 * 3_600))
     for is_complete in (False, True):
         assert problems(api)["signatures_ahead"] == "critical"

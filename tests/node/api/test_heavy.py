@@ -31,7 +31,8 @@ class Gate:
     """Holds up whatever compares a name with a pattern, and says that it does."""
 
     def __init__(self) -> None:
-        self.reached, self.opened = threading.Event(), threading.Event()
+        self.reached = threading.Event()
+        self.opened = threading.Event()
 
     def fits(self, *_: object) -> bool:
         """Say no, later."""
@@ -106,7 +107,8 @@ def test_handlers_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_long_bodies_are_joined_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """To copy a zone file of 256 MiB takes long; it arrives as it was sent."""
-    joined, threads = app._join_blocks, []
+    joined = app._join_blocks
+    threads = []
 
     def join(blocks: list[bytes]) -> bytes:
         threads.append(threading.get_ident())

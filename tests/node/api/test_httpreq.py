@@ -66,7 +66,8 @@ def test_token_as_password(cluster: FakeCluster, credentials: bytes, status: int
 def test_refusal_names_the_cname(cluster: FakeCluster, target: str) -> None:
     """lego sends the target of a wildcard CNAME. More rights for the token would be the wrong cure."""
     token = Token("lego", hashlib.sha256(b"qdns_acme").hexdigest(), ("acme zone=example.org",))
-    body, headers = {"fqdn": target, "value": "one"}, {"Authorization": "Bearer qdns_acme"}
+    body = {"fqdn": target, "value": "one"}
+    headers = {"Authorization": "Bearer qdns_acme"}
     refused = Api(cluster, tokens=(token,)).call("POST", "/v1/acme/present", json=body, headers=headers)
     assert refused.status_code == 403
     assert "followed a CNAME" in refused.json()["detail"]

@@ -94,7 +94,8 @@ def test_a_refusal_names_the_key_that_is_needed(api: Api) -> None:
 
 
 def test_signing_state_of_bind_stays_until_the_cluster_signs(api: Api) -> None:
-    text, apex = TEXT + "@ 0 TYPE65534 \\# 5 0d12340001\n", from_text("example.org")
+    text = TEXT + "@ 0 TYPE65534 \\# 5 0d12340001\n"
+    apex = from_text("example.org")
     import_file(api, (KSK, ZSK), text)
     assert api.cluster.state.zones[apex].get(apex, SIGNING_STATE) is not None
     assert api.put(f"{PATH}/dnssec", json={"keys": [KSK.file, ZSK.file]}).is_success
@@ -166,7 +167,8 @@ def import_with_nsec3(api: Api, make_denial: Callable[[Zone], RRset]) -> None:
     keys = [(key, keyring.signer(APEX, key))]
     assert api.call("PUT", f"{PATH}/file", content=TEXT.encode()).is_success
     own = [make_rrset(APEX, DNSKEY, 300, [key.dnskey]), make_rrset(APEX, NSEC3PARAM, 300, [b"\1\0\0\0\0"])]
-    zone, signer = api.cluster.state.zones[APEX], Signer(APEX, keys, keys, NOW_MS // 1000, is_hashed=True)
+    zone = api.cluster.state.zones[APEX]
+    signer = Signer(APEX, keys, keys, NOW_MS // 1000, is_hashed=True)
     zone = signer.with_changes(
         zone, [Replacement(APEX, rrset.type, rrset) for rrset in own], 9, renewed=sorted(zone.nodes)
     )
@@ -249,7 +251,8 @@ def test_a_refused_roll_over_makes_no_key(api: Api, monkeypatch: pytest.MonkeyPa
 
 def test_only_administrators_make_rsa_keys(api: Api, cluster: FakeCluster) -> None:
     import_file(api, ())
-    apex, keyring = from_text("example.org."), Keyring(bytes(32))
+    apex = from_text("example.org.")
+    keyring = Keyring(bytes(32))
     private = keyring.export_key(apex, keyring.new_key(apex, RSASHA256))[2]
     assert api.put(f"{PATH}/dnssec", json={"keys": [{"private_key": private}]}).is_success
     assert api.call("POST", f"{PATH}/dnssec/roll", json={}).is_success

@@ -88,7 +88,8 @@ def seen_by_others(state: State) -> dict[object, object]:
     seen["leases"] = [key for key in state.leases if key.zone in others]
     seen["classes"] = [rrset for rrset in classes.iter_class_rrsets(state) if rrset.zone in others]
     for name, type_ in QUESTIONS:
-        answer, zone = lookup(state.zones, name, type_), zone_for(state.zones, name, type_)
+        answer = lookup(state.zones, name, type_)
+        zone = zone_for(state.zones, name, type_)
         referral = [rrset for rrset in answer.authority if rrset.type != SOA]
         seen[name, type_] = zone and zone.name, answer.kind, answer.answer, referral, answer.glue
     return seen
@@ -145,7 +146,8 @@ def test_any_other_effect_refuses_the_entry(
     monkeypatch: pytest.MonkeyPatch, zone: str, name: str, type_: str, value: str
 ) -> None:
     """A fault in some later feature is simulated."""
-    cluster, rrset = TenantCluster(), Records(name, type_, (value,)).as_rrset()
+    cluster = TenantCluster()
+    rrset = Records(name, type_, (value,)).as_rrset()
 
     def write_elsewhere(self: Draft, *_: object) -> None:
         self.change_zone(self.state.zones[from_text(zone)], [Replacement(rrset.name, rrset.type, rrset)])
@@ -162,7 +164,8 @@ def test_any_other_effect_refuses_the_entry(
 
 
 def test_a_tenant_keeps_its_delegation_up_to_date() -> None:
-    cluster, name = TenantCluster(), from_text("new.corp.test")
+    cluster = TenantCluster()
+    name = from_text("new.corp.test")
     assert cluster.send(put_zone("new.corp.test"))
     assert cluster.send(HttpRequest("PUT", "/v1/zones/new.corp.test/dnssec", {}))
     cluster.pass_time()
@@ -195,14 +198,16 @@ def test_a_new_zone_takes_only_unused_names(name: str, type_: str, value: str, *
     [("www.new.example.org", Refused), ("*.example.org", Refused), ("other.example.org", Accepted)],
 )
 def test_a_new_zone_takes_no_names_of_client_classes(name: str, expected: type) -> None:
-    cluster, new = HostCluster(), from_text("new.example.org")
+    cluster = HostCluster()
+    new = from_text("new.example.org")
     cluster.do(classes.CLASS.put(ClientClass("office", ("10.0.0.0/8",))))
     cluster.do(ChangeClassRRset((ORG, from_text(name), A, "office"), record(name, "A", "10.0.0.1").changes))
     assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new,)).result, expected)
 
 
 def test_a_tenant_may_split_its_own_zone() -> None:
-    cluster, new = HostCluster(), from_text("new.example.org")
+    cluster = HostCluster()
+    new = from_text("new.example.org")
     cluster.do(record("*.example.org", "A", "192.0.2.1"))
     assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new,)).result, Refused)
     assert isinstance(cluster.try_(PutZone(new, SETTINGS), tenant=(new, ORG)).result, Accepted)
@@ -216,7 +221,8 @@ def test_a_service_does_not_block_glue_in_the_zone_above() -> None:
 
 
 def test_an_administrator_allows_a_member_inside_another_zone() -> None:
-    cluster, catalog = TenantCluster(), from_text(FOLLOWED_CATALOG)
+    cluster = TenantCluster()
+    catalog = from_text(FOLLOWED_CATALOG)
     accept(cluster, TARGET.put(Target("knot", "rfc2136", "192.0.2.54:53", (from_text("pushed.example"),))))
     members = ("partner.corp.test", "pushed.example", "test")
     assert cluster.send(catalog_transfer(*members))
@@ -297,7 +303,8 @@ def test_other_zones_have_a_reserve_of_class_records(monkeypatch: pytest.MonkeyP
 
 def test_a_catalog_leaves_room_for_other_secondary_zones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secondary_zones, "ZONES_MAX", 60)
-    cluster, members = TenantCluster(), [f"z{number}.example" for number in range(60)]
+    cluster = TenantCluster()
+    members = [f"z{number}.example" for number in range(60)]
     assert cluster.send(catalog_transfer(*members[:59]))  # and one zone from before
     assert not cluster.send(catalog_transfer(*members))
     accept(

@@ -251,7 +251,8 @@ def is_valid_for(host: str, ca: Path, pair: Path) -> bool:
     """Return whether OpenSSL accepts a server with this certificate and key as the host."""
     serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     serving.load_cert_chain(pair)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     server = serving.wrap_bio(to_server, to_client, server_side=True)
     verifying = ssl.create_default_context(cafile=ca)
     verifying.verify_flags |= NO_CHECK_TIME
@@ -266,7 +267,9 @@ def is_valid_for(host: str, ca: Path, pair: Path) -> bool:
 
 
 def test_name_of_a_replica_is_no_host_of_its_certificates(api: Api, config: Config) -> None:
-    voter, key, pair = public_voter(api, config), create_key(), config.base / "pair"
+    voter = public_voter(api, config)
+    key = create_key()
+    pair = config.base / "pair"
     request = signing_request(key, "intranet").decode()
     admission = join_replica(
         voter, "192.0.2.9", name="intranet", raft_request=request, api_request=request
@@ -315,7 +318,8 @@ def joined_replica(api: Api, config: Config) -> NodeSettings:
         (config.base / "secrets" / name).touch(0o600)
         (config.base / "secrets" / name).write_bytes(base64.b64encode(name.encode() * 16))
     config.path.write_text(config.path.read_text() + VOTER_TABLES)
-    key, installation = create_key(), Installation(config.base.with_name("replica"), {})
+    key = create_key()
+    installation = Installation(config.base.with_name("replica"), {})
     request = signing_request(key, "ns9").decode()
     reply = join_replica(public_voter(api, config), "192.0.2.9", raft_request=request, api_request=request)
     machine = LocalMachine("ns9", "192.0.2.9:7300", 7380, None, "", installation.data_root, True)
@@ -338,11 +342,13 @@ def test_replica_gets_no_secret_of_the_voters(api: Api, config: Config) -> None:
 
 
 def test_replica_can_sign_and_cannot_decrypt(api: Api, config: Config) -> None:
-    voter, secret = node_settings(config).keyring, config.encryption.secret[0].file()
+    voter = node_settings(config).keyring
+    secret = config.encryption.secret[0].file()
     text = joined_replica(api, config).config.encryption.secret[0].read()
     printed = CliRunner().invoke(print_replica_secret, [str(secret)], obj=Session(environ={})).output
     assert text.decode() == printed.strip()
-    replica, zone = Keyring(text), from_text("example.org")
+    replica = Keyring(text)
+    zone = from_text("example.org")
     key = voter.new_key(zone)
     assert voter.signer(zone, key)(b"data") == replica.signer(zone, key)(b"data")
     for kind in ("tsig", "push", "receiver", "oidc", "totp"):

@@ -30,7 +30,8 @@ def log_in(api: Any, scope: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("kind", kinds_with("list"))
 def test_list_and_get(api: Any, kind: Kind[Any]) -> None:
-    headers, path = log_in(api, "admin"), f"{kind.path}/{name_of(kind)}"
+    headers = log_in(api, "admin")
+    path = f"{kind.path}/{name_of(kind)}"
     missing = api.get(path, headers=headers)
     assert (404, kind.list_command) == (missing.status_code, missing.json()["hint"])
     api.cluster.do(put(kind, EXAMPLES[kind.name].spec))
@@ -42,7 +43,8 @@ def test_list_and_get(api: Any, kind: Kind[Any]) -> None:
 
 @pytest.mark.parametrize("kind", kinds_with("write routes"))
 def test_put_and_delete(api: Any, kind: Kind[Any]) -> None:
-    example, path = EXAMPLES[kind.name], f"{kind.path}/{name_of(kind)}"
+    example = EXAMPLES[kind.name]
+    path = f"{kind.path}/{name_of(kind)}"
     key = kind.key(example.spec)
     for spec in (example.spec, example.other_spec):
         assert api.put(path, json=to_data(spec)).json()["changed"]

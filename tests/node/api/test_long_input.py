@@ -264,7 +264,8 @@ def test_deep_nesting_is_refused(api: Api, depth: int) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_long_words_in_records_reach_no_expensive_function(api: Api, kind: str) -> None:
-    value, index = long_value(kind, 5_000) + "w", api.cluster.state.index
+    value = long_value(kind, 5_000) + "w"
+    index = api.cluster.state.index
     lines = ("{} A 192.0.2.1", "a {} A 192.0.2.1", "a MX 1 {}", "@ SOA a b 1 {} 1 1 1", "$TTL {}", "$ORIGIN {}")
     for line in (*lines, "$GENERATE 1-9 a$ TXT {}"):
         assert api.put(FILE, content=line.format(value), headers=bearer(SECRET)).status_code == 422, line
@@ -393,7 +394,8 @@ def test_long_host_header_of_a_check_is_not_normalized_after_a_redirect() -> Non
 
 
 def test_long_patterns_of_endpoints_are_refused(api: Api) -> None:
-    pattern, headers = long_value("brackets", 600), bearer(SECRET)
+    pattern = long_value("brackets", 600)
+    headers = bearer(SECRET)
     body = {"endpoints": [f"{pattern}/*"], "action": "drain"}
     assert "at most 510" in api.call("POST", "/v1/overrides", json=body, headers=headers).text
     failover = api.put("/v1/services/www.example.org/failover", json={"to": pattern}, headers=headers)

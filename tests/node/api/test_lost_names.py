@@ -78,11 +78,13 @@ def test_listed_names_are_those_that_dns_stops_answering(kind: str, monkeypatch:
     prefixes = ["", "*.", "a.", "b.", "ns.", "*.a.", "x.a.", "x.b.", "y.x.b.", "sub.", "x.sub."]
     inside = [from_text(f"{prefix}team.example.org") for prefix in prefixes]
     outside = [from_text(f"{label}.example.org") for label in ("*", "steam", "a.steam")]
-    server, nested = from_text("ns.team.example.org"), from_text("sub.team.example.org")
+    server = from_text("ns.team.example.org")
+    nested = from_text("sub.team.example.org")
     counts = set()
 
     for seed in range(150):
-        chance, cluster = random.Random(seed), FakeCluster()
+        chance = random.Random(seed)
+        cluster = FakeCluster()
         cluster.do(SEED)
         names = chance.sample(inside, chance.randrange(7)) + chance.sample(outside, 2)
         rrsets = [msgspec.structs.replace(address(name), disabled=chance.random() < 0.15) for name in names]
@@ -116,7 +118,8 @@ def test_listed_names_are_those_that_dns_stops_answering(kind: str, monkeypatch:
 
 
 def test_a_delegation_further_down_is_lost_but_not_its_glue(cluster: FakeCluster) -> None:
-    lab, server = from_text("lab.team.example.org"), from_text("ns.lab.team.example.org")
+    lab = from_text("lab.team.example.org")
+    server = from_text("ns.lab.team.example.org")
     cluster.do(put(make_rrset(lab, NS, 60, [server]), address(server)))
     (warning,) = losses_of(cluster, PutZone(TEAM, SETTINGS, (address(WIKI),)))
     assert "1 name of example.org out of DNS: lab.team.example.org;" in warning
@@ -247,7 +250,8 @@ def test_the_form_asks_first(api: Api, fields: dict[str, str]) -> None:
 
 
 def test_dry_run_of_a_batch_that_leaves_no_zone_for_the_names(api: Api) -> None:
-    above, cut = from_text("lab.example"), from_text("team.lab.example")
+    above = from_text("lab.example")
+    cut = from_text("team.lab.example")
     api.cluster.do(PutZone(above, SETTINGS, (address(cut),)))
     operations = [
         {"method": "PUT", "path": "/v1/zones/team.lab.example", "body": NEW_ZONE},

@@ -39,7 +39,8 @@ def test_status_warns_at_80_percent(api: Api, free_bytes: int, expected: list[st
 )
 def test_import_is_refused_before_it_is_proposed(api: Api, text: str, query: str) -> None:
     leave_free(api, 1_000_000)
-    index, response = api.cluster.state.index, put(api, text, query)
+    index = api.cluster.state.index
+    response = put(api, text, query)
     assert (response.status_code, api.cluster.state.index) == (409, index)
     assert "the limit of ns2 is 500.0 MB" in response.json()["detail"]
 
@@ -63,7 +64,8 @@ def test_full_cluster_takes_smaller_file_but_no_large_replacement(api: Api) -> N
 def test_dry_run_of_a_write_predicts_the_refusal(api: Api) -> None:
     put(api, hosts(1)).raise_for_status()
     leave_free(api, 0)
-    path, body = "/v1/zones/new.test/rrsets/{}.new.test/A?dry_run=true", {"rdatas": ["192.0.2.2"]}
+    path = "/v1/zones/new.test/rrsets/{}.new.test/A?dry_run=true"
+    body = {"rdatas": ["192.0.2.2"]}
     assert api.put(path.format("h0"), json=body).status_code == 200
     response = api.put(path.format("h1"), json=body)
     assert response.status_code == 409

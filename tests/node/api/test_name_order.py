@@ -20,7 +20,8 @@ def zone() -> Zone:
 
 def test_order_follows_changes() -> None:
     """Names that come and go, with the empty ones between, stand where a new sort would put them."""
-    order, now = NameOrder(), zone()
+    order = NameOrder()
+    now = zone()
     names = [from_text(text) for text in ("x.y.z.example.org", "n3.a.example.org", "a.example.org")]
     for index, name in enumerate((*names, *names), 2):
         present = now.get(name, A)

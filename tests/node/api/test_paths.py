@@ -21,7 +21,8 @@ def test_unknown_path_and_method(api: Api) -> None:
 
 def test_head(api: Api) -> None:
     """HEAD is GET without the body."""
-    read, head = api.get("/v1/zones"), api.call("HEAD", "/v1/zones")
+    read = api.get("/v1/zones")
+    head = api.call("HEAD", "/v1/zones")
     assert (200, b"", read.headers["content-length"]) == (
         head.status_code,
         head.content,

@@ -58,7 +58,8 @@ def test_unusable_answer(response: bytes, error: str) -> None:
     [("127.0.0.1", True, True), ("127.0.0.2", True, False), ("127.0.0.1", False, False)],
 )
 def test_certificate_is_verified(host: str, has_ca: bool, is_accepted: bool, tmp_path: Path) -> None:
-    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority = trustme.CA()
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert(host).configure_cert(tls)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     answer = ask(ROW, tls, str(tmp_path / "ca.pem") if has_ca else None)

@@ -51,7 +51,8 @@ def test_plan_and_apply(api: Api) -> None:
 
 def test_every_kind_of_change(api: Api) -> None:
     """Programs read it: every kind of change stands as it was, keys and values, in ``tests/golden/plan-v1.json``."""
-    other, settings = from_text("other.test"), SEED.zones[0].settings
+    other = from_text("other.test")
+    settings = SEED.zones[0].settings
     gone = msgspec.structs.replace(SEED.services[0], fqdn=from_text("gone.example.org"), endpoints=())
     for command in (
         ChangeZone(ZONE, (PutRRset(record("b")), PutRRset(record("old", 16, '"x"')))),
@@ -104,8 +105,10 @@ def test_outdated_plan(api: Api) -> None:
 
 
 def test_a_large_change_takes_effect_with_the_last_entry(api: Api) -> None:
-    old, new = from_text("old.test"), from_text("new.test")
-    settings, count = SEED.zones[0].settings, 1_100
+    old = from_text("old.test")
+    new = from_text("new.test")
+    settings = SEED.zones[0].settings
+    count = 1_100
     api.cluster.do(PutZone(old, settings))
     zones = (
         PutZone(old, settings, tuple(record(f"r{number}.old.test.") for number in range(count))),

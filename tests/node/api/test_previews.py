@@ -45,6 +45,7 @@ def test_zone_file_that_is_too_large_to_try_says_so(api: Api, monkeypatch: pytes
 def test_plan(api: Api) -> None:
     alias = make_rrset(WWW, CNAME, 60, [from_text("example.net")])
     desired = msgspec.structs.replace(FILE, zones=(msgspec.structs.replace(SEED.zones[0], rrsets=(alias,)),))
-    planned, applied = post(api, "/v1/plan", desired), post(api, "/v1/apply", desired)
+    planned = post(api, "/v1/plan", desired)
+    applied = post(api, "/v1/apply", desired)
     assert applied.is_client_error
     assert (applied.status_code, applied.json()["detail"]) == (planned.status_code, planned.json()["detail"])

@@ -56,7 +56,8 @@ def _tokens(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize(("method", "path", "options"), WRITES)
 def test_zone_quota(api: Api, method: str, path: str, options: dict[str, Any]) -> None:
-    quota, before = "/v1/quotas/zones/example.org", api.cluster.state.zones[ZONE]
+    quota = "/v1/quotas/zones/example.org"
+    before = api.cluster.state.zones[ZONE]
     assert api.put(quota, json={"records": 1}, headers=token("admin")).status_code == 200
     refused = api.call(method, path, headers=token("tenant"), **options)
     status = 503 if "external-dns" in path else 403

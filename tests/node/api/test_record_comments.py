@@ -143,7 +143,8 @@ def test_powerdns_client_removes_a_record_and_sends_all_comments_back(api: Api) 
 
 
 def test_etcd_clients_leave_a_disabled_record(api: Api) -> None:
-    directory, path = "/v2/keys/helix/org/example/pool/A", "/v1/zones/example.org/rrsets/pool.example.org/A"
+    directory = "/v2/keys/helix/org/example/pool/A"
+    path = "/v1/zones/example.org/rrsets/pool.example.org/A"
     assert api.call("PATCH", path, json={"add": ["192.0.2.1"], "disabled": True, "comment": "spare"}).is_success
     assert api.put(f"{directory}/web2", data={"value": "192.0.2.2"}).is_success
     assert api.get(path).json()["rdatas"] == ["192.0.2.2"]

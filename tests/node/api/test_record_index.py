@@ -89,7 +89,8 @@ def test_shown_data_can_be_typed_again(type_text: str, written: str, shown: str)
 
 def test_changes_give_the_same_as_a_new_index(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_index, "BLOCK_LINES", 2)
-    chance, indexes = random.Random(1), RecordIndexes()
+    chance = random.Random(1)
+    indexes = RecordIndexes()
     search(indexes, cluster)
     for step in range(150):
         name = f"{chance.choice(('', 'x.'))}h{chance.randrange(15)}"
@@ -109,7 +110,8 @@ def test_changes_give_the_same_as_a_new_index(cluster: FakeCluster, monkeypatch:
 
 
 def test_a_zone_that_was_created_again_is_read_again(cluster: FakeCluster) -> None:
-    indexes, apex = RecordIndexes(), from_text("example.net")
+    indexes = RecordIndexes()
+    apex = from_text("example.net")
     for count in (1, 2):
         rrsets = tuple(make_rrset(from_text(f"h{number}", apex), A, 60, [bytes(4)]) for number in range(count))
         cluster.do(PutZone(apex, SETTINGS, rrsets))
@@ -135,7 +137,8 @@ def test_large_zones_are_prepared_within_a_limit(cluster: FakeCluster, monkeypat
 
 def test_memory_is_limited(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_index, "CHARACTERS_MAX", 10)
-    indexes, apex = RecordIndexes(), from_text("example.net")
+    indexes = RecordIndexes()
+    apex = from_text("example.net")
     cluster.do(PutZone(apex, SETTINGS))
     for name in (ZONE, apex):
         indexes.list_records(name, lambda: cluster.state)

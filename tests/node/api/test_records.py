@@ -149,7 +149,8 @@ def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyP
     for zone in ZONES if is_signed else ():
         api.cluster.do(SignZone(zone, KEYRING.new_key(zone), api.cluster.now_ms // 1000))
     monkeypatch.setattr(draft, "CHANGED_NAMES_MAX", 2)
-    first, changed_zones = records(api), []
+    first = records(api)
+    changed_zones = []
     api.cluster.subscribe(lambda _state, changed: changed_zones.append(len(changed.zones) if changed else -1))
     index = post(api, "apply", **MOVE).json()["index"]
     assert (set(changed_zones[:-1]), changed_zones[-1]) == ({0}, 3)

@@ -133,7 +133,8 @@ def test_no_route_is_expensive_for_the_data_of_a_tenant(monkeypatch: pytest.Monk
     monkeypatch.setattr(worker_threads, "QUICK_S", 5.0)
     monkeypatch.setattr("node.api.auth.authentication.TokenUses.record", lambda *_: None)
     monkeypatch.setattr("node.api.client_time.processor_share", lambda *_: 100.0)
-    small, large = measure(1, counter), measure(1 + SIZE, counter)
+    small = measure(1, counter)
+    large = measure(1 + SIZE, counter)
     growth = {request: large[request] - small[request] for request in large}
     assert sum(calls["thread"] > 100 * SIZE for calls in growth.values()) > 10, "the data must matter"
     assert {

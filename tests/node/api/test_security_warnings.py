@@ -98,7 +98,8 @@ def test_user_who_gets_rights_to_name_servers(hoster: Api) -> None:
     assert put(hoster, "/v1/users/shop", scopes=["read"]) == ""
     assert EXPOSED in put(hoster, "/v1/users/shop", scopes=["write zone=example.net"])
 
-    state, before_login = hoster.cluster.state, Identity("", ())
+    state = hoster.cluster.state
+    before_login = Identity("", ())
     assert list(iter_security_warnings(hoster.context, before_login, state, state.index)) == []
 
 

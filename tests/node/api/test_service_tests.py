@@ -152,7 +152,8 @@ def test_host_name_does_not_lead_a_limited_client_to_a_forbidden_address(cluster
 
 
 def test_token_of_the_nodes_cannot_define_a_probe(cluster: FakeCluster) -> None:
-    api, headers = Api(cluster, tokens=TOKENS, node_token=NODE_TOKEN), bearer(NODE_TOKEN)
+    api = Api(cluster, tokens=TOKENS, node_token=NODE_TOKEN)
+    headers = bearer(NODE_TOKEN)
     assert api.call("POST", PATH, json={}, headers=headers).status_code == 403
     assert api.get("/v1/trial?id=guess", headers=headers).status_code == 404
     assert "voting node" in api.get("/v1/trial-run?node=evil&id=1", headers=headers).json()["error"]

@@ -64,7 +64,8 @@ def test_share_and_reserve(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
         app = server._app
         assert app is not None
         capacities = {"stream": app._streams, "body": app._bodies, "write": app._dispatcher._proposals}
-        capacity, unit = capacities.get(kind, app._waiting), UNIT_BYTES if kind == "body" else 1
+        capacity = capacities.get(kind, app._waiting)
+        unit = UNIT_BYTES if kind == "body" else 1
         running = []
 
         async def occupy(name: str) -> None:
@@ -99,9 +100,11 @@ def test_share_and_reserve(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 
 def test_write_that_cannot_wait_changes_nothing(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
-        waiting, index = send(client, "query", "bob"), cluster.state.index
+        waiting = send(client, "query", "bob")
+        index = cluster.state.index
         await until(lambda: server._app is not None and server._app._waiting.used == 1)
-        body, headers = {"rdatas": ["192.0.2.1"]}, {"X-API-Key": "qdns_bob"}
+        body = {"rdatas": ["192.0.2.1"]}
+        headers = {"X-API-Key": "qdns_bob"}
         refused = await client.put(f"{RRSET}?wait=all", json=body, headers=headers)
         assert (
             refused.status_code,

@@ -14,7 +14,8 @@ from tests.node.state.conftest import SETTINGS, ZONE, seeded
 
 def test_serial_policies_are_set() -> None:
     """Undo gives a deleted zone its former one."""
-    cluster, name = seeded(), from_text("example.net")
+    cluster = seeded()
+    name = from_text("example.net")
     owners = (from_text(f"a{number}", name) for number in range(ENTRY_RRSETS_MAX + 1))
     rrsets = tuple(make_rrset(owner, A, 60, [bytes(4)]) for owner in owners)
     new = PutZone(name, SETTINGS, rrsets, if_index=0, serial_policy="date")
@@ -28,7 +29,8 @@ def test_serial_policies_are_set() -> None:
 @pytest.mark.parametrize(("type_", "rdata"), [(A, bytes(4)), (CNAME, b"\1a\0"), (NS, b"\1a\0")])
 def test_records_replace_a_service(cluster: FakeCluster, type_: int, rdata: bytes) -> None:
     """Nothing changes before the last entry."""
-    before, apex = cluster.state, cluster.state.services[WWW].service.zone
+    before = cluster.state
+    apex = cluster.state.services[WWW].service.zone
     owners = (from_text(f"a{number}", apex) for number in range(ENTRY_RRSETS_MAX))
     rrsets = (make_rrset(WWW, type_, 60, [rdata]), *(make_rrset(owner, A, 60, [bytes(4)]) for owner in owners))
     plan = make_plan(before, DesiredState((PutZone(apex, SETTINGS, rrsets),)), prune=True)

@@ -80,7 +80,9 @@ class Behind:
 
     def __init__(self, cluster: FakeCluster, *missed: Any, **replica: Any) -> None:
         cluster.replica = replace(cluster.replica, **replica)
-        self._cluster, self._missed, self.barriers = cluster, missed, 0
+        self._cluster = cluster
+        self._missed = missed
+        self.barriers = 0
         self.api = Api(cluster, cluster__read_index=self._read_barrier)
 
     async def _read_barrier(self, timeout_s: float) -> Outcome:

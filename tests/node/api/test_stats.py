@@ -103,7 +103,8 @@ def test_reads_beyond_the_limit_are_refused(
 
 
 def test_follower_gets_each_query_once(make_api: MakeApi, store: Store) -> None:
-    api, after = make_api(), ""
+    api = make_api()
+    after = ""
     for has_traffic in (True, False, True):
         if has_traffic:
             add_traffic(store)
@@ -123,7 +124,8 @@ def test_follower_gets_each_query_once(make_api: MakeApi, store: Store) -> None:
 def test_client_of_one_zone_sees_only_its_traffic(make_api: MakeApi, store: Store, path: str) -> None:
     add_traffic(store)
     tokens = (Token("team", hashlib.sha256(b"qdns_team").hexdigest(), ("read zone=example.org",)),)
-    api, headers = make_api("ns3", tokens=tokens), {"Authorization": "Bearer qdns_team"}
+    api = make_api("ns3", tokens=tokens)
+    headers = {"Authorization": "Bearer qdns_team"}
     response = api.get(path, headers=headers)
     assert response.status_code == 200
     assert "192.0.2.0/24" in response.text or "example.org" in response.text
@@ -150,7 +152,8 @@ def test_new_owner_of_a_zone_sees_no_traffic_of_the_former(
     cluster: FakeCluster, make_api: MakeApi, store: Store, span_s: int
 ) -> None:
     tokens = (Token("team", hashlib.sha256(b"qdns_team").hexdigest(), ("read zone=team.example",)),)
-    api, headers = make_api(tokens=tokens), {"Authorization": "Bearer qdns_team"}
+    api = make_api(tokens=tokens)
+    headers = {"Authorization": "Bearer qdns_team"}
 
     def query(name: str) -> None:
         cluster.now_ms += 5_000

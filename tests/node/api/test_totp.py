@@ -26,7 +26,8 @@ class Alice:
     def __init__(self, cluster: FakeCluster) -> None:
         cluster.do(TOKEN.put(ApiToken("admin", bytes.fromhex(digest_of(ADMIN)), ("admin",))))
         cluster.do(PutUser("alice", ("admin",), password_hash()))
-        self.cluster, self.api = cluster, Api(cluster)
+        self.cluster = cluster
+        self.api = Api(cluster)
         self.session = session_of(self.api)
         page = self.api.get("/account?two-factor=setup", headers={"Cookie": f"qdns_token={self.session}"})
         self.secret = re.findall(r"<code>([A-Z2-7]{32})</code>", page.text)[0]
@@ -61,7 +62,8 @@ def _alice(cluster: FakeCluster) -> Alice:
 
 
 def test_codes_of_rfc_6238() -> None:
-    secret, at_ms = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ", 1_111_111_109_000
+    secret = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ"
+    at_ms = 1_111_111_109_000
     steps = [find_step(secret, "081 804", at_ms + offset * STEP_MS) for offset in range(-2, 3)]
     assert steps == [None, 0x23523EC, 0x23523EC, 0x23523EC, None]
     assert [find_step(secret, code, at_ms) for code in ("", "08180é")] == [None, None]

@@ -52,7 +52,8 @@ def test_cookie_behind_tls_proxy(users: Api) -> None:
 
 
 def test_log_out_revokes_session(users: Api) -> None:
-    first, second = session_of(users), session_of(users)
+    first = session_of(users)
+    second = session_of(users)
     assert users.call("POST", "/logout", headers={"Cookie": f"qdns_token={first}"}).status_code == 303
     assert [users.get("/v1/status", headers=bearer(each)).status_code for each in (first, second)] == [401, 200]
     users.call("DELETE", "/v1/users/alice/sessions", headers=bearer(ADMIN))
@@ -75,7 +76,8 @@ def test_changes_of_own_account_are_limited(users: Api) -> None:
     secret = session_of(users)
     for _ in range(ATTEMPTS_MAX):
         users.context.login_attempts.add("wrong alice", time.monotonic())
-    create, revoke = {"own": "on", "name": "ci"}, {"action": "revoke", "name": "alice/ci"}
+    create = {"own": "on", "name": "ci"}
+    revoke = {"action": "revoke", "name": "alice/ci"}
     statuses = [
         send(users, secret, "/settings/tokens", **each, scopes="read zone=example.org").status_code
         for each in (create, revoke) * (ATTEMPTS_MAX // 2)
@@ -111,7 +113,8 @@ def test_own_tokens(users: Api) -> None:
 
 
 def test_password_change_needs_present_password(users: Api) -> None:
-    secret, new = session_of(users), "another long password"
+    secret = session_of(users)
+    new = "another long password"
     refused = send(users, secret, action="password", confirmation="wrong", password=new)
     assert refused.status_code == 403
     assert "is not the password" in refused.text
@@ -157,7 +160,8 @@ def test_role_describes_scopes_exactly(scopes: tuple[str, ...], word: str) -> No
 def test_user_form(users: Api) -> None:
     users.cluster.do(PutUser("alice", ("admin",)))
     users.cluster.do(PutUser("bob", ("write zone=gone.example",), totp=b"sealed"))
-    secret, index = session_of(users), users.cluster.state.users["bob"].index
+    secret = session_of(users)
+    index = users.cluster.state.users["bob"].index
     shown = users.get("/settings/users?edit=bob", headers=bearer(secret))
     assert 'value="gone.example" checked' in shown.text
     form = {"action": "put-user", "user": "bob", "index": str(index), "role": "read", "where": "some"}

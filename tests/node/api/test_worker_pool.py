@@ -28,7 +28,9 @@ class Slow:
     """Work in many small pieces, until it is let through or nobody waits for it."""
 
     def __init__(self) -> None:
-        self.gate, self.begun, self.ended = threading.Event(), threading.Event(), threading.Event()
+        self.gate = threading.Event()
+        self.begun = threading.Event()
+        self.ended = threading.Event()
 
     def work(self) -> Response:
         """Ask before each piece whether to go on."""
@@ -43,7 +45,8 @@ class Slow:
 
 def with_turns(act: Callable[[WorkerPool, Slow], Awaitable[Any]]) -> Any:
     async def go() -> Any:
-        turns, slow = WorkerPool("of this test", threads=1, jobs_max=10), Slow()
+        turns = WorkerPool("of this test", threads=1, jobs_max=10)
+        slow = Slow()
         try:
             return await act(turns, slow)
         finally:

@@ -264,7 +264,8 @@ def test_streams_end_when_the_zones_change(api: Api, scope: str) -> None:
     grant(api.cluster, scope)
 
     async def follow() -> bytes:
-        dispatcher, seen = Dispatcher(api.context), b""
+        dispatcher = Dispatcher(api.context)
+        seen = b""
         headers = {"accept": "text/event-stream", "last-event-id": "0", "x-api-key": TOKEN}
         request = Request("GET", "/v1/events", *find_route("GET", "/v1/events"), headers=headers)
         stream = await dispatcher.respond(request, lambda _limit: asyncio.Future())
@@ -282,7 +283,8 @@ def test_streams_end_when_the_zones_change(api: Api, scope: str) -> None:
 def test_views_follow_the_events(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """They forget with the State, and a deleted zone's events do not pass to its parent."""
     monkeypatch.setattr(draft, "EVENTS_MAX", 30)
-    child, view = from_text("child", ZONE), ZoneView(readable=frozenset({ZONE}))
+    child = from_text("child", ZONE)
+    view = ZoneView(readable=frozenset({ZONE}))
     cluster.do(BatchCommand((PutZone(child, SETTINGS), foreign_service("covert", child))))
     cluster.do(BatchCommand((DeleteService(from_text("covert", child)), DeleteZone(child))))
     for number in range(40):

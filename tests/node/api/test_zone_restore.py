@@ -116,7 +116,8 @@ def restore(api: Api, saved: ZoneBackup, status: int = 200, query: str = "") -> 
 
 @pytest.mark.parametrize("nsec3", [False, True])
 def test_old_backup_of_a_rollover_is_valid_at_once(api: Api, parent_ds: set[bytes], nsec3: bool) -> None:
-    key, now_s = KEYRING.new_key(ZONE), NOW_MS // 1000
+    key = KEYRING.new_key(ZONE)
+    now_s = NOW_MS // 1000
     parent_ds.add(key.ds(ZONE))
     lines = ["shop ALIAS www", "www HTTPS 1 . ipv4hint=auto", "a HTTPS 1 z ipv4hint=auto", "z A 192.0.2.1"]
     lines += ["sub NS ns.sub.example.org", "ns.sub A 192.0.2.1", "*.x.y TXT x"]
@@ -125,7 +126,8 @@ def test_old_backup_of_a_rollover_is_valid_at_once(api: Api, parent_ds: set[byte
     api.call("POST", "/v1/zones/example.org/dnssec/ds-seen", json={"tag": key.tag})
     do(api, RollKey(ZONE, KEYRING.new_key(ZONE), now_s), ChangeZone(ZONE, tuple(map(record, lines))))
     api.cluster.vote("192.0.2.11", True)
-    saved, before = back_up(api), api.cluster.state.zones[ZONE]
+    saved = back_up(api)
+    before = api.cluster.state.zones[ZONE]
     delete(api)
     api.cluster.now_ms += 90 * 86_400_000
     versions = []
@@ -179,7 +181,8 @@ def test_zone_that_does_not_fit_into_memory(api: Api) -> None:
 
 
 def test_zones_above_and_below_are_linked(api: Api) -> None:
-    above, below = from_text("org"), from_text("new", ZONE)
+    above = from_text("org")
+    below = from_text("new", ZONE)
     do(api, PutZone(above, SETTINGS))
     sign(api.cluster, above)
     sign(api.cluster)
@@ -317,7 +320,8 @@ def test_hold_of_a_host_name_stays_and_ends(api: Api, settings: dict[str, Any], 
 
 
 def test_flapping_host_name_with_heartbeats_keeps_its_hold(api: Api) -> None:
-    host, settings = "a.example.org", TIMED_HOLDS[0] | TIMED_HOLDS[1]
+    host = "a.example.org"
+    settings = TIMED_HOLDS[0] | TIMED_HOLDS[1]
     do(api, DeleteService(WWW), ChangeZone(ZONE, (record("a A 192.0.2.10"),)))
     do(api, PutService(replace(make_service(host, "192.0.2.12", **settings), check=Check("push", 0))))
     api.cluster.vote("192.0.2.12", True)
@@ -338,7 +342,8 @@ def test_lost_hold_of_an_unresolved_host_name_is_reported(
         return command, []
 
     monkeypatch.setattr("node.api.dispatch.add_first_addresses", find_nothing)
-    host, address = "pool.example.net", "192.0.2.10"
+    host = "pool.example.net"
+    address = "192.0.2.10"
     service = make_service(host, "192.0.2.12", **settings)
     do(api, DeleteService(WWW), PutService(service, first_addresses=((host, (address,)),)))
     api.cluster.vote("192.0.2.12", True)
@@ -373,7 +378,9 @@ def test_endpoints_that_were_never_up_wait(api: Api, is_voted_down: bool) -> Non
 def test_external_hosts_keep_drains_and_limits(
     api: Api, monkeypatch: pytest.MonkeyPatch, resolves_at_once: bool
 ) -> None:
-    host, fallback, addresses = "pool.example.net", "sorry.example.net", ("192.0.2.10", "2001:db8::12")
+    host = "pool.example.net"
+    fallback = "sorry.example.net"
+    addresses = ("192.0.2.10", "2001:db8::12")
     first = ((host, addresses),)
 
     async def look_up(_context: object, _identity: object, command: Any) -> Any:
@@ -425,7 +432,8 @@ def test_quota_comes_back_only_with_the_zone(api: Api, monkeypatch: pytest.Monke
 
 def test_former_key_stays_until_the_leader_can_see_its_ds(api: Api) -> None:
     sign(api.cluster)
-    signing, now_s = api.cluster.state.signing[ZONE], NOW_MS // 1000
+    signing = api.cluster.state.signing[ZONE]
+    now_s = NOW_MS // 1000
     keys = (*signing.keys, KEYRING.new_key(ZONE))
     saved = replace(back_up(api), signing=replace(signing, keys=keys, step="retire", next_s=now_s))
     delete(api)

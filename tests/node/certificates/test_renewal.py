@@ -60,14 +60,13 @@ def request_of(pair: KeyPair, hosts: tuple[str, ...] = ()) -> bytes:
 
 
 def test_renewals_over_years_keep_two_months_left() -> None:
-    certificate, renewals = parse(issue(CA, VOTER, days=90, now=lambda: NOW).certificate), 0
+    certificate = parse(issue(CA, VOTER, days=90, now=lambda: NOW).certificate)
+    renewals = 0
     for number in range(1000):
         time = ClusterTime(day(number), is_confirmed=True)
         if is_due(certificate, time):
-            certificate, renewals = (
-                parse(issue_successor(CA, certificate, "ns1", "voter", (), time)),
-                renewals + 1,
-            )
+            certificate = parse(issue_successor(CA, certificate, "ns1", "voter", (), time))
+            renewals = renewals + 1
         assert day(number - 121) < certificate.not_valid_before_utc < day(number)
         assert day(number + 60) <= certificate.not_valid_after_utc <= day(number + 90)
     assert renewals == 32

@@ -69,7 +69,8 @@ def test_forced_transfer_where_no_command_helps(cluster: FakeCluster, name: str,
 def test_other_addresses_are_no_differences(qdns: Qdns, serve: Serve) -> None:
     other = {"zone": "example.org", "name": "www.example.org", "type": "A", "records": ["192.0.2.9"]}
     serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": "", "other_addresses": [other]}})
-    shown, as_json = qdns("push", "diff", "far"), qdns("push", "diff", "far", "--json")
+    shown = qdns("push", "diff", "far")
+    as_json = qdns("push", "diff", "far", "--json")
     assert (shown.code, as_json.code) == (ExitCode.DONE, ExitCode.DONE)
     assert "www.example.org A 192.0.2.9" in shown.out
     assert "www.example.org A 192.0.2.9" in as_json.err

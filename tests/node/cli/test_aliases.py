@@ -66,7 +66,8 @@ def test_zone_files(run_commands: RunCommands) -> None:
     run_commands(
         LB, SET_ALIAS, "zone export example.org plain.zone", "zone export example.org flat.zone --flatten"
     )
-    plain, flat = Path("plain.zone").read_text(), Path("flat.zone").read_text()
+    plain = Path("plain.zone").read_text()
+    flat = Path("flat.zone").read_text()
     assert "@ 30 IN ALIAS lb\n" in plain
     assert "@ 30 IN A " not in plain
     assert "; qdns-disabled: @ 30 IN ALIAS lb\n@ 30 IN A 198.51.100.1\n" in flat

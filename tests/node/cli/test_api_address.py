@@ -57,7 +57,8 @@ def test_address_of_single_node(expected: str, text: str) -> None:
 
 
 def test_unix_socket_is_preferred(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    default_socket, node_socket = tmp_path / "usual.sock", tmp_path / "ns1.sock"
+    default_socket = tmp_path / "usual.sock"
+    node_socket = tmp_path / "ns1.sock"
     monkeypatch.setattr(api_address, "SOCKET", default_socket)
     Path("cluster.toml").write_text(TWO + '[api]\nsocket = "{node}.sock"\ntls = { ca = "ca.pem" }\n')
     assert urls()[0] == "https://192.0.2.1:7380"
@@ -80,7 +81,8 @@ def test_ca_of_configuration_is_for_its_nodes_only() -> None:
     """Other URLs need --ca or QDNS_CA."""
     Path("cluster.toml").write_text(TWO + '[api]\ntls = { ca = "ca.pem" }\n')
     Path("other.pem").touch()
-    node_socket, other = "https://ns2.example:7380", "https://elsewhere.example:7380"
+    node_socket = "https://ns2.example:7380"
+    other = "https://elsewhere.example:7380"
 
     def ca_for(url: str, api: str | None = None, flag: Path | None = None, **environ: str) -> str | None:
         return api_address.ca_path(flag, api, (url,), None, environ)
@@ -154,7 +156,8 @@ def test_token_works_with_qdns_dev_beside_the_example_file() -> None:
 
 
 def test_address_from_a_response_does_not_get_the_token(serve: Serve) -> None:
-    named, reported = serve("healthy"), serve("healthy")
+    named = serve("healthy")
+    reported = serve("healthy")
     client = Client((named.url,), token="qdns_a_b", timeout_s=30, environ={})
     for node in (named, reported):
         client.at(node.url).get("/v1/status")

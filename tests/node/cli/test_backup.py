@@ -157,7 +157,8 @@ def test_check_of_damaged_file(qdns: Qdns, tmp_path: Path, damage: Any) -> None:
 
 def test_exit_codes_of_a_zone_restore(run_commands: RunCommands, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.api.v1.zone_restore._check_ds", AsyncMock())
-    delete, restore = "zone delete example.org -y", "restore prod.qdns --zone example.org"
+    delete = "zone delete example.org -y"
+    restore = "restore prod.qdns --zone example.org"
     results = run_commands(
         *(
             "service delete www.example.org -y",

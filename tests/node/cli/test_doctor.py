@@ -84,10 +84,8 @@ def test_bugreport_has_no_secrets(node: Process, qdns: Qdns, tmp_path: Path) -> 
     path = tmp_path / "report.tar.gz"
     check = {"url": "tcp://{}:9", "send": "AUTH sent-hunter2"}
     body = {"zone": "example.org", "healthcheck": check, "endpoints": ["127.0.0.1"]}
-    url, headers = (
-        f"http://127.0.0.1:{node.api}/v1/services/tcp.example.org",
-        {"Authorization": f"Bearer {TOKEN}"},
-    )
+    url = f"http://127.0.0.1:{node.api}/v1/services/tcp.example.org"
+    headers = {"Authorization": f"Bearer {TOKEN}"}
     assert requests.put(url, json=body, headers=headers, timeout=30).status_code == 200
     assert qdns("bugreport", "--out", str(path)).code == 0
     assert path.stat().st_mode & 0o777 == 0o600
@@ -245,7 +243,8 @@ def test_raft_ports_of_nodes_that_joined_later(
     rows = [{"name": name, "member_role": role, "raft": closed, "api": ""} for name, role in roles.items()]
     status = decode(ClusterStatus, complete(ClusterStatus, nodes=rows))
     config = Mock(nodes=(), node_source="file", data_dir=tmp_path if has_data else tmp_path / "none")
-    config.node.name, config.cluster.node = "ns1", None
+    config.node.name = "ns1"
+    config.cluster.node = None
 
     results = list(check_nodes(Mock(), config, status))
 

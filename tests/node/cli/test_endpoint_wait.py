@@ -167,7 +167,8 @@ def test_api_does_not_confirm_a_host_name_before_the_verdict(
 ) -> None:
     run_commands("record add web.example.org A 192.0.2.2", "endpoint create www.example.org/web.example.org")
     cluster.vote("192.0.2.2", True)
-    api, path = Api(cluster), "/v1/services/www.example.org/endpoints/web.example.org/drain?wait=all"
+    api = Api(cluster)
+    path = "/v1/services/www.example.org/endpoints/web.example.org/drain?wait=all"
     statuses = [api.call(method, path).status_code for method in ("PUT", "DELETE")]
     cluster.vote("192.0.2.2", True)
     assert [*statuses, api.call("DELETE", path).status_code] == [200, 202, 200]
@@ -179,7 +180,8 @@ def test_api_waits_for_the_verdict(cluster: FakeCluster, monkeypatch: pytest.Mon
         cluster.vote("192.0.2.11", True)
         return unready
 
-    api, path = Api(cluster), "/v1/services/www.example.org/endpoints/192.0.2.11/drain"
+    api = Api(cluster)
+    path = "/v1/services/www.example.org/endpoints/192.0.2.11/drain"
     api.call("PUT", path)
     monkeypatch.setattr(all_servers, "WAIT_S", 60.0)
     monkeypatch.setattr("node.api.dispatch.find_unready", vote_afterwards)
@@ -187,7 +189,8 @@ def test_api_waits_for_the_verdict(cluster: FakeCluster, monkeypatch: pytest.Mon
 
 
 def test_api_does_not_confirm_an_undrain_before_the_verdict(cluster: FakeCluster) -> None:
-    api, path = Api(cluster), "/v1/services/www.example.org/endpoints/192.0.2.11/drain?wait=all"
+    api = Api(cluster)
+    path = "/v1/services/www.example.org/endpoints/192.0.2.11/drain?wait=all"
     cluster.vote("192.0.2.11", True)
     statuses = [api.call(method, path).status_code for method in ("PUT", "DELETE")]
     cluster.vote("192.0.2.11", True)

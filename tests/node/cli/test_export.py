@@ -154,7 +154,8 @@ def test_every_key_of_every_kind_is_exported() -> None:
     round_trip(state)
     tables = tomli.loads(export(state).text)
     tables["zones"] = [table for table in tables["zones"] if "primary" in table]
-    declared, written = set(), set()
+    declared = set()
+    written = set()
     for model in (Service, HealthSettings, *(kind.spec for kind in FILE_KINDS)):
         (section,) = (name for name, field in keys_of(Root).items() if field.nested is model)
         declared.update(iter_declared(model))
@@ -289,7 +290,8 @@ def test_rename_warns_of_a_lost_drain_before_it_asks(
 
 
 def test_glue_that_a_file_cannot_have_is_named(cluster: FakeCluster) -> None:
-    child, glue = from_text("child.example.org"), record("ns.child")
+    child = from_text("child.example.org")
+    glue = record("ns.child")
     name_server = replace(service("192.0.2.1", fqdn=glue.name), zone=child)
     do(cluster, put_records(record("child", NS, "ns.child"), glue), PutZone(child, SETTINGS))
     do(cluster, PutService(name_server))

@@ -83,7 +83,8 @@ def test_kind_has_all_verbs_and_aliases(kind: str) -> None:
 
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if f"{kind} create" in TREE])
 def test_set_takes_the_options_of_create(kind: str) -> None:
-    create, change = options_of(TREE[f"{kind} create"]), options_of(TREE[f"{kind} set"])
+    create = options_of(TREE[f"{kind} create"])
+    change = options_of(TREE[f"{kind} set"])
     assert ONLY_AT_CREATION.get(kind, set()) == create.keys() - change.keys()
     assert [name for name, option in change.items() if option.required] == []
 

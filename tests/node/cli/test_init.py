@@ -305,7 +305,8 @@ def test_renew_in_other_directory(qdns: Qdns) -> None:
 
 
 def _damage(damage: str) -> None:
-    key, certificate = Path("tls/ns1.key"), Path("tls/ns1.pem")
+    key = Path("tls/ns1.key")
+    certificate = Path("tls/ns1.pem")
     authority = CaDirectory(load("cluster.toml", {}, "ns1"), None)._pair()
     long_ago = dt.datetime(2001, 1, 1, tzinfo=dt.UTC)
     if damage == "open":

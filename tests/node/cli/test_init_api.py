@@ -32,7 +32,8 @@ def fixture_cluster(qdns: Qdns) -> Qdns:
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext, host: str | None = None) -> ssl.SSLObject:
     """Do a TLS handshake in memory; return the client's side."""
-    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
     dialling = client.wrap_bio(to_client, to_server, server_hostname=host)
     accepting = server.wrap_bio(to_server, to_client, server_side=True)
     for _ in range(6):

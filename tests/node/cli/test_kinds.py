@@ -20,7 +20,8 @@ from tests.support.kind_examples import EXAMPLES, kinds_with, put
 
 def typed_options(spec: Any, before: Any = None) -> str:
     """Return the options for the keys that differ from their defaults, or from those of ``before``."""
-    written, words = fields.to_data(spec), []
+    written = fields.to_data(spec)
+    words = []
     for field in fields.options(type(spec)):
         value = written[field.name]
         if value == (field.default if before is None else fields.to_data(before)[field.name]):
@@ -45,7 +46,8 @@ def test_list(run_commands: Any, cluster: Any, kind: Kind[Any], monkeypatch: pyt
 
 @pytest.mark.parametrize("kind", kinds_with("write commands"))
 def test_create_show_set_delete(run_commands: Any, cluster: Any, kind: Kind[Any]) -> None:
-    example, group = EXAMPLES[kind.name], kind.list_command.split()[1]
+    example = EXAMPLES[kind.name]
+    group = kind.list_command.split()[1]
     key = kind.key(example.spec)
     name = key_text(key)
     create = f"{group} create {name} {typed_options(example.spec)}"

@@ -85,11 +85,9 @@ def test_wrong_token_keeps_former_login(qdns: Qdns, https: Https, monkeypatch: p
 
 def test_unknown_ca_needs_its_fingerprint(qdns: Qdns, https: Https) -> None:
     def check(url: str) -> None:
-        words, real, real_ca = (
-            ("login", url, "--token-file", "token"),
-            fingerprint(),
-            Path("ca.pem").read_bytes(),
-        )
+        words = ("login", url, "--token-file", "token")
+        real = fingerprint()
+        real_ca = Path("ca.pem").read_bytes()
         result = qdns(*words)
         assert result.code == 2
         assert real in result.err
@@ -142,7 +140,8 @@ def test_other_addresses_do_not_get_token(cluster: FakeCluster, tmp_path: Path) 
 
 def test_stored_ca_is_only_for_stored_addresses(qdns: Qdns, https: Https, tmp_path: Path) -> None:
     def check(url: str) -> None:
-        stopped, ca = "https://127.0.0.1:1", Path("ca.pem").read_bytes()
+        stopped = "https://127.0.0.1:1"
+        ca = Path("ca.pem").read_bytes()
         words = ("zone", "list", "--api", f"{stopped},{url}", "--token-file", "token")
         write_login(tmp_path / STORED, (stopped,), SECRET, ca)
         result = qdns(*words)

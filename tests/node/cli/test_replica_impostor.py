@@ -37,7 +37,8 @@ JOIN_TOKEN = JoinTokenText("secret", pin_of(ca_certificates(CA.certificate.decod
 @contextlib.contextmanager
 def api_of(role: Role, folder: Path) -> Iterator[tuple[str, list[str]]]:
     """Yield the address of a server with the certificate of a join, and the tokens that it receives."""
-    key, tokens = create_key(), []
+    key = create_key()
+    tokens = []
     identity = NodeIdentity("lab", "edge", role)
     issued = issue_certificates(
         CA, identity, ["127.0.0.1"], key.public_key(), key.public_key(), wall_clock_ms()

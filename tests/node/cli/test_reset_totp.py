@@ -16,7 +16,8 @@ def test_only_second_factor_and_sessions_end(cluster: FakeCluster, run_commands:
     password = password_hash()
     cluster.do(PutUser("alice", ("read",), password, totp=b"sealed"))
     cluster.do(AddUserToken("alice", ApiToken("session", bytes(32), (), cluster.now_ms + 60_000)))
-    before, line = cluster.state.users["alice"], "user set alice --reset-totp --token-file token"
+    before = cluster.state.users["alice"]
+    line = "user set alice --reset-totp --token-file token"
     assert before.totp is not None
     assert len(before.tokens) == 1
     (tried,) = run_commands(f"{line} --dry-run")

@@ -24,7 +24,9 @@ NOWHERE = Failure("no node answered", ExitCode.UNREACHABLE)
 
 def send_with(urls: str, *script: Any) -> tuple[Any, str, list[float]]:
     """Return the result, the contacted nodes and the pauses."""
-    steps, contacted, pauses = list(script), [], []
+    steps = list(script)
+    contacted = []
+    pauses = []
 
     def send(url: str) -> str:
         contacted.append(url)

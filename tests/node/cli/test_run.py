@@ -108,7 +108,8 @@ def test_dev_warns_of_login_elsewhere(qdns: Qdns, monkeypatch: pytest.MonkeyPatc
 @pytest.mark.usefixtures("arguments")
 def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    path, stored_url = tmp_path / "quorumdns/login.json", "http://127.0.0.1:1"
+    path = tmp_path / "quorumdns/login.json"
+    stored_url = "http://127.0.0.1:1"
 
     def run_dev(_settings: DevSettings, **_options: Any) -> int:
         write_login(path, (stored_url,), "qdns_secret", None)

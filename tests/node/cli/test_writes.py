@@ -220,7 +220,8 @@ def test_unquoted_text(values: tuple[str, ...], is_told: bool, qdns: Qdns, serve
 
 
 def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> None:
-    answers, path = scene("degraded"), "/v1/services/api.example.com"
+    answers = scene("degraded")
+    path = "/v1/services/api.example.com"
     standby = answers[f"GET {path}"]["endpoints"][-1]
     ok = {"index": 1, "serial": 1, "changed": True}
     node = serve(answers | {f"PUT {path}/endpoints/{standby['address']}": ok})

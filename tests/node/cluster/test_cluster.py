@@ -154,7 +154,8 @@ def test_node_is_ready_after_seed() -> None:
 def test_lost_outcome_is_resolved_by_retry(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(cluster: Cluster) -> None:
         await cluster.propose(SEED)
-        real, lost = cluster._raft.propose, []
+        real = cluster._raft.propose
+        lost = []
 
         def propose(data: bytes, timeout_s: float) -> RaftFuture:
             outcome = real(data, timeout_s)
@@ -252,7 +253,8 @@ def test_requests_pause_while_an_entry_is_applied(
     clocks = {"perf_counter": time.perf_counter, "thread_time": time.thread_time}
     monkeypatch.setattr(cancellation, "time", SimpleNamespace(sleep=pauses.append, **clocks))
     monkeypatch.setattr(cancellation, "SLICE_S", 0.0)
-    apply_entry, counts = machine.apply_entry, []
+    apply_entry = machine.apply_entry
+    counts = []
 
     def request() -> None:
         pauses.clear()
@@ -299,7 +301,8 @@ def test_node_without_signing_secret_stops() -> None:
 
 def test_a_new_signing_secret_needs_the_former_one_for_old_keys() -> None:
     """Nodes with the former secret, with both, and with a new one that came first have the same zones."""
-    former, new = b"0123456789abcdef0123456789abcdef", b"fedcba9876543210fedcba9876543210"
+    former = b"0123456789abcdef0123456789abcdef"
+    new = b"fedcba9876543210fedcba9876543210"
     keyrings = Keyring(former), Keyring(new, former), Keyring(former, new), Keyring(new)
     first, second, third, last = (Machine(lambda _: None, keyring=each) for each in keyrings)
     commands = [SEED, SignZone(ZONE, keyrings[0].new_key(ZONE), 1_900_000_000)]
@@ -373,7 +376,8 @@ def test_cancelled_proposal_is_cancelled() -> None:
     async def scenario(cluster: Cluster) -> None:
         waiting = asyncio.create_task(cluster._outcome(RaftFuture()))
         await asyncio.sleep(0)
-        loop, cluster._loop = cluster._loop, None
+        loop = cluster._loop
+        cluster._loop = None
         waiting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await waiting

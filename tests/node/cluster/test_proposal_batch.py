@@ -28,7 +28,8 @@ def test_batch_ends_when_no_more_proposals_come(monkeypatch: pytest.MonkeyPatch)
 
 def test_steady_proposals_do_not_wait_for_ever() -> None:
     async def propose_until_submitted() -> None:
-        batch, submitted = ProposalBatch(), asyncio.Event()
+        batch = ProposalBatch()
+        submitted = asyncio.Event()
         while not submitted.is_set():
             batch.add(submitted.set)
             await asyncio.sleep(0)

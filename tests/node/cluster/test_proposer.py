@@ -224,7 +224,8 @@ def test_outcome_is_correct(script: list[tuple[Outcome, str]], ends_well: bool) 
     replica = FakeReplica()
     attempts = RetryPolicy(5.0)
     entry = Entry(put(), 1, request_id=RequestId("c", 1, b"", replica.state.index))
-    before, final = serial(replica.state), None
+    before = serial(replica.state)
+    final = None
     for outcome_, delivery in [*script, (LOST, "now")] if ends_well else script:
         is_applied = isinstance(outcome_, Unknown)  # else the log does not lie
         replica.script = [(delivery if is_applied else "never", outcome_)]

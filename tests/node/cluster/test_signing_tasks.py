@@ -176,7 +176,8 @@ def test_a_zone_below_a_delegation_has_its_ds_elsewhere() -> None:
     """The zone above both is in the cluster, but does not delegate it."""
     scene = Scene()
     scene.sign()
-    middle, child = from_text("dept.example.org"), from_text("lab.dept.example.org")
+    middle = from_text("dept.example.org")
+    child = from_text("lab.dept.example.org")
     servers = make_rrset(middle, NS, 60, [from_text("ns.example.net")])
     scene.do(ChangeZone(ZONE, (PutRRset(servers),)))
     scene.do(PutZone(child, SETTINGS))
@@ -332,7 +333,8 @@ def test_slow_parent_does_not_delay_the_ds_of_other_zones() -> None:
 
 def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
     scene = Scene()
-    old, new = scene.sign().keys[0], KEYRING.new_key(ZONE, 15)
+    old = scene.sign().keys[0]
+    new = KEYRING.new_key(ZONE, 15)
     scene.ds = frozenset({old.ds(ZONE)})
     scene.do(RollKey(ZONE, new, scene.now_s))
     for other in (old, KEYRING.new_key(ZONE)):
@@ -351,7 +353,9 @@ def test_the_old_algorithm_stays_while_any_ds_has_it() -> None:
 
 def test_the_old_algorithm_signs_again_without_pauses_when_its_ds_returns() -> None:
     """Its DNSKEY is back at once, and strict resolvers reject each name that lacks its signature."""
-    scene, old, new = Scene(), KEYRING.new_key(ZONE), KEYRING.new_key(ZONE, ED25519)
+    scene = Scene()
+    old = KEYRING.new_key(ZONE)
+    new = KEYRING.new_key(ZONE, ED25519)
     scene.do(ChangeZone(ZONE, many(3 * SIGNED_NAMES_MAX)))
     scene.do(SignZone(ZONE, old, NOW_S))
     scene.ds = frozenset({old.ds(ZONE)})

@@ -68,7 +68,8 @@ class SharedLog:
         return await waiter
 
     def _commit_round(self) -> None:
-        pending, self._pending = self._pending, []
+        pending = self._pending
+        self._pending = []
         effective = []
         for data, waiter in pending:
             applied = apply(self.state, self.state.index + 1, data)
@@ -135,7 +136,8 @@ def test_a_postponed_entry_changes_nothing(log: SharedLog) -> None:
 
 
 def test_only_the_newest_clients_are_remembered() -> None:
-    state, clients = seeded().state, [f"client{number}" for number in range(CLIENTS_MAX + 1)]
+    state = seeded().state
+    clients = [f"client{number}" for number in range(CLIENTS_MAX + 1)]
     for client in clients:
         state = apply_entry(
             state, state.index + 1, Entry(ChangeZone(ZONE, ()), 1, client, long_after_index=0)

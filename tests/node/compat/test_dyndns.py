@@ -89,7 +89,8 @@ def test_address_of_node_is_not_published(api: Api) -> None:
 
 
 def test_ttl_and_comment_stay(api: Api) -> None:
-    path, admin = f"/v1/zones/example.org/rrsets/{HOME}/A", basic("qdns_admin")
+    path = f"/v1/zones/example.org/rrsets/{HOME}/A"
+    admin = basic("qdns_admin")
     api.call("PUT", path, json={"ttl": 77, "rdatas": ["192.0.2.1"], "comment": "router"}, headers=admin)
     update(api, f"hostname={HOME}&myip=192.0.2.7")
     row = api.call("GET", path, headers=admin).json()

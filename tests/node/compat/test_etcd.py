@@ -370,7 +370,8 @@ def test_keys_round_trip(parts: list[bytes], type_: str) -> None:
     """Any legal name maps to a key and back to itself, the type too."""
     from urllib.parse import quote
 
-    name, number = from_labels(parts), type_from_text(type_)
+    name = from_labels(parts)
+    number = type_from_text(type_)
     raw = "/".join(quote(step, safe="") for step in key_text(name, number).split("/"))
     key = read_key(raw.removeprefix("/"))
     assert (to_text(name), number) == (to_text(key.name), key.type)

@@ -127,7 +127,8 @@ def test_token_limits_what_it_sees_and_changes(cluster: FakeCluster) -> None:
     token = Token(
         "k8s", hashlib.sha256(b"secret").hexdigest(), ("records:write zone=example.org name=own.example.org",)
     )
-    api, auth = Api(cluster, tokens=(token,)), ("any", "secret")
+    api = Api(cluster, tokens=(token,))
+    auth = ("any", "secret")
     other = rrset("app.example.org", "A", "192.0.2.1")
     assert api.get(RECORDS).status_code == 401
     assert [] == api.get(RECORDS, auth=auth).json() == adjust(api, other, auth=auth)

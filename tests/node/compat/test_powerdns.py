@@ -261,7 +261,8 @@ def test_fields_without_effect_are_refused(api: Api, method: str, body: dict[str
 
 
 def test_zone_can_be_sent_back(api: Api) -> None:
-    zone, index = api.get(f"{ZONE_PATH}?rrsets=false").json(), api.cluster.state.index
+    zone = api.get(f"{ZONE_PATH}?rrsets=false").json()
+    index = api.cluster.state.index
     assert (api.put(ZONE_PATH, json=zone).status_code, api.cluster.state.index) == (204, index)
 
 

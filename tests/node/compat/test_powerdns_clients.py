@@ -195,7 +195,8 @@ def test_catalog_zones(api: Api, kind: str) -> None:
 
 def test_secondary_zone(api: Api) -> None:
     """It is a secondary zone of the cluster, until its kind changes."""
-    name, path = from_text("there.test"), f"{ZONES}/there.test."
+    name = from_text("there.test")
+    path = f"{ZONES}/there.test."
     body = {
         "name": "there.test.",
         "kind": "Slave",
@@ -377,7 +378,8 @@ def test_powerdns_admin_reads(api: Api) -> None:
 
 @pytest.mark.parametrize(("old", "new"), [("A", "ALIAS"), ("AAAA", "ALIAS"), ("ALIAS", "A")])
 def test_external_dns_creates_before_it_deletes(api: Api, old: str, new: str) -> None:
-    name, data = "lb.example.org.", {"A": "192.0.2.1", "AAAA": "2001:db8::1", "ALIAS": "target.example.org."}
+    name = "lb.example.org."
+    data = {"A": "192.0.2.1", "AAAA": "2001:db8::1", "ALIAS": "target.example.org."}
     powerdns.patch(
         api, *(powerdns.change("REPLACE", data["ALIAS"], type_, data[type_]) for type_ in ("A", "AAAA"))
     )

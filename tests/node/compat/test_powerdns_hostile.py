@@ -50,7 +50,8 @@ def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
 
 
 def test_deleted_name_servers_do_not_come_back(api: Api) -> None:
-    delete, extend = change("DELETE", APEX, "NS"), change("EXTEND", APEX, "NS", "new.example.net.")
+    delete = change("DELETE", APEX, "NS")
+    extend = change("EXTEND", APEX, "NS", "new.example.net.")
     replaced = patch(api, delete, extend)
     assert replaced.status_code == 204
     assert "deleted" not in replaced.headers["Qdns-Warning"]
@@ -187,7 +188,8 @@ def test_metadata_changes_the_settings_of_the_zone(api: Api) -> None:
     ],
 )
 def test_metadata_without_an_equivalent_is_refused(api: Api, kind: str, reason: str) -> None:
-    path, body = f"{ZONE_PATH}/metadata", {"kind": kind, "metadata": ["a"]}
+    path = f"{ZONE_PATH}/metadata"
+    body = {"kind": kind, "metadata": ["a"]}
     for method, url in (("POST", path), ("PUT", f"{path}/{kind}"), ("DELETE", f"{path}/{kind}")):
         response = api.call(method, url, json=None if method == "DELETE" else body)
         assert response.status_code == 422
@@ -197,7 +199,8 @@ def test_metadata_without_an_equivalent_is_refused(api: Api, kind: str, reason: 
 
 def test_token_of_one_zone_cannot_change_or_undo_the_metadata_of_another(api: Api) -> None:
     api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["one"]})
-    index, before = api.cluster.state.index, metadata(api)
+    index = api.cluster.state.index
+    before = metadata(api)
     for scopes in ((), ("read zone=example.org",)):
         limited = with_token(api.cluster, "records:write zone=other.example", *scopes)
         status = 403 if scopes else 404

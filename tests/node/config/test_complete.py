@@ -176,7 +176,8 @@ def test_push_targets(complete):
 
 def test_dns_access_lists(complete):
     config, environ = complete
-    dns, key = config.dns, config.tsig[2]
+    dns = config.dns
+    key = config.tsig[2]
     assert (config.node.dns_tls, dns.nsid, dns.version) == (("[2001:db8::3]:853",), "ns3.prod", "ours")
     assert [(each.key, each.network and str(each.network)) for each in dns.allow_transfer] == [
         ("ns-xfr", None),

@@ -256,7 +256,8 @@ def test_invalid_json(tmp_path, text):
 
 def test_converted_file_is_equivalent():
     converted = convert(read(SEED))
-    reloaded, direct = loads(converted.text, {}, "n1"), load(SEED, {})
+    reloaded = loads(converted.text, {}, "n1")
+    direct = load(SEED, {})
     assert (direct.nodes, direct.services, direct.targets, direct.service_defaults, direct.shared_hashes) == (
         reloaded.nodes,
         reloaded.services,

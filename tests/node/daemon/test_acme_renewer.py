@@ -73,7 +73,8 @@ def test_backoff_outlasts_restarts(voter: Voter) -> None:
 
 def test_retry_after_is_obeyed(voter: Voter) -> None:
     response = requests.Response()
-    response.status_code, response.headers["Retry-After"] = 429, "200000"
+    response.status_code = 429
+    response.headers["Retry-After"] = "200000"
     response.raw = io.BytesIO(b'{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many"}')
     voter.fetch.side_effect = [response, response]
     for after_s, requests_sent in ((0, 1), (199_999, 1), (1, 2)):

@@ -38,11 +38,9 @@ def writable(writers):
     ],
 )
 def test_scopes_count_as_soon_as_they_change(scopes, count):
-    cluster, file, grants = (
-        SimpleNamespace(state=with_zones("a.test", "b.test"), keyring=None),
-        FileSettings(),
-        {},
-    )
+    cluster = SimpleNamespace(state=with_zones("a.test", "b.test"), keyring=None)
+    file = FileSettings()
+    grants = {}
     writers = AddressWriters(cluster, file, lambda: grants)
     assert writable(writers) == []
     file.tokens = (Token("ci", "", scopes),)

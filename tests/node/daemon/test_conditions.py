@@ -87,7 +87,8 @@ def test_entry_is_not_skipped_for_lack_of_memory(monkeypatch: pytest.MonkeyPatch
 def test_nearly_full_disk(
     monkeypatch: pytest.MonkeyPatch, total_mib: int, free_mib: int, codes: list[str]
 ) -> None:
-    faults, usage = Faults(), Mock(total=total_mib * 1024**2, free=free_mib * 1024**2)
+    faults = Faults()
+    usage = Mock(total=total_mib * 1024**2, free=free_mib * 1024**2)
     monkeypatch.setattr("node.daemon.conditions.faults", faults)
     monkeypatch.setattr("shutil.disk_usage", lambda _path: usage)
 

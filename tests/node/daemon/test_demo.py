@@ -28,7 +28,8 @@ def test_fail_and_recover() -> None:
         await site.stop()
         return lines
 
-    ok, broken = b"HTTP/1.1 200 OK", b"HTTP/1.1 503 Service Unavailable"
+    ok = b"HTTP/1.1 200 OK"
+    broken = b"HTTP/1.1 503 Service Unavailable"
     assert asyncio.run(main()) == [ok, broken, ok, ok]
 
 

@@ -14,7 +14,8 @@ from raft.storage.file_check import FileStatus
 
 
 def test_newest_contents_come_back_with_their_mode(tmp_path: Path) -> None:
-    key, absent = tmp_path / "data" / "tls" / "node.key", tmp_path / "data" / "absent"
+    key = tmp_path / "data" / "tls" / "node.key"
+    absent = tmp_path / "data" / "absent"
     key.parent.mkdir(parents=True)
     keeper = FileKeeper([key, absent])
     for content in ("first", "renewed"):

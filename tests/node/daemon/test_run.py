@@ -106,7 +106,9 @@ def _collect_frozen_garbage() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def _restore_settings() -> Iterator[None]:
-    callbacks, turn_s, threshold = list(gc.callbacks), sys.getswitchinterval(), gc.get_threshold()
+    callbacks = list(gc.callbacks)
+    turn_s = sys.getswitchinterval()
+    threshold = gc.get_threshold()
     gc.set_threshold(700, 10)  # as in a new interpreter
     yield
     gc.set_threshold(*threshold)

@@ -67,7 +67,8 @@ class CountedNode:
     """A running node, and the operations whose work is counted."""
 
     def __init__(self, api: ApiComponent, api_port: int) -> None:
-        self._api, context = api, api._context
+        self._api = api
+        context = api._context
         self._tracer = None
         self.cluster = context.cluster
         self._name = context.node

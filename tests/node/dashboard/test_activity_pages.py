@@ -92,7 +92,8 @@ def test_line_says_it_once(
 def test_activity_filters_and_undo(api: Api) -> None:
     api.cluster.vote("192.0.2.10", False)
     add_record(api.cluster, "new", "alice")
-    index, added = api.cluster.state.index, ["alice added an A record at new.example.org"]
+    index = api.cluster.state.index
+    added = ["alice added an A record at new.example.org"]
     assert added == sentences(api, "/activity?q=Alice") == sentences(api, "/activity?q=alice&topic=zones")
     assert sentences(api, "/activity?topic=health") == ["www.example.org: 192.0.2.10 is down"]
     assert added == sentences(api, "/activity?q=new.example")
@@ -218,7 +219,8 @@ def test_votes_and_automatic_serials_are_shown_on_request(api: Api, cluster: Fak
     for node in ("ns1", "ns2"):
         cluster.do(CastVotes(node, (HealthVote(service.fqdn, service.endpoints[0].key, up=False),)))
 
-    usual, everything = api.get("/activity/events").text, api.get("/activity/events?kind=*").text
+    usual = api.get("/activity/events").text
+    everything = api.get("/activity/events?kind=*").text
 
     assert [everything.count(kind) - usual.count(kind) for kind in (">vote.cast<", ">zone.changed<")] == [2, 1]
     assert "by alice" in usual

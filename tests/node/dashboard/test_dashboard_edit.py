@@ -106,7 +106,8 @@ def test_undo_of_tokens(api: Api) -> None:
     api.client_address = "unix:root"
     for name in ("first", "ci"):
         send(api, "/settings/tokens?add=1", name=name, scopes="admin", step="commit")
-    created, token = api.cluster.state.index, api.cluster.state.tokens["ci"].spec
+    created = api.cluster.state.index
+    token = api.cluster.state.tokens["ci"].spec
     commit(api, "/settings/tokens", "token ci admin -&gt; read", action="change", name="ci", scopes="read")
     commit(api, "/settings/tokens", action="change", name="ci", scopes="acme")
     assert api.call("POST", f"/v1/audit/{created + 1}/undo", json={}).status_code == 409

@@ -81,7 +81,8 @@ def _provider() -> Iterator[Provider]:
 
 @pytest.fixture(name="api")
 def _api(cluster: FakeCluster, provider: Provider) -> Api:
-    provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
+    provider.key = KEY
+    provider.header = {"alg": "ES256", "kid": "1"}
     cluster.do(TOKEN.put(ApiToken("admin", bytes(32), ("admin",))))
     turn_on_oidc(cluster, KEYRING, Oidc(provider.issuer, "qdns", ROLES))
     return Api(cluster)
@@ -156,7 +157,8 @@ def test_unreachable_provider(cluster: FakeCluster) -> None:
 def test_first_user(provider: Provider, cluster: FakeCluster) -> None:
     """Without any token or user, everybody on this machine is an administrator. The first user would end that."""
     turn_on_oidc(cluster, KEYRING, Oidc(provider.issuer, "qdns", ROLES))
-    provider.key, provider.header = KEY, {"alg": "ES256", "kid": "1"}
+    provider.key = KEY
+    provider.header = {"alg": "ES256", "kid": "1"}
     api = Api(cluster)
     refused = log_in(api, provider)
     assert refused.status_code == 409
@@ -215,7 +217,8 @@ def test_confirmation_needs_a_fresh_login(api: Api, provider: Provider) -> None:
     api.cluster.do(OIDC.put(Oidc(provider.issuer, "qdns", (OidcRole("dns-admins", ("admin",)),))))
     session = log_in(api, provider).headers.get_list("set-cookie")[0].partition(";")[0]
     log_in(api, provider, preferred_username="bob", sub="2")
-    path, now_s = "/login/oidc?confirm", api.cluster.now_ms // 1000
+    path = "/login/oidc?confirm"
+    now_s = api.cluster.now_ms // 1000
 
     def backup_status(confirmed: httpx.Response) -> int:
         cookie = confirmed.headers.get("set-cookie", "").partition(";")[0]

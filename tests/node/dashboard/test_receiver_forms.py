@@ -75,7 +75,8 @@ def test_refused_form_shows_no_secret(cluster: FakeCluster, service: str) -> Non
 
 def test_mail_password_goes_to_no_other_server(cluster: FakeCluster) -> None:
     node = Node(cluster)
-    api, login = node.api(cluster), {"user": "dns", "password": ""}
+    api = node.api(cluster)
+    login = {"user": "dns", "password": ""}
     send(api, PATH, action="add", **MAIL, user="dns", password="s3cret")
     assert send(api, PATH, action="change", **MAIL | login | {"to": "d@b.test"}).status_code == 303
     expected = Mail("mx.test", 587, "starttls", "a@b.test", ("d@b.test",), "dns", "s3cret")
@@ -89,7 +90,8 @@ def test_mail_password_goes_to_no_other_server(cluster: FakeCluster) -> None:
 
 def test_signing_secret_stays_until_it_is_removed(cluster: FakeCluster) -> None:
     node = Node(cluster)
-    api, hook = node.api(cluster), {"service": "webhook", "name": "ops"}
+    api = node.api(cluster)
+    hook = {"service": "webhook", "name": "ops"}
     send(api, PATH, action="add", **hook, url="https://a.test/", secret="s3cret")
     assert send(api, PATH, action="change", **hook, url="https://b.test/", secret="").status_code == 422
     assert send(api, PATH, action="change", **hook, url="", secret="", severity="info").status_code == 303

@@ -219,7 +219,8 @@ def test_selected_records_get_a_preview(api: Api) -> None:
     for number in range(100):
         put(api, f"app{number}", "A", f"10.0.0.{number}")
     for action, ttl in (("set-ttl", 300), ("delete-selected", None)):
-        before, selected = api.cluster.state, keys(api, "app")[1:]
+        before = api.cluster.state
+        selected = keys(api, "app")[1:]
         preview = post(api, form_id="bulk", action=action, selected=selected, new_ttl="5m")
         assert preview.status_code == 200
         assert api.cluster.state == before

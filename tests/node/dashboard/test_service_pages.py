@@ -284,7 +284,8 @@ def test_operator_sees_no_secret_of_the_check_and_cannot_edit(api: Api) -> None:
         assert page.status_code == 200
         assert "s3cret" not in page.text
     assert "s3cret" in api.get(SETTINGS, headers=bearer(ADMIN)).text
-    form, before = fields(api.get(SERVICE, headers=bearer(SECRET)), address="192.0.2.9"), stored(api)
+    form = fields(api.get(SERVICE, headers=bearer(SECRET)), address="192.0.2.9")
+    before = stored(api)
     for path, action in ((SERVICE, "add"), (SERVICE, "test"), (ENDPOINT, "save"), (ENDPOINT, "remove")):
         assert api.call("POST", path, data=form | {"action": action}, headers=bearer(SECRET)).status_code == 403
     assert before == stored(api)
@@ -386,7 +387,8 @@ def test_safe_to_switch_off_says_no_and_not_yet(api: Api) -> None:
 
 @pytest.mark.parametrize("kind", ["drain", "down"])
 def test_drain_everywhere_copies_the_end_and_keeps_other_drains(api: Api, kind: OverrideKind) -> None:
-    address, old = "192.0.2.10", from_text("old.example.org")
+    address = "192.0.2.10"
+    old = from_text("old.example.org")
     for fqdn in (NEW, old):
         api.cluster.do(PutService(replace(stored(api), fqdn=fqdn)))
     api.cluster.do(SetOverrides((EndpointKey(old, address),), kind))
@@ -465,7 +467,9 @@ def override_kinds(api: Api, *fqdns: bytes) -> list[list[str]]:
 
 
 def test_undrain_everywhere_lists_the_services_and_ends_only_drains(api: Api) -> None:
-    address, forced, shop = "192.0.2.10", from_text("forced.example.org"), from_text("shop.example.org")
+    address = "192.0.2.10"
+    forced = from_text("forced.example.org")
+    shop = from_text("shop.example.org")
     for fqdn in (NEW, forced, shop):
         api.cluster.do(PutService(replace(stored(api), fqdn=fqdn)))
     drains = [EndpointKey(fqdn, address) for fqdn in (WWW, NEW, shop)]

@@ -107,7 +107,8 @@ def test_frozen_votes_are_not_green(cluster: FakeCluster) -> None:
 
 
 def test_login_without_a_quorum_offers_the_token(cluster: FakeCluster) -> None:
-    api, password = Api(cluster, tokens=TOKENS), "a long and odd password"
+    api = Api(cluster, tokens=TOKENS)
+    password = "a long and odd password"
     user = {"password_hash": hash_password(password), "scopes": ["read"]}
     api.put("/v1/users/alice", json=user, headers=bearer(ADMIN)).raise_for_status()
     assert "A token still works" not in api.get("/").text

@@ -162,7 +162,8 @@ def test_cookie_query_without_question() -> None:
 
 def test_secrets_overlap_at_midnight() -> None:
     """Clocks of the nodes may differ."""
-    rolling, other = RollingSecrets(b"m" * 32), RollingSecrets(b"o" * 32)
+    rolling = RollingSecrets(b"m" * 32)
+    other = RollingSecrets(b"o" * 32)
     midnight = 20_000 * 86_400
     for made_at, seen_at in ((midnight - 60, midnight + 60), (midnight + 60, midnight - 60)):
         cookie = renew_cookie(b"clientco", "192.0.2.1", rolling.at(made_at), made_at)

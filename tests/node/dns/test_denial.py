@@ -6,7 +6,8 @@ from tests.node.dns.zones import ask, zone
 
 def test_a_hosted_child_that_is_not_delegated_has_no_ds_but_a_name() -> None:
     """NXDOMAIN would deny all names below it, too (RFC 8020); a signed parent zone can prove nothing else."""
-    above, child = zone("example.", ""), zone("child.example.", "")
+    above = zone("example.", "")
+    child = zone("child.example.", "")
     found = ask({above.name: above, child.name: child}, "child.example. DS")
     assert found.kind.value == ("nodata", 0)
     assert [to_text(rrset.name) for rrset in found.authority] == ["example."]

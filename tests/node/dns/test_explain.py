@@ -118,7 +118,8 @@ def test_reason_for_name() -> None:
 
 
 def test_explanation_ends_at_a_cname_to_another_zone() -> None:
-    cluster, other = Cluster(), from_text("example.net")
+    cluster = Cluster()
+    other = from_text("example.net")
     cluster.do(PutZone(other, SETTINGS))
     cluster.do(ChangeZone(other, (put_rrset("shop.example.net", CNAME, "www.example.org."),)))
     result = explain(cluster.state, from_text("shop.example.net"), A)
@@ -215,7 +216,8 @@ def test_explain_agrees_with_lookup(fields: dict[str, Any], actions: list[Any]) 
     restored = load(dump(cluster.state))
     for name in (*(from_text(f"{each}.example.org") for each in NAMES), from_text("www.example.net")):
         for type_ in (A, AAAA, TXT, 255):
-            result, answer = explain(cluster.state, name, type_), lookup(cluster.state.zones, name, type_)
+            result = explain(cluster.state, name, type_)
+            answer = lookup(cluster.state.zones, name, type_)
             assert answer.kind.rcode == result.rcode
             rdatas = {rdata_to_text(each.type, rdata) for each in answer.answer for rdata in each.rdatas}
             assert rdatas == {each.split(" ", 2)[2] for each in result.records}

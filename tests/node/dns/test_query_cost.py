@@ -104,7 +104,8 @@ SHAPES = st.builds(Shape, **{name: st.sampled_from(values) for name, values in C
 @example(Shape(targets=1000, addresses=1000))
 @example(Shape(targets=1000, target_labels=118))
 def test_no_query_exceeds_a_fixed_amount_of_work(library: ctypes.PyDLL, shape: Shape) -> None:
-    table, reader = AnswerTable({APEX: make_zone(shape)}), CountingReader(library)
+    table = AnswerTable({APEX: make_zone(shape)})
+    reader = CountingReader(library)
     assert table.writer.render_failures == 0
     for text, query in make_queries(shape).items():
         steps, response = reader.answer(table, query)
@@ -118,7 +119,8 @@ def test_no_query_exceeds_a_fixed_amount_of_work(library: ctypes.PyDLL, shape: S
 def test_closest_provable_encloser_takes_few_hashes(hashed_labels: int) -> None:
     """With opt-out, only the upper names have an NSEC3 record (RFC 5155 section 7.2.1)."""
     shape = Shape(labels=118, hashed_labels=hashed_labels)
-    table, name = AnswerTable({APEX: make_zone(shape)}), from_text("x." + "a." * 118 + "t.")
+    table = AnswerTable({APEX: make_zone(shape)})
+    name = from_text("x." + "a." * 118 + "t.")
     zone_chain.cached_owner.cache_clear()
     answer = lookup(table.zones, name, A, dnssec=True)
     assert zone_chain.cached_owner.cache_info().misses <= 11
@@ -129,7 +131,8 @@ def test_closest_provable_encloser_takes_few_hashes(hashed_labels: int) -> None:
 
 
 def test_response_above_the_rate_needs_no_hashes(library: ctypes.PyDLL) -> None:
-    table, reader = AnswerTable({APEX: make_zone(DEEP)}), CountingReader(library)
+    table = AnswerTable({APEX: make_zone(DEEP)})
+    reader = CountingReader(library)
     query = make_queries(DEEP)["missing name"]
     whole, _ = reader.answer(table, query)
     limits = LimiterSettings(responses_per_s=1, slip=1)
@@ -162,13 +165,12 @@ def names_with_equal_crc(suffix: bytes, count: int) -> list[Name]:
 
 
 def test_chosen_names_do_not_collide(library: ctypes.PyDLL) -> None:
-    names, zone = names_with_equal_crc(APEX, 2_000), make_zone(Shape())
+    names = names_with_equal_crc(APEX, 2_000)
+    zone = make_zone(Shape())
     assert (len(set(names)), len(set(map(crc32, names)))) == (2_000, 1)
     rrsets = [make_rrset(name, A, 60, [bytes(4)]) for name in names]
-    table, reader = (
-        AnswerTable({APEX: new_zone(APEX, [*zone.iter_rrsets(), *rrsets], 1)}),
-        CountingReader(library),
-    )
+    table = AnswerTable({APEX: new_zone(APEX, [*zone.iter_rrsets(), *rrsets], 1)})
+    reader = CountingReader(library)
     plain, _ = reader.answer(AnswerTable(PLAIN_ZONES), PLAIN_QUERY)
     steps = [reader.answer(table, packet(name, A))[0] for name in names[::20]]
     assert sum(steps) < 4 * plain * len(steps)
@@ -177,7 +179,8 @@ def test_chosen_names_do_not_collide(library: ctypes.PyDLL) -> None:
 def test_name_that_takes_too_much_work_is_left_to_the_main_process() -> None:
     """The table has an answer for each type at the end of an alias. It gets them when they are fewer."""
     shape = Shape(labels=20, aliases=8, types=95)
-    zone, query = make_zone(shape), make_queries(shape)["aliases to a missing type"][:-4] + bytes(4)
+    zone = make_zone(shape)
+    query = make_queries(shape)["aliases to a missing type"][:-4] + bytes(4)
     table = AnswerTable({APEX: zone})
     assert table.writer.render_failures == 0
     assert table.answer(query) is None
@@ -203,7 +206,8 @@ def signed_zone(iterations: int, salt_bytes: int) -> Zone:
     [(51, 0, "at most 50 iterations, not 51"), (0, 33, "at most 32 bytes, not 33")],
 )
 def test_expensive_nsec3_parameters_are_refused(iterations: int, salt_bytes: int, words: str) -> None:
-    cluster, zone = seeded(), signed_zone(iterations, salt_bytes)
+    cluster = seeded()
+    zone = signed_zone(iterations, salt_bytes)
     parameters = zone.get(APEX, NSEC3PARAM)
     assert parameters is not None
     for command in (
@@ -228,7 +232,8 @@ def test_long_names_end_a_chain_of_aliases_early(labels: int, aliases: int) -> N
 
 
 def test_sender_cannot_make_a_query_expensive() -> None:
-    bare, seen = packet(from_text("www.example."), A), view(PLAIN_ZONES)
+    bare = packet(from_text("www.example."), A)
+    seen = view(PLAIN_ZONES)
     record = b"\0" + bytes(10)
     for query in (
         bare[:10] + b"\0\1" + bare[12:] + opt_record(((65_001, b""),) * 16_000, 0, 1232, dnssec_ok=False),

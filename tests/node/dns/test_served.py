@@ -92,7 +92,8 @@ def test_service_without_addresses_gets_nodata() -> None:
 @pytest.mark.parametrize("nsec3", [False, True])
 def test_followers_of_a_lease_are_signed_in_the_table(nsec3: bool) -> None:
     """The workers answer with the falling TTL, and the signatures match it."""
-    keyring, now_s = Keyring(b"0123456789abcdef0123456789abcdef"), 1_900_000_000
+    keyring = Keyring(b"0123456789abcdef0123456789abcdef")
+    now_s = 1_900_000_000
     node = Node(keyring=keyring)
     node.do(SignZone(ORG, keyring.new_key(ORG), now_s, nsec3=nsec3))
     table = AnswerTable(node.served.zones)

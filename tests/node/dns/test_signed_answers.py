@@ -135,7 +135,8 @@ class World:
 
     def show(self) -> None:
         """Let DNS answer with the newest State; secondaries may be an hour behind."""
-        state, zones = self.node.state, self.node.served.zones
+        state = self.node.state
+        zones = self.node.served.zones
         view = View(zones, True, "ns1", RespondSettings(), classes=ClassViews("ns1", KEYRING).of(state))
         self.views.append((self.now_s, view))
         while len(self.views) > 1 and self.views[1][0] <= self.now_s - HOUR_S:

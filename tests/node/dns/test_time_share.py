@@ -46,7 +46,8 @@ class Simulation:
     def run(self, seconds: float) -> None:
         ends_at_s = self.now_s + seconds
         while self.now_s < ends_at_s and self._timers:
-            ((delay_s, callback),), self._timers = self._timers, []
+            ((delay_s, callback),) = self._timers
+            self._timers = []
             began_s = self.now_s = self.now_s + delay_s
             callback()
             self.longest_turn_s = max(self.longest_turn_s, self.now_s - began_s)
@@ -85,7 +86,8 @@ def test_message_of_another_flow_overtakes_a_flood(simulation: Simulation) -> No
     for _ in range(200):
         simulation.flood(0, CHEAP_S)
     simulation.run(4)
-    before_us, seen_us = simulation.used_us[0], []
+    before_us = simulation.used_us[0]
+    seen_us = []
     simulation.share.submit(1, lambda: seen_us.append(simulation.used_us[0]))
     simulation.run(1)
     assert seen_us == [before_us]

@@ -196,7 +196,9 @@ def test_queries_are_answered_during_signed_transfer() -> None:
         other.write(len(plain).to_bytes(2, "big") + plain)
         assert dns.message.from_wire(await read_frame(others)).answer
         other.close()
-        records, context, soas = 0, None, 0
+        records = 0
+        context = None
+        soas = 0
         while soas < 2:
             answer = dns.message.from_wire(
                 await read_frame(reader),
@@ -257,7 +259,8 @@ def test_transfers_of_one_client() -> None:
         *(make_rrset(from_text(f"host{number}.example"), A, 60, [address(number)]) for number in range(4000)),
         access=OPEN,
     )
-    server, packet = DnsServer(DnsSettings(("127.0.0.1:0",), transfers_max=2), log.view), query("example. AXFR")
+    server = DnsServer(DnsSettings(("127.0.0.1:0",), transfers_max=2), log.view)
+    packet = query("example. AXFR")
     transfers = []
     for source in ("127.0.0.1", "127.0.0.1", "127.0.0.2"):
         client = QueryClient(source, "tcp")

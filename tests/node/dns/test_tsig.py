@@ -141,9 +141,11 @@ def with_truncated_mac(packet: bytes, length: int) -> bytes:
     query = parse(packet)
     assert query is not None
     assert read.tsig is not None
-    start, rdata = query.tsig_start, read.tsig[0]
+    start = query.tsig_start
+    rdata = read.tsig[0]
     truncated = rdata.replace(mac=rdata.mac[:length]).to_wire()
-    name, fixed = read.tsig.name.to_wire(), b"\x00\xfa\x00\xff" + bytes(4)
+    name = read.tsig.name.to_wire()
+    fixed = b"\x00\xfa\x00\xff" + bytes(4)
     return packet[:start] + name + fixed + len(truncated).to_bytes(2, "big") + truncated
 
 

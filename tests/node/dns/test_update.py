@@ -163,7 +163,8 @@ def test_update_changes_records(case: str, build: Build, name: str, expected: li
 
 
 def test_records_that_stay_keep_their_comments() -> None:
-    addresses, alias = rrset("www.example.", "A", "192.0.2.1", "192.0.2.2"), rrset("a.example.", "CNAME", "www")
+    addresses = rrset("www.example.", "A", "192.0.2.1", "192.0.2.2")
+    alias = rrset("a.example.", "CNAME", "www")
     log = Log(
         with_comments(addresses, dict(zip(addresses.rdatas, ("one", "two"), strict=True))),
         with_comments(alias, {alias.rdatas[0]: "alias"}),
@@ -654,7 +655,8 @@ def test_pending_updates_of_one_key() -> None:
     log = new_log()
 
     async def run() -> None:
-        can_commit, actors = asyncio.Event(), []
+        can_commit = asyncio.Event()
+        actors = []
 
         async def propose(command: ChangeZone, *, actor: str, has_small_budget: bool) -> object:
             actors.append(actor)

@@ -154,7 +154,8 @@ class _Proof:
             if span is None:
                 raise Bogus(f"nothing shows that {name} does not exist")
             return max((_common(name, each) for each in span), key=len)
-        encloser, below = name, name
+        encloser = name
+        below = name
         while self.types(encloser) is None:
             if encloser == self._zone:
                 raise Bogus(f"nothing shows the closest encloser of {name}")

@@ -108,7 +108,8 @@ def test_majority_of_up_to_five_voters() -> None:
         for votes_of in itertools.product((True, False, None), repeat=count):
             votes = {name: vote for name, vote in zip(voters, votes_of, strict=True) if vote is not None}
             for last in ("up", "down", "undecided"):
-                up, down = votes_of.count(True), votes_of.count(False)
+                up = votes_of.count(True)
+                down = votes_of.count(False)
                 expected = "up" if 2 * up > count else "down" if 2 * down > count else last
                 assert decide_by_majority(votes, voters, last) == expected
 

@@ -73,7 +73,8 @@ def test_all_eight_names() -> None:
 def test_prefix_tags_and_a_follower() -> None:
     """Services are tags of Datadog's kind; a node that does not lead tells of no transition, then or later."""
     with listening() as server:
-        tally, leads = NodeCounters("ns1"), [False]
+        tally = NodeCounters("ns1")
+        leads = [False]
         statsd = Statsd(settings(server, prefix="rrdnsd", tags="datadog"), tally, lambda: 0.0, lambda: leads[0])
         tally.committed([DOWN])
         tally.probe_ended(WWW, True, 0.001)

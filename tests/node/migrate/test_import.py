@@ -108,7 +108,8 @@ def test_folder(run_commands: RunCommands, cluster: FakeCluster) -> None:
     assert "- skipped: it has no SOA record: README" in done.out
     for name in ("example.net", "example.edu"):
         zone = cluster.state.zones[from_text(name)]
-        servers, soa = zone.get(zone.name, NS), zone.get(zone.name, SOA)
+        servers = zone.get(zone.name, NS)
+        soa = zone.get(zone.name, SOA)
         assert servers is not None
         assert soa is not None
         assert (from_text("ns1.example.org"), from_text("ns2.example.org")) == servers.rdatas
@@ -134,7 +135,8 @@ def test_zone_with_a_loss_is_refused(run_commands: RunCommands, cluster: FakeClu
     assert report["refused"] == ["typo.test"]
     assert [loss["place"] for loss in report["losses"]] == ["zones/typo.test.zone, line 5"]
     assert from_text("good.test") in cluster.state.zones
-    apex, www = from_text("typo.test"), from_text("www.typo.test")
+    apex = from_text("typo.test")
+    www = from_text("www.typo.test")
     assert cluster.state.zones[apex].get(www, A) is not None
     (accepted,) = run_commands("import zones --yes --accept-loss")
     assert accepted.code == 0

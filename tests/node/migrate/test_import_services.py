@@ -293,7 +293,8 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
     ]
     for text, tables, fields in versions:
         source(text, *tables, **fields)
-        before, code = contents(), ExitCode.DEGRADED if fields else ExitCode.DONE
+        before = contents()
+        code = ExitCode.DEGRADED if fields else ExitCode.DONE
         assert code == run_commands(IMPORT)[0].code
         assert before != contents()
         (undone,) = run_commands(f"undo {cluster.state.index} --yes")

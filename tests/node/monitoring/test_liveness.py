@@ -245,7 +245,8 @@ def test_watchdog_gets_messages_while_node_is_live(tmp_path: Path) -> None:
 
 
 def test_blocked_raft_thread_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
-    faults, blocked_s = Faults(), [60.0]
+    faults = Faults()
+    blocked_s = [60.0]
     monkeypatch.setattr("node.monitoring.liveness.faults", faults)
     checks = LivenessChecks(SimpleNamespace(blocked_s=lambda: blocked_s[0]), None, None)
 
@@ -270,10 +271,8 @@ def _silent_address() -> Iterator[str]:
 @pytest.mark.parametrize("is_flooded", [False, True])
 def test_flood_does_not_restart_the_node(silent_address: str, is_flooded: bool) -> None:
     async def main() -> None:
-        server, self_check = (
-            DnsServer(DnsSettings(()), None),
-            SelfCheck(lambda: (silent_address,), lambda: None),
-        )
+        server = DnsServer(DnsSettings(()), None)
+        self_check = SelfCheck(lambda: (silent_address,), lambda: None)
         server.reading = TimeBudget(0.2, lambda: 1.0)
         while is_flooded and not server.reading.wait_s():
             server.reading.charge(0.01)

@@ -73,7 +73,8 @@ def _busy(cluster: FakeCluster) -> Api:
 
 def test_raft_metrics_equal_status(busy: Api) -> None:
     """Role, term, indexes, quorum and peers are those of the node's own row."""
-    found, row = read(busy.get("/metrics").text), read_node(busy.context)
+    found = read(busy.get("/metrics").text)
+    row = read_node(busy.context)
     for key in ("term", "commit_index", "applied_index", "lag_entries"):
         assert row[key] == at(found, f"raft_{key}")
     assert at(found, "raft_lag_entries") == 4
@@ -103,7 +104,8 @@ def test_raft_metrics_equal_status(busy: Api) -> None:
 
 def test_state_metrics_equal_status(busy: Api) -> None:
     """Zones, verdicts, votes and pushes are those of the status document."""
-    found, status = read(busy.get("/metrics").text), read_status(busy.context, {})
+    found = read(busy.get("/metrics").text)
+    status = read_status(busy.context, {})
     (zone,), (service,), (push,) = status["zones"], status["services"], status["pushes"]
     assert (zone["serial"], zone["rrsets"]) == (
         at(found, "zone_serial", zone="example.org"),
@@ -136,7 +138,8 @@ def test_state_metrics_equal_status(busy: Api) -> None:
 
 def test_dns_metrics_equal_status(busy: Api) -> None:
     """What was answered is counted by transport, type and rcode, what was not by reason."""
-    found, row = read(busy.get("/metrics").text), read_node(busy.context)["answers"]
+    found = read(busy.get("/metrics").text)
+    row = read_node(busy.context)["answers"]
     for key, name, label in (
         ("queries", "dns_queries_total", "transport"),
         ("types", "dns_queries_by_type_total", "type"),
@@ -202,7 +205,8 @@ def test_authentication(cluster: FakeCluster) -> None:
 
 def test_head_and_content_type(busy: Api) -> None:
     """HEAD gives the headers; the content type names the format."""
-    whole, head = busy.get("/metrics"), busy.call("HEAD", "/metrics")
+    whole = busy.get("/metrics")
+    head = busy.call("HEAD", "/metrics")
     assert whole.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
     assert (200, b"", whole.headers["content-type"]) == (
         head.status_code,

@@ -77,7 +77,8 @@ def test_scan_finds_a_signature_below_the_apex(cluster: FakeCluster, monkeypatch
 
 
 def test_ds_in_a_parent_zone_of_the_cluster(cluster: FakeCluster) -> None:
-    key, other = KEYRING.new_key(CHILD), KEYRING.new_key(CHILD)
+    key = KEYRING.new_key(CHILD)
+    other = KEYRING.new_key(CHILD)
     decided(cluster).do(PutZone(CHILD, SETTINGS))
     put(cluster, ZONE, make_rrset(CHILD, NS, 300, [ZONE]), make_rrset(CHILD, DS, 300, [other.ds(CHILD)]))
     assert problems(cluster) == [("ds_mismatch", "sub.example.org", "warning")]

@@ -361,7 +361,8 @@ def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
 
 @pytest.mark.parametrize("code", ["ds_mismatch", "name_server_dead"])
 def test_a_correction_that_the_nodes_see_one_after_the_other_is_one_end(code: str) -> None:
-    nodes, problem = Nodes(), SeenProblem(code, "example.org", "critical", "resolvers refuse it")
+    nodes = Nodes()
+    problem = SeenProblem(code, "example.org", "critical", "resolvers refuse it")
     sent = nodes.run(LONG, problem)
     sent += nodes.run(14, problem, seen_by="ns2")  # its next check is due after a minute
     sent += nodes.run(LONG)

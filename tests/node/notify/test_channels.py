@@ -440,15 +440,18 @@ def ntfy_url(scheme: str, receiver: WebhookServer) -> str:
 
 
 def test_only_chat_gains_the_cas_of_the_system(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    authority, path = trustme.CA(), tmp_path / "ca.pem"
+    authority = trustme.CA()
+    path = tmp_path / "ca.pem"
     system = ssl.get_default_verify_paths()._replace(openssl_cafile=str(path), openssl_capath="")
     monkeypatch.setattr(ssl, "get_default_verify_paths", lambda: system)
-    server_tls, cluster_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    cluster_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     authority.issue_cert("127.0.0.1").configure_cert(server_tls)
     trustme.CA().configure_trust(cluster_tls)
     receiver = WebhookServer(200)
     receiver.server.socket = server_tls.wrap_socket(receiver.server.socket, server_side=True)
-    chat_url, url = ntfy_url("ntfys", receiver), receiver.url.replace("http:", "https:")
+    chat_url = ntfy_url("ntfys", receiver)
+    url = receiver.url.replace("http:", "https:")
 
     with serving(receiver.server):
         with pytest.warns(InsecureRequestWarning):

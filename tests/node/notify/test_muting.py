@@ -78,7 +78,8 @@ def sent_names(log: Log, receiver: Receiver, muted: MutedEvents, since: int = 0)
     ],
 )
 def test_alerts_of_an_endpoint(steps: str, expected: list[str]) -> None:
-    log, muted = Log(PutService(service(A, B))), MutedEvents()
+    log = Log(PutService(service(A, B)))
+    muted = MutedEvents()
     log.vote(B, up=True)
 
     sent = []

@@ -62,7 +62,8 @@ class Observer:
     st.integers(0, 100),
 )
 def test_latency_agrees_with_a_list_of_all_probes(steps, span, last_pause):
-    observer, probes = Observer(), []
+    observer = Observer()
+    probes = []
     slots, step_s = LATENCY_SPANS[span]
     for pause, up, latency_ms in steps:
         observer.now_s += pause * step_s // 3
@@ -147,7 +148,8 @@ def test_files_survive_a_restart_and_damage_and_do_not_grow(tmp_path, monkeypatc
         "replace_file",
         lambda *arguments: (writers.add(threading.current_thread()), replace_file(*arguments)),
     )
-    before, path = Observer(), tmp_path / "history" / "latency"
+    before = Observer()
+    path = tmp_path / "history" / "latency"
     before.watch(600, before.state("up", "down"))
     for address in (FIRST, SECOND):
         before.history.add(WWW, address, up=True, latency_ms=7)
@@ -184,7 +186,8 @@ def test_failed_save_is_a_problem_until_one_succeeds(tmp_path):
 
 @pytest.mark.parametrize("cause", ["disk_low", "halt"])
 def test_failed_save_is_retried_when_its_cause_ends(tmp_path, monkeypatch, cause):
-    observer, rounds = Observer(), []
+    observer = Observer()
+    rounds = []
     faults.begin(Fault("history_not_saved", "warning", "no space left"))
     if cause == "disk_low":
         faults.begin(Fault("disk_low", "warning", "its disk is full"))

@@ -125,7 +125,8 @@ def test_slow_patterns_use_up_the_share_and_then_nothing_is_read():
     response = b"HTTP/1.1 200 OK\r\nContent-Length: 61\r\n\r\n" + b"a" * 60 + b"!"
 
     async def main():
-        share, egress = new_share(), EgressPolicy(LOOPBACK)
+        share = new_share()
+        egress = EgressPolicy(LOOPBACK)
         async with listening(recording([], response)) as server:
             slow = Check("http", server.port, expect_body="(a+)+$")
             checks = (slow, slow, Check("http", server.port))
@@ -139,7 +140,8 @@ def test_slow_patterns_use_up_the_share_and_then_nothing_is_read():
 
 def test_share_is_charged_processor_time():
     share = new_share()
-    before_s, begun_s = share.budget.left(0.0), time.thread_time()
+    before_s = share.budget.left(0.0)
+    begun_s = time.thread_time()
     with share.charging():
         while time.thread_time() < begun_s + 0.02:
             pass
@@ -206,7 +208,8 @@ def test_stray_datagrams_use_up_the_share(monkeypatch):
 
 
 def test_redirects_use_up_the_share(monkeypatch):
-    requests, followed = [], []
+    requests = []
+    followed = []
     monkeypatch.setattr(time, "thread_time", lambda: len(followed))  # only a redirect takes time: a second
 
     def follow(request, *_):

@@ -242,7 +242,8 @@ class FakeGandi(Fake):
         if arguments[:3] != ["domains", ZONE, "records"]:
             return 404, {}, {"code": 404, "message": "The resource could not be found."}
         if len(arguments) == 3:
-            page, size = int(query.get("page", 1)), int(query.get("per_page", 100))
+            page = int(query.get("page", 1))
+            size = int(query.get("per_page", 100))
             return 200, {}, [self._row(key) for key in sorted(self.rrsets)][(page - 1) * size : page * size]
         key = (absolute(arguments[3]), arguments[4])
         if method == "PUT":
@@ -351,7 +352,8 @@ class FakeDigitalOcean(Fake):
             for record_id, name, type_, ttl, text in self.records()
             if query.get("name", name) == name and query.get("type", type_) == type_
         ]
-        page, size = int(query.get("page", 1)), int(query.get("per_page", 20))
+        page = int(query.get("page", 1))
+        size = int(query.get("per_page", 20))
         links = {"pages": {"next": "http://elsewhere.test/"}} if page * size < len(rows) else {}
         return 200, {}, {"domain_records": rows[(page - 1) * size : page * size], "links": links}
 
@@ -391,7 +393,8 @@ class FakeCloudflare(Fake):
             for record_id, name, type_, ttl, text in self.records()
             if query.get("name", name) == name and query.get("type", type_) == type_
         ]
-        page, size = int(query.get("page", 1)), int(query.get("per_page", 100))
+        page = int(query.get("page", 1))
+        size = int(query.get("per_page", 100))
         info = {"page": page, "total_pages": max(1, -(-len(rows) // size))}
         return self._result(rows[(page - 1) * size : page * size], info)
 
@@ -489,7 +492,8 @@ class FakeRoute53(Fake):
         )
         if match is None:
             return False
-        date, host = headers["X-Amz-Date"], headers["Host"]
+        date = headers["X-Amz-Date"]
+        host = headers["Host"]
         pairs = "&".join(f"{quote(k, safe='')}={quote(v, safe='')}" for k, v in sorted(query.items()))
         digest = hashlib.sha256(body or b"").hexdigest()
         request = f"{method}\n{path}\n{pairs}\nhost:{host}\nx-amz-date:{date}\n\nhost;x-amz-date\n{digest}"
@@ -532,7 +536,8 @@ class FakeRoute53(Fake):
         start = (query.get("name", "").rstrip("."), query.get("type", ""))
         later = [key for key in rows if key >= start]
         size = min(int(query.get("maxitems", "300")), self.page_rows)
-        page, rest = later[:size], later[size:]
+        page = later[:size]
+        rest = later[size:]
         inner = "".join(map(self._row, page))
         more = "".join(
             f"<NextRecordName>{name}.</NextRecordName><NextRecordType>{type_}</NextRecordType>"

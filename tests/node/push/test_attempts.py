@@ -30,7 +30,8 @@ def watch_calls(
     monkeypatch: pytest.MonkeyPatch, method: str, delay_s: float = 0, error: PushError | None = None
 ) -> list[float]:
     """Return a list that gets the time of each call of a client's method, which may be slow or fail."""
-    original, times = getattr(MemoryClient, method), []
+    original = getattr(MemoryClient, method)
+    times = []
 
     async def call(*arguments: Any) -> Any:
         times.append(asyncio.get_running_loop().time())
@@ -62,7 +63,8 @@ def run_node(node: str, log: Log, seconds: float, **settings: Any) -> PusherNode
 def test_idle_target_is_read_at_the_documented_intervals(
     monkeypatch: pytest.MonkeyPatch, kind: str, every_s: int
 ) -> None:
-    serial_times, read_times = watch_calls(monkeypatch, "serial"), watch_calls(monkeypatch, "read")
+    serial_times = watch_calls(monkeypatch, "serial")
+    read_times = watch_calls(monkeypatch, "read")
     log = Log(PutService(service("192.0.2.1")), TARGET.put(replace(target(), kind=kind)))
     run_node(FIRST, log, every_s + 15)
     # The first push reads the serial and the records twice.

@@ -47,7 +47,8 @@ class World:
 
     def change(self) -> None:
         """Change an endpoint or its votes."""
-        name, address = self.rng.choice(NAMES), f"192.0.2.{self.rng.randint(1, 4)}"
+        name = self.rng.choice(NAMES)
+        address = f"192.0.2.{self.rng.randint(1, 4)}"
         action = self.rng.random()
         before = self.published()
         if action < 0.9:

@@ -164,7 +164,8 @@ def test_all_records_except_soa_and_apex_ns() -> None:
 @pytest.mark.parametrize("apex_ns", [True, False])
 def test_apex_ns_on_request(apex_ns: bool) -> None:
     log = Log(TARGET.put(target(records="all", apex_ns=apex_ns)), zones=True)
-    old, new = rrset("@", "NS", "old.example.net."), rrset("@", "NS", "new.example.net.")
+    old = rrset("@", "NS", "old.example.net.")
+    new = rrset("@", "NS", "new.example.net.")
     log.do(ChangeZone(ZONE, (PutRRset(old),)))
     log.do(ChangeZone(ZONE, (PutRRset(new),)))
     desired = desired_of(log)

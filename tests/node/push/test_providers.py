@@ -425,7 +425,8 @@ def test_route53_wildcards_and_many_records() -> None:
 
 def test_aws_signature() -> None:
     """Test vectors of AWS, and a temporary key."""
-    token, date = FakeRoute53.token, datetime(2015, 8, 30, 12, 36, tzinfo=UTC)
+    token = FakeRoute53.token
+    date = datetime(2015, 8, 30, 12, 36, tzinfo=UTC)
     for url, signature in (
         ("https://example.amazonaws.com/", "5fa00fa31553b73ebf1942676e86291e8372ff2a2260956d9b8aae1d763fbf31"),
         (

@@ -279,7 +279,8 @@ def test_lost_report_is_repeated() -> None:
     async def main() -> None:
         nodes = PusherNodes(with_target("192.0.2.1"), MemoryServer())
         pusher = nodes.pushers[FIRST]
-        real, failures = pusher._propose, [True, True]
+        real = pusher._propose
+        failures = [True, True]
 
         async def propose(command: Command) -> Outcome:
             return (
@@ -377,7 +378,8 @@ def test_changed_target_gets_the_same_records_as_a_new_one(fields: dict[str, Any
             rrsets[FENCE] = replace(rrsets[FENCE], rdatas=())
         return rrsets
 
-    old, new = target(), target(**fields)
+    old = target()
+    new = target(**fields)
     assert push_in_turn(old) != push_in_turn(new) == push_in_turn(old, new)
 
 
@@ -555,7 +557,8 @@ def test_long_outage_of_target_writes_few_entries(monkeypatch: pytest.MonkeyPatc
 
     async def scenario(team: PusherNodes) -> None:
         await until(team.is_synced, "synced")
-        reports, entries = len(team.reports()), len(team.log.entries)
+        reports = len(team.reports())
+        entries = len(team.log.entries)
         team.server.unreachable_for = set(NODES)
         expected = 0
         for number in range(CHANGES):

@@ -103,7 +103,8 @@ class AgingCluster:
         self.do(ChangeZone(ZONE, (AddRdatas(challenge),), leases=(LeaseRequest(lease, 600),)))
         self.do(ExpireLeases((LeasePeriod(lease, self.state.index),)))
 
-        secret, end_ms = day.to_bytes(32, "big"), self.now_ms + 3_600_000
+        secret = day.to_bytes(32, "big")
+        end_ms = self.now_ms + 3_600_000
         self.do(AddUserToken("alice", ApiToken(f"{day:04}", secret, (), end_ms)))
         self.do(AddTokenSession(secret, b"\x04" * 32, end_ms))
         self.do(RecordTokenUses(self.now_ms // 1000 // DAY_S, ("admin",)))

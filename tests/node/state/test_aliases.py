@@ -147,7 +147,8 @@ def test_the_default_quota_keeps_entries_short() -> None:
         )
         return ChangeZone(ORG, tuple(changes))
 
-    cluster, allowed = HostCluster(), DEFAULTS["zone"]["aliases"]
+    cluster = HostCluster()
+    allowed = DEFAULTS["zone"]["aliases"]
     refused = cluster.try_(add(allowed + 1))
     assert f"its quota is {allowed}" in refused.result.detail
     assert 4 * refused.steps < cluster.do(add(allowed)).steps < 1.5 * LIMITED_STEPS_MAX
@@ -352,7 +353,8 @@ def test_dns_never_shows_the_record() -> None:
         answer = table.answer(asked) or b""
         assert table.is_expected(asked, answer) is True
         assert b"\2lb" not in answer
-    question, soa = parse(query("example.org. AXFR")), zone.get(ZONE, SOA)
+    question = parse(query("example.org. AXFR"))
+    soa = zone.get(ZONE, SOA)
     for packets in (axfr(question, zone, soa), ixfr(question, zone, soa, serial)):
         messages = [dns.message.from_wire(data, xfr=True) for data in packets]
         types = {int(records.rdtype) for message in messages for records in message.answer}

@@ -90,7 +90,8 @@ class _Commands:
 
     def step(self) -> Step:
         zone = self.random.choice(ZONES)
-        name, changes = self.name(zone), self.changes(zone)
+        name = self.name(zone)
+        changes = self.changes(zone)
         lease = LeaseRequest(self.random.choice((LeaseKey(zone, name), LeaseKey(zone, name, A))), 5)
         staged = self.cluster.state.imports.get(plain(zone))
         parts = 0 if staged is None else staged.parts
@@ -111,7 +112,8 @@ class _Commands:
         return self.random.choices(list(weights), list(weights.values()))[0]
 
     def command(self) -> Command:
-        state, draw = self.cluster.state, self.random.random()
+        state = self.cluster.state
+        draw = self.random.random()
         if draw < 0.15:
             return BatchCommand((self.step(), self.step()))
         if draw < 0.4 and COM in state.secondary_zones:
@@ -186,7 +188,8 @@ def _check_ixfr(before: Zone, after: Zone) -> None:
     def flatten(rrsets: Iterable[RRset]) -> list[tuple[Name, int, int, tuple[bytes, ...]]]:
         return [(rrset.name, rrset.type, rrset.ttl, rrset.rdatas) for rrset in rrsets]
 
-    deltas, soa = changes_since(after, before.serial), after.get(after.name, SOA)
+    deltas = changes_since(after, before.serial)
+    soa = after.get(after.name, SOA)
     if deltas is None or before.serial == after.serial:
         return
     records = set(flatten(_zone_records(before, before.get(before.name, SOA))))
@@ -201,7 +204,8 @@ def _check_ixfr(before: Zone, after: Zone) -> None:
 @pytest.mark.parametrize("seed", range(6))
 def test_random_commands(seed: int) -> None:
     cluster = HostCluster()
-    commands, changes = _Commands(seed, cluster), 0
+    commands = _Commands(seed, cluster)
+    changes = 0
     states = {}
     for _ in range(400):
         before = states[cluster.state.index + 1] = cluster.state

@@ -142,7 +142,8 @@ def test_transfers_and_pushes_have_addresses() -> None:
     serial = server.cluster.state.zones[ZONE].serial
     server.vote("192.0.2.2", up=False)
     state = server.cluster.state
-    zone, query = state.zones[ZONE], parse(question("@", 252))
+    zone = state.zones[ZONE]
+    query = parse(question("@", 252))
     soa = zone.get(ZONE, SOA)
     assert query is not None
     assert soa is not None

@@ -121,7 +121,8 @@ def test_too_much_work_is_refused_whole_and_early() -> None:
 
 def test_budget_follows_the_scopes_of_the_client() -> None:
     cluster = TenantCluster()
-    path, record = FULL_RRSET.path, mail_servers(1, 999)
+    path = FULL_RRSET.path
+    record = mail_servers(1, 999)
     operations = [{"method": "PATCH", "path": path, "body": {action: record}} for action in ("add", "remove")]
     assert cluster.send(FULL_RRSET)
     assert not cluster.send(HttpRequest("POST", "/v1/batch", {"operations": operations * 500}))

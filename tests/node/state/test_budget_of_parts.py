@@ -135,7 +135,8 @@ def test_members_of_a_catalog_come_in_smaller_parts_beside_many_services() -> No
     state = replace(
         state, services=state.services.update({from_text(f"s{n}", ZONE): model for n in range(5_000)})
     )
-    since, serial = state.index, state.zones[catalog].serial
+    since = state.index
+    serial = state.zones[catalog].serial
     for part in split_members(state, members):
         names, labels = zip(*part, strict=True)
         applied = apply_limited(state, FollowCatalog(catalog, since, serial, names, labels))

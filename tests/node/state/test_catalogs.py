@@ -69,7 +69,8 @@ def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> Non
 
 def test_a_moved_zone_keeps_its_label(cluster: Cluster) -> None:
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
-    label, rest = members_of(cluster.state, ONE)[SHOP], CATALOG.put(Catalog(ONE, ("*", "!shop.*")))
+    label = members_of(cluster.state, ONE)[SHOP]
+    rest = CATALOG.put(Catalog(ONE, ("*", "!shop.*")))
     accept(cluster, BatchCommand((CATALOG.put(Catalog(TWO, ("shop.*",))), rest)))
     assert (members_of(cluster.state, TWO), new_owner(cluster.state.zones[ONE], label)) == ({SHOP: label}, TWO)
     accept(cluster, rest)
@@ -140,7 +141,8 @@ def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> 
 
 
 def test_push_targets_get_no_catalog() -> None:
-    cluster, target = seeded(), Target("all", "rfc2136", "127.0.0.1:1", records="all")
+    cluster = seeded()
+    target = Target("all", "rfc2136", "127.0.0.1:1", records="all")
     cluster.state = replace(cluster.state, targets=cluster.state.targets.set(target.name, Row(target, 1)))
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS), DeleteZone(SHOP))
     assert {ZONE, ONE} & set(zones_of(cluster.state, target)) == {ZONE}

@@ -103,7 +103,8 @@ def test_snapshot_and_backup_have_classes() -> None:
     ],
 )
 def test_undo(command: Command) -> None:
-    before, cluster = contents(with_classes().state), with_classes(command)
+    before = contents(with_classes().state)
+    cluster = with_classes(command)
     entry = find_entry(cluster.state.audit, cluster.state.index)
     assert entry is not None
     assert before != contents(cluster.state)

@@ -52,7 +52,8 @@ def test_any_bytes_decode_or_raise_bad_command(position: int, flip: int, other: 
 
 def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_new_commands(monkeypatch, ClearVotes)
-    old, new = encode(ENTRY), encode(Entry(ClearVotes("ns1"), 0))
+    old = encode(ENTRY)
+    new = encode(Entry(ClearVotes("ns1"), 0))
     assert (old[0], new[0]) == (1, 2)
     assert ENTRY == decode(old, 1) == decode(old, 2)
     assert ClearVotes("ns1") == decode(new, 2).command

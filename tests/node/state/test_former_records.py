@@ -209,7 +209,8 @@ def test_signing_lowers_the_ttl_of_records_of_classes() -> None:
 
 
 def test_alias_loses_the_records_of_classes_with_its_target() -> None:
-    name, zone = from_text("shop.example.org"), from_text("example.org")
+    name = from_text("shop.example.org")
+    zone = from_text("example.org")
     cluster = with_classes(
         for_class("office", "www", "A", "10.0.0.80"), put_alias(name, zone, "www.example.org")
     )
@@ -327,7 +328,8 @@ def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostClu
 
 
 def test_ds_waits_for_a_ttl_that_has_fallen() -> None:
-    cluster, at_ms = signing.Cluster(), 1000 * (signing.TIME_S - SLACK_S)
+    cluster = signing.Cluster()
+    at_ms = 1000 * (signing.TIME_S - SLACK_S)
     cluster.do(put("www", SERVER, ttl=signing.DAY_S), at_ms)
     cluster.do(put("www", SERVER, ttl=60), at_ms)
     cluster.do(SignZone(ORG, signing.KEY, signing.TIME_S))

@@ -100,7 +100,8 @@ def test_next_due_time_of_holds() -> None:
 
 @given(st.lists(st.integers(0, 10**6), max_size=30), st.integers(2, 8), st.integers(1_000, 10**6))
 def test_changes_within_window(times: list[int], count: int, per_ms: int) -> None:
-    limit, service_state = FlapLimit(count, per_ms), ()
+    limit = FlapLimit(count, per_ms)
+    service_state = ()
     times_: list[int] = []
     for at_ms in sorted(times):
         service_state = changes_within(limit, service_state, at_ms)
@@ -110,7 +111,8 @@ def test_changes_within_window(times: list[int], count: int, per_ms: int) -> Non
 
 def test_hold_duration() -> None:
     limit = FlapLimit(hold_ms=7_000)
-    flapping, failback = Hold("flapping", 1, 1), Hold("failback", 1, 1)
+    flapping = Hold("flapping", 1, 1)
+    failback = Hold("failback", 1, 1)
     assert hold_duration_ms(flapping, limit, Failback()) == 7_000
     assert hold_duration_ms(failback, None, Failback("after", 9_000)) == 9_000
     assert hold_duration_ms(failback, limit, Failback("manual")) == 0
@@ -165,7 +167,8 @@ def test_plain_addresses_beside_a_host_name_are_separate_servers() -> None:
 
 
 def test_explanation_names_the_fallbacks_of_both_families() -> None:
-    cluster, fallback = HostCluster(), (IpAddress("192.0.2.9"), IpAddress("2001:db8::9"))
+    cluster = HostCluster()
+    fallback = (IpAddress("192.0.2.9"), IpAddress("2001:db8::9"))
     cluster.do(
         pool(
             "www.example.org",

@@ -307,7 +307,8 @@ def test_problems_end_when_their_endpoint_or_service_is_deleted(keep_records):
 
 
 def test_a_drain_of_an_inner_service_takes_effect_at_once():
-    cluster, inner = Site(), from_text(FRA)
+    cluster = Site()
+    inner = from_text(FRA)
     cluster.do(pool(FRA, ONE, TWO, mode="active-standby"))
     cluster.vote(FRA, TWO, up=True)
     cluster.do(pool(WWW, FRA, THREE, mode="active-standby"))
@@ -594,7 +595,8 @@ def test_snapshots_and_backups_have_the_addresses():
     cluster.register(FRA, FOUR)
     loaded = snapshot.load(snapshot.dump(cluster.state))
     assert (cluster.state.services, cluster.state.usage) == (loaded.services, loaded.usage)
-    pieces, members = tuple(backup.pieces_for_log(snapshot.dump(cluster.state))), cluster.state.members
+    pieces = tuple(backup.pieces_for_log(snapshot.dump(cluster.state)))
+    members = cluster.state.members
     cluster.state = State()
     cluster.do(StartRestore("sum", members, 1, 100))
     cluster.do(RestorePieces("sum", 0, pieces))

@@ -371,13 +371,15 @@ def test_an_expired_lease_makes_a_name_unresolved(cluster):
 
 
 def test_a_secondary_zone_is_followed_once_it_is_loaded(cluster):
-    net, host = from_text("example.net"), "origin.example.net"
+    net = from_text("example.net")
+    host = "origin.example.net"
     cluster.do(SECONDARY_ZONE.put(SecondaryZone(net, ("192.0.2.53:53",))))
     cluster.do(alias(APEX, host))
     assert describe_host_problem(cluster.host(APEX, host).problem) == "its zone is not served"
     soa = record("example.net", "SOA", "ns.example.net. host.example.net. 7 3600 600 86400 60")
     changes = (*soa.changes, *record(host, "A", ONE).changes)
-    index, serial = cluster.state.secondary_zones[net].index, cluster.state.zones[net].serial
+    index = cluster.state.secondary_zones[net].index
+    serial = cluster.state.zones[net].serial
     cluster.do(FinishRefresh(net, index, serial, 7, changes))
     assert cluster.answer(APEX) == ONE
 
@@ -501,7 +503,8 @@ def test_a_cname_fails_over_in_a_signed_zone_and_on_push_targets(cluster):
 
 
 def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
-    fra, nyc = "fra.example.org", "nyc.example.org"
+    fra = "fra.example.org"
+    nyc = "nyc.example.org"
     cluster.do(pool(fra, ONE))
     cluster.do(pool(nyc, TWO))
     cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
@@ -514,7 +517,8 @@ def test_a_cname_leaves_a_pool_whose_endpoints_are_all_drained(cluster):
 
 
 def test_a_cname_leaves_a_deleted_name_if_another_endpoint_is_up(cluster):
-    fra, nyc = "fra.example.org", "nyc.example.org"
+    fra = "fra.example.org"
+    nyc = "nyc.example.org"
     cluster.do(record(fra, "A", "192.0.2.1"))
     cluster.do(record(nyc, "A", "192.0.2.2"))
     cluster.do(unchecked(WWW, fra, nyc, answer="cname"))
@@ -652,7 +656,8 @@ def test_a_busy_tenant_does_not_keep_the_services_of_others_waiting(cluster):
 def test_a_restored_cluster_keeps_addresses_and_follows_its_zones(aliased):
     aliased.do(record(ORIGIN, "A", TWO))
     aliased.do(alias(WWW, ORIGIN))
-    pieces, members = tuple(backup.pieces_for_log(snapshot.dump(aliased.state))), aliased.state.members
+    pieces = tuple(backup.pieces_for_log(snapshot.dump(aliased.state)))
+    members = aliased.state.members
     aliased.state = State()
     aliased.do(StartRestore("sum", members, 1, 100))
     aliased.do(RestorePieces("sum", 0, pieces))

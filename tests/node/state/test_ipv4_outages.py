@@ -140,7 +140,8 @@ def test_drain_of_the_dead_ipv4_address_is_not_called_a_recovery() -> None:
 def test_merged_problem_says_that_only_ipv4_is_down() -> None:
     cluster = make_cluster((ONE, ONE_V6))
     cluster.cast(ONE, False)
-    problem, row = problems(cluster)["service_down"], service_row(stored(cluster))
+    problem = problems(cluster)["service_down"]
+    row = service_row(stored(cluster))
     other = replace(problem, subject="api.example.org", text=problem.text.replace("www", "api"))
 
     (merged,) = merge_shared_failures([problem, other], [row, replace(row, fqdn=other.subject)])
@@ -148,7 +149,8 @@ def test_merged_problem_says_that_only_ipv4_is_down() -> None:
 
 
 def test_fallback_host_name_gives_only_its_ipv4_addresses() -> None:
-    cluster, name = make_cluster((ONE, ONE_V6)), from_text("sorry.example.org")
+    cluster = make_cluster((ONE, ONE_V6))
+    name = from_text("sorry.example.org")
     rrsets = (make_rrset(name, A, 5, [pack_address(TWO)]), make_rrset(name, AAAA, 5, [pack_address(TWO_V6)]))
     cluster.do(PutZone(ZONE, SETTINGS))
     cluster.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
@@ -160,7 +162,8 @@ def test_fallback_host_name_gives_only_its_ipv4_addresses() -> None:
 
 
 def test_service_that_takes_only_ipv6_ignores_an_inner_outage_for_ipv4() -> None:
-    cluster, outer = make_cluster((ONE, ONE_V6)), from_text("six.example.org")
+    cluster = make_cluster((ONE, ONE_V6))
+    outer = from_text("six.example.org")
     cluster.do(PutZone(ZONE, SETTINGS))
     endpoints = (Endpoint(HostName("www.example.org")),)
     cluster.do(PutService(Service(outer, ZONE, Check("none", 0), endpoints, family="ipv6", when_down="nodata")))

@@ -153,7 +153,8 @@ def test_replica_token_does_not_replace_a_voter_that_got_its_name() -> None:
 
 
 def test_replaced_machine_cannot_repeat_its_join() -> None:
-    log, edge = Log(), ClusterNode("edge", "192.0.2.9:7300", "replica")
+    log = Log()
+    edge = ClusterNode("edge", "192.0.2.9:7300", "replica")
     log.create("old", role="replica")
     assert log.use("old", "machine", edge.name, edge.raft) == ""
     log.set_members(FIRST, edge)

@@ -175,7 +175,8 @@ def test_audit_and_undo(kind: Kind[Any], action: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name, kind in KINDS.items() if kind.in_file])
 def test_seed_and_plan(name: str) -> None:
-    kind, example = KINDS[name], EXAMPLES[name]
+    kind = KINDS[name]
+    example = EXAMPLES[name]
     state = run(State(format=FORMAT), Seed(MEMBERS, (ZONE,), objects=(kind.put(example.spec),)))
     assert [example.spec] == list(specs(kind, state).values())
     desired = DesiredState((ZONE,), objects=(kind.put(example.other_spec),))

@@ -61,7 +61,8 @@ def test_renewal_cancels_expiry(cluster: Cluster) -> None:
     """Without a new serial."""
     cluster.do(put_with_lease(30))
     late = expiry_of(cluster, KEY)
-    zone, events = cluster.state.zones[ZONE], cluster.state.events_next
+    zone = cluster.state.zones[ZONE]
+    events = cluster.state.events_next
     renewed = cluster.do(put_with_lease(30))
     assert Accepted(3, True, zone.serial) == renewed.result
     assert Lease(30, 3, 2) == cluster.state.leases[KEY]
@@ -222,7 +223,8 @@ def test_leases_expire_together(cluster: Cluster) -> None:
 
 
 def test_directory_prerequisites(cluster: Cluster) -> None:
-    exists, absent = Prerequisite("directory-exists", HOST), Prerequisite("directory-absent", HOST)
+    exists = Prerequisite("directory-exists", HOST)
+    absent = Prerequisite("directory-absent", HOST)
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Refused)
     assert isinstance(cluster.do(lease_subtree(0, HOST, absent)).result, Accepted)
     assert Lease(0, 3, 3) == cluster.state.leases[LeaseKey(ZONE, HOST)]

@@ -157,7 +157,8 @@ def run(state: State, command: Command) -> Applied:
 @cache
 def accepted_commands() -> list[tuple[State, Command]]:
     """Return commands, each with a State that accepts it."""
-    state, accepted = State(), []
+    state = State()
+    accepted = []
     for command in (*HISTORY, *FURTHER_COMMANDS):
         applied = run(state, command)
         assert isinstance(applied.result, Accepted), applied.result

@@ -63,7 +63,8 @@ def test_seed_adds_details_to_members() -> None:
 def test_many_services_get_new_verdicts_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """No heartbeats are sent while an entry is applied. The leader lets ``ApplySchedule`` go on."""
     monkeypatch.setattr(votes, "EVALUATED_MAX", 1)
-    state, other = with_votes(), from_text("x.example.org")
+    state = with_votes()
+    other = from_text("x.example.org")
     state = do(state, PutService(msgspec.structs.replace(state.services[WWW].service, fqdn=other)))
     for name in ("n1", "n2"):
         state = do(state, CastVotes(name, (HealthVote(other, ADDRESSES[0], up=False),)))

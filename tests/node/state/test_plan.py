@@ -196,7 +196,9 @@ def test_records_replace_a_service() -> None:
 
 
 def test_leased_and_acme_records_are_ignored() -> None:
-    leased, below, challenge = record("leased"), record("x.dir"), record("_acme-challenge.www", TXT, '"token"')
+    leased = record("leased")
+    below = record("x.dir")
+    challenge = record("_acme-challenge.www", TXT, '"token"')
     leases = (
         LeaseRequest(LeaseKey(ZONE, leased.name, A), 90),
         LeaseRequest(LeaseKey(ZONE, from_text("dir", ZONE)), 90),
@@ -306,7 +308,8 @@ def random_file(seed: int) -> DesiredState:
 
 @pytest.mark.parametrize("seed", range(60))
 def test_no_differences_after_applying_plan(seed: int) -> None:
-    before, desired = random_file(seed), random_file(seed + 1000)
+    before = random_file(seed)
+    desired = random_file(seed + 1000)
     state = apply_all(State(), Seed((Member("ns1"),), before.zones, before.services, before.objects))
     plan = make_plan(state, desired, prune=True)
     if plan.steps:

@@ -164,7 +164,8 @@ def test_invalid_quotas(cluster: Cluster, limits: dict[str, int]) -> None:
 
 
 def test_rate_has_a_burst_and_a_debt() -> None:
-    rates, state = WriteRates(), State()
+    rates = WriteRates()
+    state = State()
     rates.count(state, "ci", 1_999, 0.0)
     assert rates.wait_s(state, "ci", 0.0) == 0
     rates.count(state, "ci", 1_000, 0.0)
@@ -189,14 +190,16 @@ def test_history_of_long_records_is_short(cluster: Cluster) -> None:
 
 
 def test_a_token_does_not_use_up_the_rate_of_its_user() -> None:
-    rates, state = WriteRates(), State()
+    rates = WriteRates()
+    state = State()
     rates.count(state, "alice/stolen", 10_000, 0)
     assert rates.wait_s(state, "alice/new", 0) > 0
     assert rates.wait_s(state, "alice", 0) == 0
 
 
 def test_keys_with_a_slash_are_clients_of_their_own() -> None:
-    rates, state = WriteRates(), State()
+    rates = WriteRates()
+    state = State()
     rates.count(state, "tsig:0/26.2.0.192.in-addr.arpa", 10_000, 0)
     assert rates.wait_s(state, "tsig:0/26.100.51.198.in-addr.arpa", 0) == 0
     assert owner_of("tsig:0/26.2.0.192.in-addr.arpa") != owner_of("tsig:0/26.100.51.198.in-addr.arpa")

@@ -138,7 +138,9 @@ def test_repeated_pieces_are_accepted() -> None:
 
 
 def test_restore_needs_empty_cluster() -> None:
-    seeded_cluster, written, restoring = Cluster(), Cluster(), Cluster()
+    seeded_cluster = Cluster()
+    written = Cluster()
+    restoring = Cluster()
     seeded_cluster.do(Seed(MEMBERS))
     written.do(PutZone(ZONE, SETTINGS))
     restoring.do(START)
@@ -200,7 +202,8 @@ def test_invalid_pieces_are_refused(bad: bytes, reason: str) -> None:
 
 @pytest.mark.parametrize("times", [{"time_s": 0}, {"time_s": -1}, {"time_s": 2**32}, {"ahead_s": 2**32}])
 def test_signing_time_that_no_signature_can_have_is_refused(times: dict[str, int]) -> None:
-    source, cluster = seeded(), Cluster(KEYRING)
+    source = seeded()
+    cluster = Cluster(KEYRING)
     source.keyring = KEYRING
     source.do(SignZone(ZONE, KEYRING.new_key(ZONE), SIGNING_TIME_MAX))
     signing = source.state.signing.set(ZONE, msgspec.structs.replace(source.state.signing[ZONE], **times))
@@ -212,7 +215,8 @@ def test_signing_time_that_no_signature_can_have_is_refused(times: dict[str, int
 
 
 def test_signed_zone_without_soa_is_refused() -> None:
-    source, cluster = seeded(), Cluster(KEYRING)
+    source = seeded()
+    cluster = Cluster(KEYRING)
     source.keyring = KEYRING
     source.do(SignZone(ZONE, KEYRING.new_key(ZONE), SIGNING_TIME_MAX))
     without_records = [piece for piece in pieces(source.state) if snapshot.split_piece(piece)[0] != "rrsets"]

@@ -36,7 +36,8 @@ def test_value_that_equals_its_default_counts_as_the_default() -> None:
     check = Check("http", 80, method="get".upper())
     spelled_out = Service(WWW, ZONE, check, service("192.0.2.1").endpoints, interval_ms=int("2000"))
     assert msgspec.msgpack.encode(spelled_out) != msgspec.msgpack.encode(service("192.0.2.1"))
-    first, second = seeded(), seeded()
+    first = seeded()
+    second = seeded()
     assert first.do(PutService(spelled_out)).steps == second.do(PutService(service("192.0.2.1"))).steps
     assert snapshot.digest(first.state) == snapshot.digest(second.state)
 
@@ -49,7 +50,8 @@ def with_unknown_field(data: bytes, depth: int) -> bytes:
 @pytest.mark.parametrize("depth", [stable_msgpack.DEPTH_MAX + 1, 800, 5_000, 500_000])
 def test_deep_entry_is_refused_whatever_the_stack_allows(depth: int, cluster: Cluster) -> None:
     entry = Entry(ClearVotes("ns1"), 0)
-    format_byte, body = encode(entry)[:1], encode(entry)[1:]
+    format_byte = encode(entry)[:1]
+    body = encode(entry)[1:]
     assert entry == decode(format_byte + with_unknown_field(body, stable_msgpack.DEPTH_MAX))
     with pytest.raises(BadCommand, match="more than 64 levels"):
         decode(format_byte + with_unknown_field(body, depth))

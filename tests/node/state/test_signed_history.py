@@ -80,7 +80,8 @@ class History:
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.node, self.other = Cluster(KEYRING), Cluster(KEYRING)
+        self.node = Cluster(KEYRING)
+        self.other = Cluster(KEYRING)
         self.now_s = TIME_S
         self.imports = 0
         self.do(Seed(tuple(map(Member, NODES[:3])), (PutZone(ZONE, self.settings()),)))
@@ -181,7 +182,8 @@ class History:
         return PutZone(name, self.settings())
 
     def lease(self) -> Command:
-        zone, change = self.zone_name(), PutRRset(rrset(self.random.choice(LABELS[1:]), "A", "192.0.2.9"))
+        zone = self.zone_name()
+        change = PutRRset(rrset(self.random.choice(LABELS[1:]), "A", "192.0.2.9"))
         if self.random.random() < 0.3:
             change = PutRRset(rrset(self.random.choice(LABELS[1:]), "NS", "ns1"))
         type_ = self.random.choice((change.rrset.type, SUBTREE))
@@ -207,7 +209,8 @@ class History:
 
     def upload(self) -> Command:
         """An import in parts; other changes may come between them."""
-        zone, self.imports = self.zone_name(), self.imports + 1
+        zone = self.zone_name()
+        self.imports = self.imports + 1
         part = StageImport(str(self.imports), zone, 0, self.changes(zone), self.node.state.zones[zone].serial)
         self.do(part)
         if self.random.random() < 0.5:

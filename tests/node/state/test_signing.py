@@ -173,7 +173,8 @@ def test_a_delegation_may_go_while_the_signatures_are_removed() -> None:
 
 def test_an_expired_directory_leaves_the_delegation_of_an_own_zone() -> None:
     cluster = signed()
-    child, put = from_text("a.b", ZONE), PutRRset(rrset("b", "TXT", "x"))
+    child = from_text("a.b", ZONE)
+    put = PutRRset(rrset("b", "TXT", "x"))
     key = LeaseKey(ZONE, put.rrset.name, SUBTREE)
     cluster.do(PutZone(child, SETTINGS))
     cluster.do(ChangeZone(ZONE, (put,), leases=(LeaseRequest(key, 60),)))
@@ -273,7 +274,8 @@ def test_a_key_is_replaced_in_steps(count: int) -> None:
     cluster.do(ChangeZone(ZONE, many(count)))
     cluster.do(NoteDs(ZONE, TIME_S, (KEY.tag,), 3600))
     cluster.do(RollKey(ZONE, NEW_KEY, TIME_S))
-    now_s, steps = TIME_S, []
+    now_s = TIME_S
+    steps = []
     while not steps or cluster.step != "signed":
         steps.append(cluster.step)
         assert findings(cluster.zone, now_s) == []
@@ -467,7 +469,8 @@ def test_the_cluster_s_ns_records_follow_those_of_the_zone_below(is_own: bool) -
 def test_a_signed_zone_keeps_delegating_the_other_zones_of_the_cluster(label: str) -> None:
     """Also a zone that was below another delegation."""
     cluster = signed()
-    child, servers = from_text(label, ZONE), rrset("sub", "NS", "ns8")
+    child = from_text(label, ZONE)
+    servers = rrset("sub", "NS", "ns8")
     cluster.do(ChangeZone(ZONE, (PutRRset(servers),)))
     cluster.do(PutZone(child, SETTINGS))
     removal = DeleteRRset(servers.name, NS)
@@ -590,7 +593,8 @@ def test_generated_records_are_hidden_from_tools() -> None:
 def test_two_nodes_have_equal_bytes(nsec3: bool) -> None:
     """One applied the log, the other began with a snapshot; after random changes the zone equals one signed anew."""
     numbers = random.Random(7)
-    cluster, other = signed(nsec3=nsec3), signed(nsec3=nsec3)
+    cluster = signed(nsec3=nsec3)
+    other = signed(nsec3=nsec3)
     labels = ["a", "b", "x.b", "*.b", "q.r.s", "r.s", "sub", "ns.sub"]
     texts = {"A": "192.0.2.1", "NS": "ns.sub", "TXT": "x", "DNAME": "y.example."}
     for number in range(120):
@@ -669,7 +673,8 @@ def test_push_targets_and_plans_ignore_generated_records() -> None:
 
 def test_a_plan_keeps_what_signed_zones_below_need() -> None:
     """Without NS and DS records in the zone above, resolvers refuse them."""
-    cluster, child = signed(), from_text("sub.example.org")
+    cluster = signed()
+    child = from_text("sub.example.org")
     cluster.do(PutZone(child, SETTINGS))
     cluster.do(SignZone(child, KEYRING.new_key(child), TIME_S))
     cluster.keep(TIME_S + DAY_S, child)
@@ -680,7 +685,8 @@ def test_a_plan_keeps_what_signed_zones_below_need() -> None:
 
 def test_name_servers_signal_the_ds_until_the_parent_zone_has_it() -> None:
     """RFC 9615: below each name server that has a signed zone for signals in the cluster."""
-    child, home = from_text("example.net"), from_text("_signal.ns1.example.org")
+    child = from_text("example.net")
+    home = from_text("_signal.ns1.example.org")
     name = from_text("_dsboot.example.net", home)
     cluster = signed()
     cluster.do(PutZone(home, SETTINGS))
@@ -695,7 +701,8 @@ def test_name_servers_signal_the_ds_until_the_parent_zone_has_it() -> None:
     assert not has_signal()  # resolvers may have unsigned answers
     cluster.keep(TIME_S + DAY_S, child)
     for type_ in (CDS, CDNSKEY):
-        own, found = cluster.state.zones[child].get(child, type_), cluster.state.zones[home].get(name, type_)
+        own = cluster.state.zones[child].get(child, type_)
+        found = cluster.state.zones[home].get(name, type_)
         assert own is not None
         assert found is not None
         assert found.rdatas == own.rdatas
@@ -714,7 +721,8 @@ def test_name_servers_signal_the_ds_until_the_parent_zone_has_it() -> None:
 
 def test_ds_needs_a_delegation() -> None:
     cluster = signed(nsec3=True)
-    servers, ds = rrset("sub", "NS", "ns.example.net."), rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
+    servers = rrset("sub", "NS", "ns.example.net.")
+    ds = rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
     for changes, is_accepted in (
         ((PutRRset(ds),), False),
         ((PutRRset(ds), PutRRset(servers)), True),

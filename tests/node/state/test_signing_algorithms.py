@@ -67,10 +67,8 @@ def rsa_cluster(names: int = 3) -> Cluster:
 
 def algorithms(cluster: Cluster) -> tuple[set[int], set[int]]:
     """Return the algorithms of the DNSKEY records, and those of the signatures of one host."""
-    keys, signatures = (
-        cluster.zone.get(ZONE, DNSKEY),
-        cluster.zone.get(rrset("n0001", "A", "192.0.2.1").name, RRSIG),
-    )
+    keys = cluster.zone.get(ZONE, DNSKEY)
+    signatures = cluster.zone.get(rrset("n0001", "A", "192.0.2.1").name, RRSIG)
     assert keys is not None
     assert signatures is not None
     return {rdata[3] for rdata in keys.rdatas}, {rdata[2] for rdata in signatures.rdatas}
@@ -79,7 +77,8 @@ def algorithms(cluster: Cluster) -> tuple[set[int], set[int]]:
 @pytest.mark.parametrize("algorithm", BY_NUMBER)
 def test_all_nodes_make_the_same_valid_signatures(algorithm: int) -> None:
     key = KEYRING.new_key(ZONE, algorithm)
-    first, second = Cluster(), Cluster(Keyring(b"0123456789abcdef" * 2))
+    first = Cluster()
+    second = Cluster(Keyring(b"0123456789abcdef" * 2))
     for cluster in (first, second):
         assert isinstance(cluster.do(SignZone(ZONE, key, TIME_S)).result, Accepted)
     assert first.zone.is_signed
@@ -106,12 +105,15 @@ def test_entries_with_slow_keys_sign_fewer_names() -> None:
 
 @pytest.mark.parametrize("names", [3, 30])
 def test_the_algorithm_changes_in_the_order_of_rfc_6781(names: int) -> None:
-    cluster, old, new = rsa_cluster(names), {RSASHA256}, {P256}
+    cluster = rsa_cluster(names)
+    old = {RSASHA256}
+    new = {P256}
     cluster.do(RollKey(ZONE, KEY, TIME_S))
     assert isinstance(cluster.do(UnsignZone(ZONE, TIME_S)).result, Refused)
 
     def wait_for(step: str) -> int:
-        now_s, former = cluster.state.signing[ZONE].next_s, cluster.step
+        now_s = cluster.state.signing[ZONE].next_s
+        former = cluster.step
         cluster.keep(now_s - 1)
         assert cluster.step == former
         cluster.keep(now_s)
@@ -157,7 +159,8 @@ def test_an_emergency_interrupts_a_change_of_the_algorithm() -> None:
 
 
 def test_one_key_replaces_a_ksk_and_a_zsk() -> None:
-    cluster, new = rsa_cluster(), KEYRING.new_key(ZONE, RSASHA256)
+    cluster = rsa_cluster()
+    new = KEYRING.new_key(ZONE, RSASHA256)
     cluster.do(RollKey(ZONE, new, TIME_S))
     assert (cluster.step, cluster.state.signing[ZONE].ds_key) == ("publish", rsa_pair()[0])
     cluster.keep(TIME_S + DAY_S)
@@ -174,13 +177,15 @@ def test_a_restore_goes_on_with_a_change_of_the_algorithm() -> None:
     cluster.do(RollKey(ZONE, KEY, TIME_S))
     cluster.keep(TIME_S)
     restored = restore(cluster.state, keyring=KEYRING).state
-    before, after = cluster.state.signing[ZONE], restored.signing[ZONE]
+    before = cluster.state.signing[ZONE]
+    after = restored.signing[ZONE]
     assert (after.step, after.ksks, after.active_keys) == ("spread-signatures", before.ksks, before.active_keys)
     assert findings(restored.zones[ZONE]) == []
 
 
 def test_the_parent_keeps_a_ds_with_another_digest_while_the_zone_is_signed() -> None:
-    cluster, child = Cluster(), from_text("sub", ZONE)
+    cluster = Cluster()
+    child = from_text("sub", ZONE)
     key = KEYRING.new_key(child, RSASHA256)
     ds = f"{key.tag} 8 4 {hashlib.sha384(child + key.dnskey).hexdigest()}"
     cluster.do(
@@ -234,7 +239,8 @@ def test_hostile_key_files_are_refused(field: str, number: int, text: str) -> No
 
 def test_an_rsa_key_whose_factors_are_not_prime_is_refused() -> None:
     """Its signatures would differ by node."""
-    p, q = (2**521 - 1) * 101, (2**521 - 3) * 103
+    p = (2**521 - 1) * 101
+    q = (2**521 - 3) * 103
     numbers = {"Modulus": p * q, "PublicExponent": 65_537, "Prime1": p}
     text = "".join(
         f"{name}: {base64.b64encode(integer_bytes(number)).decode()}\n" for name, number in numbers.items()
@@ -303,7 +309,8 @@ def test_sha1_signatures_do_not_depend_on_the_policy_of_openssl(
     """Red Hat's OpenSSL refuses to sign and verify when it is asked for SHA-1. All nodes must make the same bytes."""
     private = generate(algorithm)
     assert isinstance(private, rsa.RSAPrivateKey)
-    public, expected = encode_public(private), private.sign(b"data", padding.PKCS1v15(), hashes.SHA1())
+    public = encode_public(private)
+    expected = private.sign(b"data", padding.PKCS1v15(), hashes.SHA1())
     monkeypatch.setattr(hashes.SHA1, "name", "forbidden")
     with pytest.raises(UnsupportedAlgorithm):
         private.sign(b"data", padding.PKCS1v15(), hashes.SHA1())

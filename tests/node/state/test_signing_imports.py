@@ -72,7 +72,8 @@ def test_import_brings_no_ds_to_the_apex() -> None:
 
 
 def test_ds_ends_with_a_leased_delegation() -> None:
-    cluster, key = Cluster(), LeaseKey(ZONE, SUB, NS)
+    cluster = Cluster()
+    key = LeaseKey(ZONE, SUB, NS)
     accept(cluster, ChangeZone(ZONE, (PutRRset(SUB_NS), PutRRset(SUB_DS)), leases=(LeaseRequest(key, 60),)))
     accept(cluster, ExpireLeases((LeasePeriod(key, cluster.state.index),)))
     assert SUB not in cluster.zone.nodes
@@ -93,7 +94,8 @@ def test_disabled_delegation_gets_no_ds() -> None:
 def test_stray_denial_is_not_signed(label: str, type_: str, is_signed: bool) -> None:
     """It would break the chain. An owner that is no hash cannot even be linked."""
     stray = rrset(label, type_, "zz.example.org. A" if type_ == "NSEC" else f"1 0 0 - {'1' * 32} A")
-    cluster, rrsets = Cluster(), signed(nsec3=True).zone.iter_rrsets() if is_signed else ()
+    cluster = Cluster()
+    rrsets = signed(nsec3=True).zone.iter_rrsets() if is_signed else ()
     accept(cluster, DeleteZone(ZONE), PutZone(ZONE, SETTINGS, (*rrsets, stray)))
     result = cluster.do(SignZone(ZONE, KEY, TIME_S, type_ == "NSEC3")).result
     assert isinstance(result, Refused), findings(cluster.zone)

@@ -46,12 +46,14 @@ def comparable(state: State) -> dict[tuple[object, ...], object]:
 
 @given(st.lists(COMMANDS, max_size=15), st.lists(COMMANDS, max_size=15))
 def test_state_differences(first_commands: list[Command], second_commands: list[Command]) -> None:
-    first, second = seeded(), seeded()
+    first = seeded()
+    second = seeded()
     for command in first_commands:
         first.do(command)
     for command in second_commands:
         second.do(command)
-    before, after = comparable(first.state), comparable(second.state)
+    before = comparable(first.state)
+    after = comparable(second.state)
     expected = sorted(
         (str(key[0]), "removed" if key not in after else "added" if key not in before else "changed")
         for key in before | after
@@ -69,21 +71,24 @@ def test_no_differences_after_restore(history: list[Command]) -> None:
 
 
 def test_records_in_place_of_a_service_are_a_difference() -> None:
-    first, second = seeded(), seeded()
+    first = seeded()
+    second = seeded()
     second.do(DeleteService(WWW, keep_records=True))
     differences = {(difference.kind, difference.change) for difference in compare(first.state, second.state)}
     assert differences == {("service", "removed"), ("rrset", "added")}
 
 
 def test_votes_are_not_compared() -> None:
-    first, second = seeded(), seeded()
+    first = seeded()
+    second = seeded()
     for node in ("ns1", "ns2"):
         second.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", False),)))
     assert compare(first.state, second.state) == []
 
 
 def test_texts_of_differences() -> None:
-    first, second = seeded(), seeded()
+    first = seeded()
+    second = seeded()
     first.do(ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.1")),)))
     second.do(ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.2", "192.0.2.3", ttl=5)),)))
     first.do(ChangeZone(ZONE, (PutRRset(msgspec.structs.replace(rrset("b", "TXT", "x"), disabled=True)),)))

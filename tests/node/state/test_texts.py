@@ -35,7 +35,9 @@ Step = tuple[bytes, Applied]
 
 def record_rare_events() -> None:
     """Cause the events that the other histories lack."""
-    log, target, client_class = histories.Recorder(), EXAMPLES["target"].spec, EXAMPLES["class"].spec
+    log = histories.Recorder()
+    target = EXAMPLES["target"].spec
+    client_class = EXAMPLES["class"].spec
     log.require(commands.Seed(log.state.members, (commands.PutZone(ZONE, histories.SETTINGS),)))
     log.require(CLASS.put(client_class), CLASS.delete(client_class.name))
     put_map = next(command for command in COMMANDS if isinstance(command, PutClassMap))

@@ -60,7 +60,8 @@ def test_invalid_scope_allows_nothing(text: str) -> None:
 
 
 def test_scope_conditions() -> None:
-    zone, name = from_text("example.org"), from_text("a.example.org")
+    zone = from_text("example.org")
+    name = from_text("a.example.org")
     narrow = ["records:write zone=example.org name=*.example.org type=A,TXT"]
     assert allows(narrow, Need("records:write", zone, name, 1))
     assert not allows(narrow, Need("records:write", zone, name, 28))

@@ -99,7 +99,8 @@ def test_token_never_has_more_rights_than_user(state: State, scope: str) -> None
     ],
 )
 def test_token_cannot_drop_or_widen_a_condition_of_its_user(condition: str, wider: str) -> None:
-    own_scope, wider_scope = f"records:write {condition}", f"records:write {wider}".strip()
+    own_scope = f"records:write {condition}"
+    wider_scope = f"records:write {wider}".strip()
     state = run(State(), PutUser("alice", (own_scope,), HASH), AddUserToken("alice", token("ci", own_scope)))
 
     assert refusal(state, AddUserToken("alice", token("wider", wider_scope))) == "forbidden"
@@ -164,7 +165,8 @@ def test_names_are_unique(state: State) -> None:
 def test_wrong_codes_lock_the_second_factor(state: State) -> None:
     state = run(state, PutUser("alice", totp=b"sealed"))
     index = state.users["alice"].index
-    wrong, right = TryTotpCode("alice", None, index), TryTotpCode("alice", 1, index)
+    wrong = TryTotpCode("alice", None, index)
+    right = TryTotpCode("alice", 1, index)
     state = run(state, *[wrong] * (WRONG_CODES_MAX - 1))
     run(state, right)
 

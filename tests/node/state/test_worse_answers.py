@@ -175,7 +175,8 @@ def test_maintenance_hides_no_loss() -> None:
 
 @pytest.mark.parametrize("is_limited", [False, True])
 def test_outer_service_counts_unless_it_is_in_a_foreign_zone(is_limited: bool) -> None:
-    cluster, other = make_cluster((ONE, SIX)), from_text("example.net")
+    cluster = make_cluster((ONE, SIX))
+    other = from_text("example.net")
     for zone in (ZONE, other):
         cluster.do(PutZone(zone, SETTINGS))
     inner = (Endpoint(HostName("www.example.org")),)
@@ -221,7 +222,8 @@ def test_endpoints_without_addresses_cannot_replace_all_others() -> None:
 
 
 def test_deleted_endpoint_keeps_its_verdict_as_the_address_of_a_host_name() -> None:
-    cluster, pool = make_cluster((ONE,)), from_text("pool.example.org")
+    cluster = make_cluster((ONE,))
+    pool = from_text("pool.example.org")
     cluster.do(PutZone(ZONE, SETTINGS, (make_rrset(pool, A, 5, [pack_address(ONE)]),)))
     cluster.do(PutEndpoint(WWW, Endpoint(HostName("pool.example.org"))))
     cluster.do(DeleteEndpoint(WWW, ONE))
@@ -263,7 +265,8 @@ def test_replaced_endpoint_leaves_when_it_fails() -> None:
 
 @pytest.mark.parametrize("change", ["check", "cname", "inner service"])
 def test_replacement_is_refused_if_the_old_addresses_cannot_stay(change: str) -> None:
-    cluster, outer = make_cluster((ONE,)), from_text("outer.example.org")
+    cluster = make_cluster((ONE,))
+    outer = from_text("outer.example.org")
     cluster.do(PutZone(ZONE, SETTINGS))
     command = redefined(cluster, endpoints=endpoints(TWO), check=Check("tcp", 9090))
     if change != "check":
@@ -314,7 +317,8 @@ def test_replaced_endpoint_stays_limited() -> None:
 
 
 def test_addresses_of_a_replaced_host_name_stay() -> None:
-    cluster, pool = make_cluster((ONE,)), from_text("pool.example.org")
+    cluster = make_cluster((ONE,))
+    pool = from_text("pool.example.org")
     cluster.do(PutZone(ZONE, SETTINGS, (make_rrset(pool, A, 5, [pack_address(FOUR)]),)))
     cluster.do(redefined(cluster, endpoints=(Endpoint(HostName("pool.example.org")),)))
     assert cluster.published == (ONE,)

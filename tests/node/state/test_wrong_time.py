@@ -84,7 +84,8 @@ def test_signatures_for_both_times_are_replaced_after_a_week() -> None:
 
 
 def test_the_ds_stays_when_the_time_goes_back() -> None:
-    cluster, org = signed(), from_text("org")
+    cluster = signed()
+    org = from_text("org")
     cluster.do(PutZone(org, SETTINGS))
     cluster.do(SignZone(org, KEYRING.new_key(org), TIME_S))
     cluster.keep(TIME_S + DAY_S)

@@ -76,7 +76,8 @@ def test_import_equals_single_change(cluster: Cluster) -> None:
     cluster.do(stage(0, changes[0]))
     cluster.do(stage(1, changes[1]))
     cluster.do(CommitImport(ZONE, "i", 2))
-    one, other = cluster.state.zones[ZONE], replica.state.zones[ZONE]
+    one = cluster.state.zones[ZONE]
+    other = replica.state.zones[ZONE]
     assert (one.digest, one.rrset_count, contents(one)) == (other.digest, other.rrset_count, contents(other))
 
 
@@ -180,7 +181,8 @@ def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
 
 
 def test_import_changes_the_list_of_a_leased_directory(cluster: Cluster) -> None:
-    old, new = rrset("a.host", "A", "192.0.2.7"), rrset("b.c.host", "A", "192.0.2.8")
+    old = rrset("a.host", "A", "192.0.2.7")
+    new = rrset("b.c.host", "A", "192.0.2.8")
     key = LeaseKey(ZONE, from_text("host", ZONE))
     cluster.do(ChangeZone(ZONE, (PutRRset(old),), leases=(LeaseRequest(key, 30),)))
     cluster.do(stage(0, DeleteRRset(old.name, A), PutRRset(new)))

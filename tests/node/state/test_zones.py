@@ -125,7 +125,8 @@ def test_add_and_remove_rdatas(cluster: Cluster) -> None:
 
 def test_names_in_rdata_ignore_case(cluster: Cluster) -> None:
     """RFC 4343."""
-    written, other = rrset("@", "MX", "1 Mail"), rrset("@", "MX", "1 mAIL")
+    written = rrset("@", "MX", "1 Mail")
+    other = rrset("@", "MX", "1 mAIL")
     cluster.do(put(written))
     before = cluster.state.zones[ZONE]
     cluster.do(ChangeZone(ZONE, (AddRdatas(other),)))
@@ -288,7 +289,8 @@ def test_delegation_cannot_hide_service(cluster: Cluster, record: RRset) -> None
 
 
 def test_service_below_delegation_has_no_records(cluster: Cluster) -> None:
-    fqdn, below = from_text("www.sub.example.org"), from_text("sub.example.org")
+    fqdn = from_text("www.sub.example.org")
+    below = from_text("sub.example.org")
     elsewhere = msgspec.structs.replace(service("192.0.2.1", fqdn=fqdn), zone=below)
     assert isinstance(cluster.do(PutService(elsewhere)).result, Refused)
     cluster.do(put(rrset("sub", "NS", "ns.elsewhere.")))
@@ -297,7 +299,8 @@ def test_service_below_delegation_has_no_records(cluster: Cluster) -> None:
 
 
 def test_service_of_child_zone_can_be_changed(new_cluster: type[Cluster]) -> None:
-    fqdn, below = from_text("www.sub.example.org"), from_text("sub.example.org")
+    fqdn = from_text("www.sub.example.org")
+    below = from_text("sub.example.org")
     elsewhere = msgspec.structs.replace(service("192.0.2.1", fqdn=fqdn), zone=below)
     cluster = new_cluster()
     cluster.do(Seed((Member("ns1"),), (), (elsewhere,)))

@@ -125,7 +125,8 @@ def test_transfer_is_counted() -> None:
 
 
 def test_counts_are_exact_and_few_samples_estimate_them() -> None:
-    answerer, missing = Answerer(is_compiled=True), packet(from_text("no.ab."), 1)
+    answerer = Answerer(is_compiled=True)
+    missing = packet(from_text("no.ab."), 1)
     estimates: Counter[str] = Counter()
     sample_count = 0
     for _ in range(10):
@@ -192,7 +193,8 @@ def test_next_main_process_continues_the_counts() -> None:
 @given(st.binary(min_size=256, max_size=256), st.integers(0, 2**64 - 1), st.integers(0, 300))
 def test_corrupt_ring_is_emptied(data: bytes, tail: int, waiting: int) -> None:
     words = memoryview(bytearray(24)).cast("Q")
-    words[0], words[1] = (tail + waiting) % 2**64, tail
+    words[0] = (tail + waiting) % 2**64
+    words[1] = tail
     ring = Ring(words, memoryview(bytearray(data)))
     for _ in range(10):
         ring.release(ring.peek(1000)[1])

@@ -64,7 +64,8 @@ async def paused_capture(directory: Path, monkeypatch: pytest.MonkeyPatch) -> As
     monkeypatch.setattr(capture_module, "_UNANSWERED_PINGS_MAX", 1_500)
     monkeypatch.setattr(capture_module, "_STOP_S", 30)
     monkeypatch.setattr(capture_module, "_QUIET_S", 0.1)
-    fd, view = create_memory("capture", size_bytes(lines=1)), View({}, True, "ns1", RespondSettings())
+    fd = create_memory("capture", size_bytes(lines=1))
+    view = View({}, True, "ns1", RespondSettings())
     capture = Capture(fd, directory, lambda: view, "ns1")
     running = asyncio.create_task(capture.run())
     try:
@@ -112,7 +113,8 @@ def test_failure_of_the_last_flush_is_logged(tmp_path: Path, monkeypatch: pytest
 
 def test_slow_disk_after_a_pause_is_no_hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The main process would kill a silent collector, with the counts that it has taken."""
-    store, is_disk_ready = Store(tmp_path), threading.Event()
+    store = Store(tmp_path)
+    is_disk_ready = threading.Event()
     flush = store.flush
 
     def flush_slowly(now_s: float) -> None:

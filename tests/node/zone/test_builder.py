@@ -33,7 +33,8 @@ def test_built_zone_equals_original(
 ) -> None:
     """In any order and batch size, and starting from any former version."""
     start = apply_changes(empty(), common, 2)
-    zone, former = apply_changes(start, new_changes, 3), apply_changes(start, former_changes, 4)
+    zone = apply_changes(start, new_changes, 3)
+    former = apply_changes(start, former_changes, 4)
     rows = rows_of(zone)
     rng.shuffle(rows)
     builder = ZoneBuilder(APEX, zone.serial, zone.digest, zone.history, former.nodes)

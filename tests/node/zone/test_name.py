@@ -124,8 +124,10 @@ def test_canonical_order() -> None:
 
 @given(LABELS, LABELS)
 def test_is_within(labels: list[bytes], others: list[bytes]) -> None:
-    name, other = from_labels(labels), from_labels(others)
-    labels_, other_labels = list(iter_labels(name)), list(iter_labels(other))
+    name = from_labels(labels)
+    other = from_labels(others)
+    labels_ = list(iter_labels(name))
+    other_labels = list(iter_labels(other))
     assert (len(other_labels) == 0 or labels_[-len(other_labels) :] == other_labels) == is_within(name, other)
 
 

@@ -36,7 +36,8 @@ def links(names: set[Name]) -> dict[Name, Name]:
 def test_changes_and_searches(names: set[Name], changes: list[tuple[set[Name], set[Name]]]) -> None:
     sequence = NameSequence(in_order(names))
     for added, removed in changes:
-        sequence, names = sequence.with_changes(added, removed), names - removed | added
+        sequence = sequence.with_changes(added, removed)
+        names = names - removed | added
     assert (in_order(names), len(names)) == (list(sequence), len(sequence))
     assert NameSequence(in_order(names)) == sequence
     if not names:

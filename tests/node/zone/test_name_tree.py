@@ -34,7 +34,8 @@ class TestBothTrees:
         zone = empty()
         expected = {(APEX, SOA): SOA_RRSET}
         for step in steps:
-            former, changes = zone, {key: rrset_for(*key, action) for key, action in step.items()}
+            former = zone
+            changes = {key: rrset_for(*key, action) for key, action in step.items()}
             zone = with_changes(zone, [Replacement(*key, rrset) for key, rrset in changes.items()], 2)
             expected = {key: rrset for key, rrset in (expected | changes).items() if rrset is not None}
             assert {rrset for rrset in zone.iter_rrsets() if rrset.type != SOA} == set(expected.values()) - {

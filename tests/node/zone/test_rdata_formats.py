@@ -79,7 +79,8 @@ def test_malformed_fields(type_text: str, data: str, problem: str) -> None:
 
 
 def test_no_command_stores_a_short_nsec3param() -> None:
-    short, new = RRset(ZONE, NSEC3PARAM, 0, (b"\x01",)), from_text("new.test")
+    short = RRset(ZONE, NSEC3PARAM, 0, (b"\x01",))
+    new = from_text("new.test")
     for command in (
         PutZone(new, SETTINGS, (RRset(new, NSEC3PARAM, 0, (b"\x01",)),)),
         ChangeZone(ZONE, (AddRdatas(short),), serial=9),

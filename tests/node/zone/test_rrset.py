@@ -103,7 +103,8 @@ WITH_NAMES = {
 @pytest.mark.parametrize("type_", WITH_NAMES)
 def test_names_in_rdata_ignore_case(type_: str) -> None:
     """RFC 4343. The first spelling is kept."""
-    number, text = type_from_text(type_), WITH_NAMES[type_]
+    number = type_from_text(type_)
+    text = WITH_NAMES[type_]
     lowercase = re.sub(r"[\w.]+\.(?= |$)", lambda found: found[0].lower(), text)
     written, other = (rdata_from_text(number, each, ORIGIN) for each in (text, lowercase))
     assert written != other
@@ -116,7 +117,8 @@ def test_names_in_rdata_ignore_case(type_: str) -> None:
 
 @pytest.mark.parametrize("type_", WITH_NAMES)
 def test_names_in(type_: str) -> None:
-    number, text = type_from_text(type_), WITH_NAMES[type_]
+    number = type_from_text(type_)
+    text = WITH_NAMES[type_]
     names = [from_text(each) for each in re.findall(r"[\w.]+\.(?= |$)", text)]
     assert names == names_in(number, rdata_from_text(number, text, ORIGIN))
 
@@ -138,7 +140,8 @@ def test_any_bytes_can_be_compared(type_: int, rdata: bytes) -> None:
 
 @pytest.mark.parametrize("type_", WITH_NAMES)
 def test_names_in_api_input_need_no_final_dot(type_: str) -> None:
-    number, text = type_from_text(type_), WITH_NAMES[type_].replace(".Example.", ".Other.Example.")
+    number = type_from_text(type_)
+    text = WITH_NAMES[type_].replace(".Example.", ".Other.Example.")
     expected = rdata_from_text(number, text, ORIGIN)
     without_dots = re.sub(r"\.(?= |$)", "", text)
     assert expected == rdata_from_input(number, text, None) == rdata_from_input(number, without_dots, ORIGIN)

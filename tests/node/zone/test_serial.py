@@ -46,7 +46,8 @@ def test_invalid_serial_is_ignored(given: int, expected: int) -> None:
 
 @pytest.mark.parametrize("policy", ["unixtime", "date"])
 def test_serial_does_not_go_back_with_the_clock(policy: serials.Policy) -> None:
-    now_ms, year_ms = 1_700_000_000_000, 365 * 86_400_000
+    now_ms = 1_700_000_000_000
+    year_ms = 365 * 86_400_000
     ahead = serials.next_serial(1, policy, now_ms + year_ms)
     assert ahead > serials.next_serial(1, policy, now_ms)
     assert ahead + 1 == serials.next_serial(ahead, policy, now_ms)

@@ -9,18 +9,17 @@ from node.zone.zone import BLOCK, SharedHistory
 
 def test_equals_tuple() -> None:
     rng = random.Random(41)
-    history, expected = SharedHistory[int](), ()
+    history = SharedHistory[int]()
+    expected = ()
     for number in range(3_000):
         removed = (
             rng.choice((0, 0, 1, 1, 2, rng.randrange(3 * BLOCK))) if len(expected) > rng.randrange(300) else 0
         )
         removed = min(removed, len(expected))
         before = history
-        history, former, expected = (
-            history.with_appended(number, removed),
-            expected,
-            (*expected[removed:], number),
-        )
+        history = history.with_appended(number, removed)
+        former = expected
+        expected = (*expected[removed:], number)
         assert (before, history) == (former, expected)
         assert (len(history), list(reversed(history))) == (len(expected), list(reversed(expected)))
         assert [history[index] for index in range(-len(expected), len(expected))] == [*expected, *expected]

@@ -78,7 +78,8 @@ def test_history_has_all_differences(changes: list[tuple[Name, int, str]]) -> No
         zone = with_changes(zone, [Replacement(name, type_, rrset_for(name, type_, action))], 2)
         versions[zone.serial] = set(zone.iter_rrsets())
     for delta in zone.history:
-        before, after = versions[delta.serial_from], versions[delta.serial_to]
+        before = versions[delta.serial_from]
+        after = versions[delta.serial_to]
         assert set(delta.removed) <= before
         assert after == before - set(delta.removed) | set(delta.added)
 

@@ -170,7 +170,8 @@ def test_bootstrap_conflict_is_noticed_on_incoming_connections(cluster: RaftClus
 
 def test_no_vote_during_a_bootstrap_conflict(cluster: RaftCluster) -> None:
     cluster.start("n1", "n1", "n2", "n3")
-    core, asked = cluster.core("n1"), {"bootstrapping": True}
+    core = cluster.core("n1")
+    asked = {"bootstrapping": True}
     assert core.members.may_vote(asked)
     core.members.note_bootstrap_conflict("n3")
     assert not core.members.may_vote(asked)

@@ -56,7 +56,8 @@ def test_connection_lost_while_forwarding(harness: CoreHarness, dispatcher: Requ
         return False
 
     harness.transport.send = lose_connection  # type: ignore[method-assign]
-    written, read = RaftFuture(), RaftFuture()
+    written = RaftFuture()
+    read = RaftFuture()
     dispatcher.propose(b"x", written, 5.0)
     assert isinstance(written.result(0), Unknown)
     dispatcher.read_index(read, 5.0)

@@ -43,7 +43,8 @@ def test_other_payload_than_a_hello_is_refused(start: bytes, rest: bytes) -> Non
 
 
 def test_second_hello_is_refused() -> None:
-    acceptor, hello = side("b", None), side("a", "b").start()
+    acceptor = side("b", None)
+    hello = side("a", "b").start()
     acceptor.receive(hello)
     with pytest.raises(Refusal, match="protocol"):
         acceptor.receive(hello)

@@ -63,7 +63,8 @@ def test_close_notify_ends_the_connection(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr("raft.network.transport.PING_INTERVAL_S", 3600.0)
 
     async def run() -> None:
-        a, b = TransportNode("a"), TransportNode("b")
+        a = TransportNode("a")
+        b = TransportNode("b")
         async with closing(a, b):
             await connect(a, b)
             connection = a.transport._peers["b"].current

@@ -108,7 +108,8 @@ def test_changed_files_are_loaded_automatically(tmp_path: Path, monkeypatch: pyt
 
 
 def test_connections_are_made_while_a_file_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    release, readings = threading.Event(), []
+    release = threading.Event()
+    readings = []
 
     def read_slowly(path: Path) -> frozenset[str]:
         readings.append(path)
@@ -185,7 +186,8 @@ def test_certificate_is_loaded_only_with_its_key(tmp_path: Path) -> None:
     certificates = CertificateFolder(tmp_path)
     files = certificates.issue_files("ns1")
     trust = TlsReloader(files, NS1)
-    old_key, old = files.key.read_bytes(), certificates.fingerprint_of("ns1")
+    old_key = files.key.read_bytes()
+    old = certificates.fingerprint_of("ns1")
     certificates.issue_files("ns1")
     new_key = files.key.read_bytes()
     files.key.write_bytes(old_key)

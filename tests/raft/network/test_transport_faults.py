@@ -92,7 +92,9 @@ class Proxy:
 @asynccontextmanager
 async def between(change: Change) -> AsyncIterator[tuple[TransportNode, TransportNode, Proxy]]:
     """Connect a to b through a proxy. b cannot dial a."""
-    a, b, proxy = TransportNode("a"), TransportNode("b"), Proxy(change)
+    a = TransportNode("a")
+    b = TransportNode("b")
+    proxy = Proxy(change)
     async with closing(a, b):
         a.transport.addNode(peer_node("b", await proxy.start(b.port)))
         b.transport.addNode(peer_node("a", "127.0.0.1:1"))
@@ -241,7 +243,8 @@ def test_messages_arrive_during_a_flood_of_connections(
             to_b = a.add_peer(b)
             to_a = b.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b) and b.transport.is_connected(to_a))
-            rng, connections = random.Random(3), []
+            rng = random.Random(3)
+            connections = []
             for number in range(100):
                 connections.append(connect_and_send(b.port, garbage(rng)))
                 if number % 5 == 0:

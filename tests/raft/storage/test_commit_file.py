@@ -82,7 +82,8 @@ def test_node_without_a_leader_applies_committed_entries_only(
 def test_file_is_synced_after_a_thread_has_failed_to_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failure: Exception | None
 ) -> None:
-    file, start = CommitFile(tmp_path / "commit", "ours"), Mock(side_effect=failure)
+    file = CommitFile(tmp_path / "commit", "ours")
+    start = Mock(side_effect=failure)
     synced = Mock()
     monkeypatch.setattr(
         commit_file,

@@ -439,7 +439,8 @@ def test_no_write_after_a_disk_error(tmp_path: Path, what: str, number: int) -> 
     journal.add(b"kept", 1, 1)
     journal.sync()
     journal.add(b"lost", 2, 1)
-    disk.fails, disk.number = what, number
+    disk.fails = what
+    disk.number = number
     with pytest.raises(RaftError, match=os.strerror(number)) as caught:
         journal.sync()
     assert caught.value.exit_code == 70
@@ -651,7 +652,8 @@ def test_journal_that_was_rewritten_on_another_volume_fails_its_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write_batches(tmp_path)
-    journal, real_stat = open_journal(tmp_path), RealDisk.stat
+    journal = open_journal(tmp_path)
+    real_stat = RealDisk.stat
 
     def stat(disk: RealDisk, path: Path) -> FileStat | None:
         return (

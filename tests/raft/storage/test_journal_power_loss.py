@@ -136,7 +136,8 @@ def read_contents(journal: WalJournal) -> Contents:
 @pytest.mark.parametrize("seed", range(150))
 def test_power_loss_keeps_synced_contents(seed: int) -> None:
     rng = random.Random(seed)
-    disk, writer = PowerLossDisk(rng), Writer(rng)
+    disk = PowerLossDisk(rng)
+    writer = Writer(rng)
     journal = WalJournal(PATH, *IDENTITY, disk)
     for _ in range(RESTARTS):
         disk.calls_left = rng.randint(0, CALLS_MAX)

@@ -42,7 +42,8 @@ def test_emptying_keeps_the_directory_its_lock_and_earlier_copies(tmp_path: Path
     (tmp_path / "lost+found").mkdir()
     (tmp_path / "history").mkdir()
     inode = tmp_path.stat().st_ino
-    first, second = set_aside(tmp_path, "repair"), set_aside(tmp_path, "manual", empty=True)
+    first = set_aside(tmp_path, "repair")
+    second = set_aside(tmp_path, "manual", empty=True)
     assert second is not None
     assert [copy.path for copy in list_copies(tmp_path)] == [first, second]
     assert contents(second) == FILES

@@ -107,7 +107,8 @@ class CountingDisk(RealDisk):
 
 class CountingFile:
     def __init__(self, disk: CountingDisk, file: AppendFile) -> None:
-        self.disk, self.file = disk, file
+        self.disk = disk
+        self.file = file
 
     def write(self, data: bytes) -> None:
         self.disk.waiting += len(data)
@@ -122,7 +123,8 @@ class CountingFile:
 
 
 def test_received_snapshot_replaces_the_old_one_when_complete(tmp_path: Path) -> None:
-    source, target = store(tmp_path / "a"), store(tmp_path / "b")
+    source = store(tmp_path / "a")
+    target = store(tmp_path / "b")
     for name in "ab":
         (tmp_path / name).mkdir()
     source.write(META, iter(PIECES))
@@ -137,7 +139,8 @@ def test_received_snapshot_replaces_the_old_one_when_complete(tmp_path: Path) ->
 
 
 def test_wrong_chunk_restarts_the_transfer(tmp_path: Path) -> None:
-    source, target = store(tmp_path), SnapshotStore(tmp_path / "target", "c")
+    source = store(tmp_path)
+    target = SnapshotStore(tmp_path / "target", "c")
     source.write(META, iter(PIECES))
     (identity, offset, total, data), (_, second_offset, _, second), (_, third_offset, _, third) = list(
         chunks(source)
@@ -161,7 +164,8 @@ def test_wrong_chunk_restarts_the_transfer(tmp_path: Path) -> None:
 
 
 def test_damaged_transfer_is_refused(tmp_path: Path) -> None:
-    source, target = store(tmp_path), SnapshotStore(tmp_path / "target", "c")
+    source = store(tmp_path)
+    target = SnapshotStore(tmp_path / "target", "c")
     source.write(META, iter(PIECES))
     for number, (identity, offset, total, data) in enumerate(chunks(source)):
         target.accept(identity, offset, total, bytes((data[0] ^ 1,)) + data[1:] if number == 3 else data)

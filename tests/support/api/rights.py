@@ -241,7 +241,8 @@ def _create_clients() -> list[Command]:
 
 def changed_tables(before: State, after: State) -> set[str]:
     """Return the tables that differ between two States, without those that any log entry may change."""
-    old, new = msgspec.structs.asdict(before), msgspec.structs.asdict(after)
+    old = msgspec.structs.asdict(before)
+    new = msgspec.structs.asdict(after)
     changed = {name for name in old if old[name] is not new[name] and old[name] != new[name]}
     return changed - {
         "index",

@@ -6,6 +6,7 @@ from tests.node.api.conftest import ZONE
 
 
 def rrset(name: str, type_: str, data: str, comment: str = "") -> RRset:
-    kind, owner = type_from_text(type_), from_text(name)
+    kind = type_from_text(type_)
+    owner = from_text(name)
     made = make_rrset(owner, kind, 60, [rdata_from_text(kind, data, ZONE)])
     return RRset(made.name, made.type, made.ttl, made.rdatas, comment)

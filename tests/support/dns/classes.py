@@ -64,11 +64,9 @@ class Server:
     """A State, its table, and all ways to get an answer from them."""
 
     def __init__(self, *commands: Command, client_subnet: bool = True) -> None:
-        self.cluster, self.views, self.table = (
-            with_classes(*commands),
-            ClassViews("ns1", KEYRING),
-            AnswerTable({}),
-        )
+        self.cluster = with_classes(*commands)
+        self.views = ClassViews("ns1", KEYRING)
+        self.table = AnswerTable({})
         self.view = View({}, True, "ns1", RespondSettings(dns_table(client_subnet=client_subnet)))
         self.stream = StreamReader()
         self.stream.use_table(self.table.writer.heap.buffer)
@@ -98,7 +96,8 @@ class Server:
 
     def compare(self, query: bytes, client: str) -> bytes:
         """Return the response after the compiled reader has agreed on it, over UDP and TCP."""
-        address, expected = ipaddress.ip_address(client).packed, self.respond(query, client).packet
+        address = ipaddress.ip_address(client).packed
+        expected = self.respond(query, client).packet
         framed = bytearray(len(query).to_bytes(2) + query)
         answers = [self.table.answer(query, address), self.stream.answer_stream(framed, address, "tcp")[1][2:]]
         self.forwarded += not all(answers)
@@ -113,5 +112,6 @@ class Server:
         return " ".join(sorted(map(str, response.answer[-1]))) if response.answer else response.rcode().name
 
     def validate(self, response: dns.message.Message) -> None:
-        keys, (asked,) = self.ask(question("@", 48), OTHER).answer[0], response.question
+        keys = self.ask(question("@", 48), OTHER).answer[0]
+        (asked,) = response.question
         validate(response, asked.name, asked.rdtype, keys.name, keys, self.cluster.state.signing[ZONE].time_s)

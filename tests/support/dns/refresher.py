@@ -36,7 +36,9 @@ class Pair:
     """A primary, and a secondary whose first primary never answers."""
 
     def __init__(self) -> None:
-        self.primary, self.ours, self.address = seeded(), seeded(), f"127.0.0.1:{free_port()}"
+        self.primary = seeded()
+        self.ours = seeded()
+        self.address = f"127.0.0.1:{free_port()}"
         self.source = SecondaryZone(SHOP, ("127.0.0.1:1", self.address), "xfr")
         self.types: list[str] = []
         self.memory = MemoryUse()

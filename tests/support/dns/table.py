@@ -199,7 +199,8 @@ def apply_changes(
         if kind == 5 and after[apex].node(rrset.name):
             first = after[apex].nodes[rrset.name].rrsets[:1]
             replacement = Replacement(rrset.name, first[0].type, None) if first else replacement
-        before, node = after[apex], after[apex].node(replacement.name)
+        before = after[apex]
+        node = after[apex].node(replacement.name)
         types_at = [] if node is None or replacement.rrset is None else [each.type for each in node.rrsets]
         if not is_allowed(replacement.type, types_at):
             continue

@@ -47,7 +47,9 @@ def serve(
     idle_s: float = 10,
 ) -> None:
     async def run() -> None:
-        authority, anywhere, table = trustme.CA(), (f"{HOST}:0",), AnswerTable(ZONES)
+        authority = trustme.CA()
+        anywhere = (f"{HOST}:0",)
+        table = AnswerTable(ZONES)
         context = server_context(folder, authority, "ns.example")
         limits = StreamSettings(lifetime_s=lifetime_s, idle_s=idle_s)
         server = DnsServer(

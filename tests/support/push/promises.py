@@ -99,7 +99,8 @@ class WatchedTarget(MemoryServer):
         return {key for key in ZONE_BY_KEY if self.is_included(key) and not self._is_right(key)}
 
     def _is_right(self, key: Key) -> bool:
-        present, answered = set(self.rdatas(*key)), self.answered(key)
+        present = set(self.rdatas(*key))
+        answered = self.answered(key)
         tolerated = self.foreign[key] | self.abandoned[key]
         if answered is None:
             # The ordinary records of a deleted zone stay on the target.

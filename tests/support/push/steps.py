@@ -70,7 +70,8 @@ class Steps:
         self.rng.choices(changes, weights=(5, 3, 5, 1))[0](zone)
 
     def _change_service(self, zone: Name) -> None:
-        name, address = from_text(self.rng.choice(SERVICE_LABELS), zone), self.rng.choice(ADDRESSES)
+        name = from_text(self.rng.choice(SERVICE_LABELS), zone)
+        address = self.rng.choice(ADDRESSES)
         action = self.rng.choice(("put", "vote", "vote", "add", "remove", "delete"))
         if action == "put" or name not in self.log.state.services:
             definition = service(*self._some_addresses(), fqdn=name, ttl=self.rng.choice((30, 60)))

@@ -40,7 +40,8 @@ class FailingDisk(RealDisk):
 
 class FailingFile:
     def __init__(self, disk: FailingDisk, file: AppendFile) -> None:
-        self.disk, self.file = disk, file
+        self.disk = disk
+        self.file = file
 
     def write(self, data: bytes) -> None:
         if self.disk.fails == "write":

@@ -124,7 +124,8 @@ def _random_service(chance: random.Random, fqdn: Name) -> Service:
 
 def record_selection() -> Recorder:
     """Record services with random combinations of settings, on whose endpoints the voters disagree."""
-    log, chance = _seeded(), random.Random(1)
+    log = _seeded()
+    chance = random.Random(1)
     names = [from_text(f"s{number}", ZONE) for number in range(12)]
     log.require(_put(*(rrset(to_text(name), "HTTPS", "1 . ipv4hint=auto ipv6hint=auto") for name in names[:4])))
     for _ in range(8):
@@ -245,7 +246,8 @@ def _try_leases(log: Recorder) -> None:
     def lease(*leased: LeaseKey, ttl_s: int = 30) -> tuple[LeaseRequest, ...]:
         return tuple(LeaseRequest(key, ttl_s) for key in leased)
 
-    nothing, sign = _put(), SignZone(ZONE, KEYRING.new_key(ZONE), log.now_ms // 1000)
+    nothing = _put()
+    sign = SignZone(ZONE, KEYRING.new_key(ZONE), log.now_ms // 1000)
     log.try_each(expire(directory), after=[nothing, _put(*texts, leases=lease(directory))])
     log.try_each(expire(*keys), after=[nothing, _put(*texts, leases=lease(*keys))])
     log.try_each(expire(*keys[:200]), after=[sign, _put(*texts[:200], leases=lease(*keys[:200]))])
@@ -345,8 +347,10 @@ def _try_hosts(log: Recorder) -> None:
 
 
 def _try_imports(log: Recorder) -> None:
-    alias, address = rrset("a.sub", "ALIAS", "lb.cloud.example."), rrset("a.sub", "A", "192.0.2.1")
-    removal, delegation = DeleteRRset(alias.name, 255), PutRRset(rrset("sub", "NS", "ns.example.net."))
+    alias = rrset("a.sub", "ALIAS", "lb.cloud.example.")
+    address = rrset("a.sub", "A", "192.0.2.1")
+    removal = DeleteRRset(alias.name, 255)
+    delegation = PutRRset(rrset("sub", "NS", "ns.example.net."))
     reports = [
         ReportAddresses(node, (AddressReport(alias.name, "lb.cloud.example", ("192.0.2.5",)),))
         for node in _NODES
@@ -392,8 +396,10 @@ def _try_others(log: Recorder) -> None:
 
 def _try_members(log: Recorder) -> None:
     """Let a catalog of another server name members that conflict with what the cluster has."""
-    catalog, source = from_text("catalog.invalid"), ("192.0.2.53:53",)
-    follow, member = KINDS["secondary-zone"].put, from_text("member.test")
+    catalog = from_text("catalog.invalid")
+    source = ("192.0.2.53:53",)
+    follow = KINDS["secondary-zone"].put
+    member = from_text("member.test")
     log.require(follow(SecondaryZone(catalog, source, is_catalog=True)))
     apex = (
         rrset("catalog.invalid.", "SOA", "ns1 host 5 600 60 7200 30"),

@@ -138,7 +138,8 @@ def record_quotas() -> Recorder:
 
     def write(limit: str, number: int) -> Command:
         label = f"n{number}"
-        name, address = from_text(label, ZONE), rrset(label, "A", "192.0.2.1")
+        name = from_text(label, ZONE)
+        address = rrset(label, "A", "192.0.2.1")
         commands = {
             "services": PutService(service("192.0.2.1", fqdn=name)),
             "endpoints": PutService(service("192.0.2.1", fqdn=name)),

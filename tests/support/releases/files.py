@@ -76,7 +76,8 @@ def describe(record: bytes, applied: Applied) -> str:
 
 def _beside_digest(applied: Applied) -> bytes:
     """Return what an entry stored that the digest leaves out: events, indexes of names, changes for IXFR, and derived tables."""
-    state, changed = applied.state, applied.changed
+    state = applied.state
+    changed = applied.changed
     events = [(event.kind, event.subject, event.zone, sorted(event.data.items())) for event in changed.events]
     zones = [state.zones[name] for name in sorted(changed.zones) if name in state.zones]
     nodes = (state.zones[zone].nodes.get(name) for zone, name in sorted(changed.names) if zone in state.zones)
@@ -105,7 +106,8 @@ class Branch(msgspec.Struct, frozen=True, order=True, array_like=True):
 
 def iter_branch_states(branches: Iterable[Branch], states: Sequence[State]) -> Iterator[tuple[Branch, State]]:
     """Yield each branch with the State before its last entry. ``states`` has those of the history, by index."""
-    previous, path = Branch(-1, ()), [State()]
+    previous = Branch(-1, ())
+    path = [State()]
     for branch in sorted(branches):
         # Branches share their start: one has 1,000 new users, the next one 1,001.
         shared = previous.records[:-1]

@@ -154,7 +154,8 @@ class Generator:
 
     def any_entry(self, state: State, now_ms: int, class_: type) -> Entry:
         """Return an entry with a command of this class, whatever its result."""
-        self._state, self.now_ms = state, now_ms
+        self._state = state
+        self.now_ms = now_ms
         return self._candidate(class_)
 
     def _candidate(self, class_: type) -> Entry:
@@ -243,7 +244,8 @@ class Generator:
             field = self._pick(_type_info(kind.spec).fields)
             value = self._field(kind.spec, field) if self._chance(0.6) else self._odd_value(field.type)
             spec = msgspec.structs.replace(spec, **{field.name: value})
-        if_index, force = self._if_index() if self._chance(0.15) else None, self._chance(0.4)
+        if_index = self._if_index() if self._chance(0.15) else None
+        force = self._chance(0.4)
         if is_put:
             return kind.put(spec, if_index, force=force)
         return kind.delete(self._existing(kind.rows(self._state), [kind.key(spec)]), if_index, force=force)

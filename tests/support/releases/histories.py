@@ -222,8 +222,10 @@ def make_backup(state: State) -> bytes:
 
 def record_zone_restore() -> Recorder:
     """Record how a zone comes back in a rollover, between two signed zones, with its quota and a service."""
-    log, now_s = Recorder(), START_MS // 1000
-    above, below = from_text("org"), from_text("sub", ZONE)
+    log = Recorder()
+    now_s = START_MS // 1000
+    above = from_text("org")
+    below = from_text("sub", ZONE)
     up, held, down, undecided = (f"192.0.2.{number}" for number in range(1, 5))
     www = service(up, held, down, undecided, failback=Failback("manual"))
     quota = Quota("zone", "example.org", (("records", 500),))
@@ -274,7 +276,8 @@ def record_keys() -> Recorder:
     log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS, records),), (service("192.0.2.1"),)))
     for is_nsec3, algorithms in ((False, list(BY_NUMBER)), (True, [13, 13])):
         for number, algorithm in enumerate(algorithms):
-            key, now_s = KEYRING.new_key(ZONE, algorithm), log.now_ms // 1000
+            key = KEYRING.new_key(ZONE, algorithm)
+            now_s = log.now_ms // 1000
             log.require(RollKey(ZONE, key, now_s) if number else SignZone(ZONE, key, now_s, is_nsec3))
             _pass_days(log, (key.tag,))
         log.take_snapshot()
@@ -293,9 +296,11 @@ def _pass_days(log: Recorder, tags: tuple[int, ...]) -> None:
 def record_adoption(signed: State) -> Recorder:
     """Record how a zone that another signer has signed is taken over."""
     log = Recorder()
-    zone, signing = signed.zones[ZONE], signed.signing[ZONE]
+    zone = signed.zones[ZONE]
+    signing = signed.signing[ZONE]
     log.now_ms = signing.time_s * 1000
-    key, other_key = signing.keys[0], KEYRING.new_key(ZONE)
+    key = signing.keys[0]
+    other_key = KEYRING.new_key(ZONE)
     log.require(
         Seed(_MEMBERS), StageImport("one", ZONE, 0, tuple(map(PutRRset, zone.iter_rrsets())), create=SETTINGS)
     )
@@ -313,7 +318,8 @@ def record_signed_elsewhere() -> Recorder:
     log.require(Seed(_MEMBERS))
     log.take_snapshot()
     for algorithm in BY_NUMBER:
-        signer, key = Recorder(), KEYRING.new_key(ZONE, algorithm, RSA_BITS_MIN * (algorithm in RSA_ALGORITHMS))
+        signer = Recorder()
+        key = KEYRING.new_key(ZONE, algorithm, RSA_BITS_MIN * (algorithm in RSA_ALGORITHMS))
         sign = SignZone(ZONE, key, log.now_ms // 1000)
         signer.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),)), sign)
         zone = signer.state.zones[ZONE]
@@ -324,7 +330,8 @@ def record_signed_elsewhere() -> Recorder:
 
 def record_signals() -> Recorder:
     """Record a zone that signals its key below its name server (RFC 9615), and has a former server's key."""
-    log, home = Recorder(), from_text("_signal.ns1.example.com")
+    log = Recorder()
+    home = from_text("_signal.ns1.example.com")
     settings = msgspec.structs.replace(SETTINGS, nameservers=(from_text("ns1.example.com"),))
     log.require(Seed(_MEMBERS, (PutZone(ZONE, settings), PutZone(home, settings))))
     log.require(*(SignZone(zone, KEYRING.new_key(zone), log.now_ms // 1000) for zone in (home, ZONE)))
@@ -358,7 +365,8 @@ def record_failover() -> Recorder:
     log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS),), services))
     chance = random.Random(1)
     for number in range(120):
-        address, is_up = chance.choice(addresses), chance.random() < 0.55
+        address = chance.choice(addresses)
+        is_up = chance.random() < 0.55
         for member in chance.sample(_MEMBERS, chance.choice((2, 3, 3))):
             log.do(CastVotes(member.name, tuple(HealthVote(name, address, is_up) for name in names)))
         log.now_ms += chance.choice((1_000, 5_000, 10_000, 30_000)) if number % 40 != 39 else -_DAY_MS

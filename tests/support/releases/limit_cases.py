@@ -257,7 +257,8 @@ def _try_restores(log: Recorder) -> None:
 
 
 def _try_large_zones(log: Recorder) -> None:
-    key, now_s = KEYRING.new_key(ZONE), log.now_ms // 1000
+    key = KEYRING.new_key(ZONE)
+    now_s = log.now_ms // 1000
     for count in range(signing.SIGNED_NAMES_MAX - 3, signing.SIGNED_NAMES_MAX + 1):
         log.try_each(SignZone(ZONE, key, now_s), after=[_put(*_texts(count))])
     for count in _around(signing.DELEGATIONS_MAX):
@@ -297,7 +298,8 @@ def _try_full_tables(log: Recorder) -> None:
 
 def record_counts() -> Recorder:
     """Record branches that fill a table which all zones or clients share, and at the ends of serials and times."""
-    log, other = Recorder(), from_text("example.com")
+    log = Recorder()
+    other = from_text("example.com")
     log.require(Seed(_MEMBERS, (PutZone(ZONE, SETTINGS), PutZone(other, SETTINGS))))
     log.require(KINDS["class"].put(ClientClass("office")))
     limits = (("class_records", 50_000), ("leases", 50_000))

@@ -160,7 +160,9 @@ class _Search:
         self._trials += applied.steps // _STEPS_PER_TRIAL
         if applied.state.format != case.state.format:  # later versions have rules for that format
             return None
-        reached, triggered, operands = tracer.reached, sorted(tracer.triggered), tracer.operands
+        reached = tracer.reached
+        triggered = sorted(tracer.triggered)
+        operands = tracer.operands
         tracer.reset()
         is_slow = applied.steps > _STEPS_MAX
         if not is_slow and len(case.before) <= _DEPTH_MAX and len(record) < 20_000:
@@ -298,7 +300,8 @@ class _Search:
                 site = tracer.sites[mutation.site]
                 sample = self._cases.get(mutation.site) or self._cases.get(site.function)
                 is_due = site.kind == "comparison" or round_ % 8 == 0
-                is_due, trials_before = is_due and spent[mutation.site] < _TRIALS_OF_SITE_MAX, self._trials
+                is_due = is_due and spent[mutation.site] < _TRIALS_OF_SITE_MAX
+                trials_before = self._trials
                 if sample and is_due and mutation in tracer.open[mutation.site]:
                     case, operands = self._pick(sample.items)
                     if operands and self._random.random() < 0.4:
@@ -344,7 +347,8 @@ class _Search:
             self._extrapolate(mutation, case, self._pick(parts), gap)
 
     def _run_resized(self, case: _Case, part: Part, change: int, varied: int | None = None) -> Any:
-        size, value = (part.size or 0) + change, part.value
+        size = (part.size or 0) + change
+        value = part.value
         if not isinstance(value, int):
             if not 0 <= size <= (_LENGTH_MAX if isinstance(value, str | bytes) else _ITEMS_MAX):
                 return None
@@ -382,12 +386,14 @@ class _Search:
             outcome = self._run(case)
             if not outcome or mutation.site not in outcome[1] or not self._tracer.open[mutation.site]:
                 return
-            former, gap = gap, _gap(mutation, outcome[1][mutation.site])
+            former = gap
+            gap = _gap(mutation, outcome[1][mutation.site])
             if abs(former - gap) != 1 or (abs(gap) > abs(former) and abs(gap) > 1):
                 return
 
     def _change_at_random(self, case: _Case) -> _Case:
-        way, entry = self._random.random(), case.entry
+        way = self._random.random()
+        entry = case.entry
         if way < 0.12:
             return case.with_entry(self._generator.any_entry(case.state, entry.at_ms, type(entry.command)))
         if len(case.before) < _DEPTH_MAX and way < 0.35:

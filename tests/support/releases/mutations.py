@@ -107,7 +107,8 @@ def load_modules() -> list[Module]:
     ``node.util.since`` is left out: it only runs for an older format than that of the recording.
     """
     paths = {module_name(path): path for path in (ROOT / "node").rglob("*.py")}
-    names, waiting = set(), {"node.state.machine"}
+    names = set()
+    waiting = {"node.state.machine"}
     while waiting:
         name = waiting.pop()
         names.add(name)

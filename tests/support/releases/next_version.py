@@ -49,7 +49,8 @@ Outcomes = list[tuple[bytes, str, str]]
 
 def run(commands: list[Command], mark: int | None = None) -> tuple[State, Outcomes]:
     """Apply commands to an empty State. With ``mark``, the entries claim to have that format."""
-    state, outcomes = State(), []
+    state = State()
+    outcomes = []
     for command in commands:
         data = encode(Entry(command, 1_000, "test"))
         record = REGULAR + (data if mark is None else bytes((mark,)) + data[1:])
@@ -66,8 +67,11 @@ def backup_commands(state: State) -> list[Command]:
 
 def run_new_commands() -> list[Outcomes]:
     """Check that each way to write the new things needs the new format, and works with it. Return logs of the old format."""
-    label, members, zones = KINDS["label"], (Member("ns1"),), (PutZone(ZONE, SETTINGS),)
-    put_label, warm = label.put(EXAMPLES["label"].spec), service("192.0.2.1", warm_up_ms=10_000)
+    label = KINDS["label"]
+    members = (Member("ns1"),)
+    zones = (PutZone(ZONE, SETTINGS),)
+    put_label = label.put(EXAMPLES["label"].spec)
+    warm = service("192.0.2.1", warm_up_ms=10_000)
     seed = Seed(members, zones)
     assert encode(Entry(PutService(service("192.0.2.1", warm_up_ms=0)), 0))[0] <= OLD_FORMAT
     logs: list[list[Command]] = [

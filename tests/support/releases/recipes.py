@@ -93,7 +93,8 @@ def _imports(path: Path, code: str, source: str) -> str:
         *(getattr(node, "arg", "") for node in nodes),
     }
     root = next(parent for parent in path.parents if (parent / "pyproject.toml").exists())
-    missing, imports = used - bound, []
+    missing = used - bound
+    imports = []
     # The first two have what the recipe itself defines.
     patterns = (
         "node/state/state.py",

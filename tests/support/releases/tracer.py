@@ -102,7 +102,8 @@ class Tracer:
             return not result if self._trigger(mutations[0]) else result
         difference = 0 if left == right else None
         if type(left) is int and type(right) is int:
-            difference, closest = left - right, self.operands.get(site)
+            difference = left - right
+            closest = self.operands.get(site)
             if closest is None or abs(difference) < abs(closest[0] - closest[1]):
                 self.operands[site] = left, right
         for mutation in mutations:

@@ -14,7 +14,8 @@ UNCHARGED_CALLS_MAX = 1_500
 
 def apply_counting_calls(state: State, entry: Entry, keyring: Keyring) -> Applied:
     """Apply an entry, and compare its steps with a measure that no code can forget: the calls of functions."""
-    data, calls = encode(entry), 0
+    data = encode(entry)
+    calls = 0
 
     def count(_frame: object, event: str, _argument: object) -> None:
         nonlocal calls

@@ -24,7 +24,8 @@ def refusal(cluster: Cluster, command: Command) -> str:
 
 
 def restored(state: State) -> State:
-    other, pieces = Cluster(), tuple(backup.pieces_for_log(backup.iter_pieces(state)))
+    other = Cluster()
+    pieces = tuple(backup.pieces_for_log(backup.iter_pieces(state)))
     accept(other, StartRestore("sum", state.members, 1, 100), RestorePieces("sum", 0, pieces))
     return other.state
 

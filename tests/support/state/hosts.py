@@ -74,7 +74,8 @@ def cached_until_ms(state: State, server: str) -> int:
 
 def record(name: str, type_: str, *texts: str, zone: Name | None = None) -> ChangeZone:
     """Return the command that sets an RRset, or without texts deletes it."""
-    owner, number = from_text(name), type_from_text(type_)
+    owner = from_text(name)
+    number = type_from_text(type_)
     rdatas = [rdata_from_text(number, text, from_text(".")) for text in texts]
     change = PutRRset(make_rrset(owner, number, 60, rdatas)) if rdatas else DeleteRRset(owner, number)
     return ChangeZone(zone or zone_of(name), (change,))
@@ -84,7 +85,8 @@ class HostCluster:
     """A State with its clock and the kinds of its events."""
 
     def __init__(self) -> None:
-        self.state, self.now_ms = State(), 1_700_000_000_000
+        self.state = State()
+        self.now_ms = 1_700_000_000_000
         self.kinds: list[str] = []
         self.do(Seed(tuple(map(Member, NODES)), (PutZone(ORG, SETTINGS), PutZone(COM, SETTINGS))))
 

@@ -86,7 +86,8 @@ def disk_read_only(incident: Incident) -> None:
 @scenario("a volume is mounted or unmounted under a running node")
 def volume_changed(incident: Incident) -> None:
     nodes = incident.nodes
-    data_dir, volume = nodes.folder / "data" / "ns3", incident.folder / "volume"
+    data_dir = nodes.folder / "data" / "ns3"
+    volume = incident.folder / "volume"
     in_node = ["nsenter", "-t", str(nodes.pid(3)), "-m"]  # it has its own copy of the mounts
     incident.write("before-mount")
     subprocess.run([*in_node, "mount", "-t", "tmpfs", "none", data_dir], check=True)

@@ -178,7 +178,8 @@ def _replace(incident: Incident, node: int) -> None:
 
 def _is_valid(incident: Incident, node: int, zone: str, now_s: float) -> bool:
     """Return whether a node has a signature for the SOA of a zone that is valid at a Unix time."""
-    soa, keys = incident.query(node, zone, "SOA"), incident.query(node, zone, "DNSKEY")
+    soa = incident.query(node, zone, "SOA")
+    keys = incident.query(node, zone, "DNSKEY")
     if soa is None or keys is None or len(soa.answer) != 2 or not keys.answer:
         return False
     try:
@@ -207,7 +208,8 @@ def clock_wrong(incident: Incident) -> None:
 def signatures_end(incident: Incident) -> None:
     text = "@ 300 SOA ns1.example.org. admin.example.org. 1 3600 600 86400 300\n@ 300 NS ns1.example.org.\n"
     zone = dns.zone.from_text(text, "imported.test", relativize=False)
-    key, end_s = ec.generate_private_key(ec.SECP256R1()), int(time.time()) + 24 * HOUR_S
+    key = ec.generate_private_key(ec.SECP256R1())
+    end_s = int(time.time()) + 24 * HOUR_S
     dnskey = dns.dnssec.make_dnskey(key.public_key(), "ECDSAP256SHA256", flags=257)
     dns.dnssec.sign_zone(zone, keys=[(key, dnskey)], inception=end_s - 48 * HOUR_S, expiration=end_s)
     (incident.folder / "imported.test.zone").write_text(zone.to_text(relativize=False))

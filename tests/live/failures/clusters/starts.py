@@ -80,7 +80,8 @@ def _add_anycast(lab: Lab, number: int, verb: str = "add") -> None:
 def start(folder: Path) -> Iterator[LoadedCluster]:
     """The nodes have certificates, three DNS addresses, and a full /dev/shm."""
     folder.chmod(0o755)
-    lab, clocks = Lab(3), Clocks(folder)
+    lab = Lab(3)
+    clocks = Clocks(folder)
     with SmallDisks([folder / f"cluster/data/ns{number}" for number in (1, 2, 3)], DISK_BYTES) as disks:
 
         def around(node: int) -> list[str]:

@@ -91,7 +91,8 @@ ANY_EXAMPLE = {type(command).__name__: command for command in COMMANDS}
 def change_record(title: str) -> ChangeZone:
     """Return the command of a row such as ``put a.example.org A``."""
     verb, name, type_ = title.split()
-    zone, owner = zone_of(name), from_text(name)
+    zone = zone_of(name)
+    owner = from_text(name)
     code = {"SUBTREE": SUBTREE, "ANY": ANY}[type_] if type_ in ("SUBTREE", "ANY") else type_from_text(type_)
     match verb:
         case "put":
@@ -130,7 +131,9 @@ def examples_in_zones() -> dict[str, list[Command]]:
     """Return the examples that exist for the customer's zone and for the rival's."""
     examples: dict[str, list[Command]] = {}
     for zone in ("example.org", "example.net"):
-        apex, www, held = from_text(zone), endpoint(f"www.{zone}"), endpoint(f"held.{zone}")
+        apex = from_text(zone)
+        www = endpoint(f"www.{zone}")
+        held = endpoint(f"held.{zone}")
         stage = StageImport("file", apex, 0, change_record(f"put a.{zone} A").changes)
         drain = SetOverrides((www,), "drain")
         examples |= {
@@ -153,9 +156,12 @@ def examples_in_zones() -> dict[str, list[Command]]:
 @cache
 def special_examples() -> dict[str, list[Command]]:
     """Return the commands of the rows that ``commands_of`` cannot make from their titles."""
-    in_lab, outside = change_record("put a.lab.example.org A"), change_record("put a.example.org A")
-    signed_key, unsigned_key = change_record("put signed.test DNSKEY"), change_record("put example.org DNSKEY")
-    own, foreign = endpoint("www.example.org"), endpoint("www.example.net")
+    in_lab = change_record("put a.lab.example.org A")
+    outside = change_record("put a.example.org A")
+    signed_key = change_record("put signed.test DNSKEY")
+    unsigned_key = change_record("put example.org DNSKEY")
+    own = endpoint("www.example.org")
+    foreign = endpoint("www.example.net")
     new_zone = ChangeZone(from_text("new.test"), (PutRRset(rrset("new.test", "TXT")),), create=SETTINGS)
     # This service is only pushed: neither of its zones is in the cluster.
     pushed = replace(put_service("www.example.org").service, fqdn=from_text("www.shop.new.test"))
@@ -220,7 +226,8 @@ def commands_of(title: str) -> list[Command]:
         return special_examples()[title]
     match title.split():
         case ["Put:" | "Delete:" as verb, kind_name]:
-            kind, spec = KINDS[kind_name], EXAMPLES[kind_name].spec
+            kind = KINDS[kind_name]
+            spec = EXAMPLES[kind_name].spec
             if kind_name == "secondary-zone":
                 spec = replace(spec, name=from_text("example.com"))  # the example's zone is a primary one here
             elif kind_name == "user":
@@ -262,7 +269,8 @@ class Trial:
     """Sends commands through a route that proposes whatever it is given, each to the same State."""
 
     def __init__(self, state: State) -> None:
-        self.state, self.cluster = state, FakeCluster(state)
+        self.state = state
+        self.cluster = FakeCluster(state)
         context = self.cluster.context(prober__permissions__refusal=PERMISSIONS.refusal)
         self.dispatcher = Dispatcher(context)
         self.usual_changes: set[str] = set()
@@ -271,13 +279,15 @@ class Trial:
     async def mark(self, client: str, command: Command, confirmation: str = "") -> str:
         """Return the mark for what happens, or the response if no mark fits."""
         route = Operation("POST", "/command", "heartbeat" if client == "beat" else "read")
-        route.accepts_zone_scopes, route.parameters = True, ()
+        route.accepts_zone_scopes = True
+        route.parameters = ()
         route.handler = lambda _context, _request: Proposal(command, write_response)
         self.cluster.state = self.state
         headers = {"Qdns-Confirmation": confirmation}
         response = await send(self.dispatcher, client, "POST", "/command", route=route, headers=headers)
 
-        text, after = response.body.decode(), self.cluster.state
+        text = response.body.decode()
+        after = self.cluster.state
         changed = changed_tables(self.state, after)
         match response.status_code, bool(changed):
             case 200, True if not isinstance(command, BatchCommand):

@@ -153,7 +153,8 @@ def test_personal_token_has_only_its_own_scopes(api: Api) -> None:
 
 @pytest.mark.parametrize("make_session", [token_session, local_session, session_of])
 def test_logout_ends_one_session(api: Api, make_session: Callable[[Api], str]) -> None:
-    first, second = make_session(api), make_session(api)
+    first = make_session(api)
+    second = make_session(api)
     api.call("POST", "/logout", headers=cookie(first))
     assert [status_of(api, first), status_of(api, second)] == [401, 200]
 
@@ -228,14 +229,16 @@ def test_wrong_passwords_are_limited(api: Api) -> None:
 
 
 def test_cookie_is_hidden_from_scripts_and_other_sites(api: Api) -> None:
-    form, https = {"token": WRITER}, {"Origin": "https://localhost:7380"}
+    form = {"token": WRITER}
+    https = {"Origin": "https://localhost:7380"}
     flags = api.call("POST", "/login", data=form, headers=https).headers["set-cookie"].split("; ")
     assert {"HttpOnly", "SameSite=Strict", "Secure"} <= set(flags)
     assert WRITER not in flags[0]
 
 
 def test_cookie_writes_only_with_a_form_of_its_session(api: Api) -> None:
-    own, other = cookie(token_session(api, ADMIN)), cookie(token_session(api, ADMIN))
+    own = cookie(token_session(api, ADMIN))
+    other = cookie(token_session(api, ADMIN))
     assert api.put(RECORD, json=ADDRESS, headers=own).status_code == 401
     assert api.get("/nic/update?hostname=a.example.org&myip=192.0.2.1", headers=own).status_code == 401
 
@@ -286,7 +289,8 @@ def test_login_needs_a_right_code_that_is_unused(api: Api) -> None:
 def test_code_that_the_log_refuses_lets_nobody_in(api: Api) -> None:
     """Here another node has accepted the same code a moment earlier."""
     add_second_factor(api)
-    ticket, user = ticket_of(api), api.cluster.state.users["alice"]
+    ticket = ticket_of(api)
+    user = api.cluster.state.users["alice"]
     api.cluster.before = lambda: api.cluster.do(TryTotpCode("alice", NOW_MS // 30_000, user.index))
     assert send_code(api, ticket).status_code == 401
 

@@ -26,7 +26,9 @@ def test_each_route_has_a_row() -> None:
 
 async def try_route(dispatcher: Dispatcher, route: Route, *, in_batch: bool) -> dict[str, str]:
     """Return the mark of each client, or the status if no mark fits."""
-    path, calls, marks = re.sub(r"\{.*?\}", "1", route.pattern), [], {}
+    path = re.sub(r"\{.*?\}", "1", route.pattern)
+    calls = []
+    marks = {}
 
     def handler(*_: object) -> NoReturn:
         calls.append(route)

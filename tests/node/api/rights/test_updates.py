@@ -45,7 +45,8 @@ def mark_of(key_name: str, zone: str, changes: list[str], grants: tuple[str, ...
     key = SharedKey(from_text(key_name), from_text("hmac-sha256"), bytes(32))
     message.use_tsig(dnspython_key(key))
 
-    before, access = first_state(), Access({key.name: tuple(map(grant_from_text, grants))})
+    before = first_state()
+    access = Access({key.name: tuple(map(grant_from_text, grants))})
     view = View(
         before.zones, ready=True, node="ns1", settings=RespondSettings(keys={key.name: key}, access=access)
     )

@@ -30,7 +30,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def main() -> None:
-    config, name = Path(sys.argv[3]), sys.argv[5]
+    config = Path(sys.argv[3])
+    name = sys.argv[5]
     if (config.parent / f"{name}.refuses").exists():
         print("node.start_failed detail='the journal is damaged'", flush=True)
         sys.exit(3)

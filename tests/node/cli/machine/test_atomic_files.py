@@ -28,7 +28,8 @@ def by_open_new(path: Path) -> None:
 @pytest.mark.parametrize("write", [by_replacing, by_replace, by_open_new])
 def test_pipe_is_not_replaced(write: Callable[[Path], None], tmp_path: Path) -> None:
     """Nor is /dev/null, when root runs qdns."""
-    pipe, link = tmp_path / "pipe", tmp_path / "link"
+    pipe = tmp_path / "pipe"
+    link = tmp_path / "link"
     os.mkfifo(pipe)
     link.symlink_to(pipe)
     reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
@@ -45,7 +46,8 @@ def test_pipe_is_not_replaced(write: Callable[[Path], None], tmp_path: Path) -> 
 
 @pytest.mark.parametrize("write", [by_replacing, by_replace])
 def test_symbolic_link_is_kept(write: Callable[[Path], None], tmp_path: Path) -> None:
-    target, link = tmp_path / "target", tmp_path / "link"
+    target = tmp_path / "target"
+    link = tmp_path / "link"
     link.symlink_to(target)
     for _ in range(2):
         write(link)

@@ -41,7 +41,8 @@ class Node:
     """A server with a simulated clock that answers only while ``has_time``."""
 
     def __init__(self, *, has_workers: bool = False) -> None:
-        self.has_time, self.now_s = True, 0.0
+        self.has_time = True
+        self.now_s = 0.0
         self.server = DnsServer(DnsSettings(("127.0.0.1:0",), datagrams=not has_workers), lambda: view(ZONES))
         self.share = self.server.share
         self.share.clock_s = self._tick
@@ -93,7 +94,8 @@ def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bo
             for _ in range(PLACES):  # each response frees its place
                 answer = await ask(client, FLOOD)
                 assert answer != shed_response(FLOOD)
-            node.has_time, sent = False, 0
+            node.has_time = False
+            sent = 0
             while not node.shed_count():
                 client.send(FLOOD)
                 sent += 1
@@ -145,7 +147,8 @@ def test_shedding_after_a_long_wait_has_the_rate_limit(tmp_path: Path) -> None:
 
 async def fill_places(node: Node, client: socket.socket) -> None:
     """Send queries until one is shed."""
-    node.has_time, sent = False, 0
+    node.has_time = False
+    sent = 0
     while not node.shed_count():
         client.send(FLOOD)
         sent += 1
@@ -224,7 +227,8 @@ def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: 
 @pytest.mark.parametrize(("cost_s", "is_shed"), [(TURN_S / 4, False), (0.05, True)])
 def test_burst_is_shed_only_if_it_takes_long(tmp_path: Path, cost_s: float, is_shed: bool) -> None:
     async def run() -> None:
-        node, answered = Node(), []
+        node = Node()
+        answered = []
 
         def answer(packet: bytes, _: str) -> None:
             node.now_s += cost_s

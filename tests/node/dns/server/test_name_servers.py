@@ -49,7 +49,8 @@ def notes() -> list[str]:
 
 @pytest.mark.parametrize(("writable", "count"), [("other.", 1), ("good.", 0), ("n.good.", 0)])
 def test_private_name_server_is_only_for_zones_of_administrators(writable: str, count: int) -> None:
-    state, egress = State(zones=Map(zones({"good.": "@ NS n\nn A 10.0.0.1\n"}))), EgressPolicy()
+    state = State(zones=Map(zones({"good.": "@ NS n\nn A 10.0.0.1\n"})))
+    egress = EgressPolicy()
     egress.is_writable = lambda name: name == from_text(writable)
     found = name_servers.find_name_servers(state, GOOD, (), egress, ())
     assert (len(found.targets), "private" in found.left_out) == (count, not count)
@@ -167,7 +168,8 @@ def test_all_name_servers_share_one_socket(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_node_that_listens_on_all_addresses_is_not_reported_as_left_out() -> None:
-    state, egress = State(zones=Map(zones({"good.": "@ NS n\nn A 127.0.0.53\n"}))), EgressPolicy()
+    state = State(zones=Map(zones({"good.": "@ NS n\nn A 127.0.0.53\n"})))
+    egress = EgressPolicy()
     egress.set_listeners([("0.0.0.0", name_servers.PORT)])
     assert name_servers.find_name_servers(state, GOOD, (), egress, ()) == ([], "")
 
@@ -180,7 +182,8 @@ def test_full_send_buffer_does_not_block_other_servers() -> None:
     async def run() -> None:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(Secondary, local_addr=("127.0.0.1", 0))
-        requester, full = Requester(), FullSocket(type=socket.SOCK_DGRAM)
+        requester = Requester()
+        full = FullSocket(type=socket.SOCK_DGRAM)
         requester._sockets[socket.AF_INET, ""] = full
         server = ListenAddress(*transport.get_extra_info("sockname"))
         assert await requester.ask(server, notify_message(0, GOOD, None), None, 60)

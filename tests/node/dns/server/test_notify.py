@@ -317,7 +317,8 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
 
 def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
-        answering, silent = notifier.settings, f"127.0.0.1:{free_port()}"
+        answering = notifier.settings
+        silent = f"127.0.0.1:{free_port()}"
         monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings, wall_clock_ms, EgressPolicy())
         both = NotifySettings(also=(*answering.also, silent), name_servers=False)
         for notifier.settings, expected in ((both, []), (both, [f"{silent} does not answer"]), (answering, [])):

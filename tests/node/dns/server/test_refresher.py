@@ -86,7 +86,8 @@ def test_differences_that_do_not_fit_cause_axfr_and_older_serials_need_force(pai
 
 def test_expensive_nsec3_parameters_are_a_problem(pair: Pair) -> None:
     """The secondary keeps its version. Our own primaries refuse such a record, so it is put past the log."""
-    state, parameters = pair.primary.state, RRset(SHOP, NSEC3PARAM, 0, (b"\1\0\1\xf4\0",))
+    state = pair.primary.state
+    parameters = RRset(SHOP, NSEC3PARAM, 0, (b"\1\0\1\xf4\0",))
     zone = with_changes(state.zones[SHOP], [Replacement(SHOP, NSEC3PARAM, parameters)], state.index)
     pair.primary.state = replace(state, zones=state.zones.set(SHOP, zone))
     assert "at most 50 iterations, not 500" in pair.refresh().problem
@@ -191,7 +192,8 @@ def test_forged_messages_are_refused(pair: Pair, number: int, is_stripped: bool)
 
 
 def test_catalog_adds_and_deletes_only_its_own_members() -> None:
-    pair, many = Pair(), [from_text(f"z{each}.test") for each in range(120)]
+    pair = Pair()
+    many = [from_text(f"z{each}.test") for each in range(120)]
     accept(
         pair.primary,
         *(PutZone(each, SETTINGS) for each in (*many, from_text("mail", ZONE))),

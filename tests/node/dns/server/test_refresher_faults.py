@@ -74,7 +74,8 @@ def test_silent_primary_is_unreachable(pair: Pair, monkeypatch: pytest.MonkeyPat
 def test_at_most_99_unsigned_messages_in_a_row(pair: Pair) -> None:
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}", "x" * 250) for each in range(100))))
     transfer = IncomingTransfer(pair.ours.state.zones[SHOP], KEY, is_whole=True)
-    client, now_s = QueryClient("127.0.0.1", "tcp"), int(time.time())
+    client = QueryClient("127.0.0.1", "tcp")
+    now_s = int(time.time())
     transfer.read(next(respond(transfer.query.to_wire(), client, view_of(pair.primary), now_s=now_s).messages))
     forged = dns.message.Message(transfer.query.id)
     forged.answer.append(dns.rrset.from_text("shop.example.", 0, "IN", "TXT", "a"))
@@ -114,7 +115,8 @@ def test_catalog_cannot_block_plans_by_listing_a_configured_zone(pair: Pair) -> 
 def test_catalog_needs_the_client_certificate(question: str, transport: str, rcode: int) -> None:
     cluster = Pair().primary
     accept(cluster, CATALOG.put(Catalog(ONE, ("*",))))
-    state, settings = cluster.state, RespondSettings(access=Access(transfers_need_tls=True))
+    state = cluster.state
+    settings = RespondSettings(access=Access(transfers_need_tls=True))
     view = View(state.zones.set(ONE, Zone(ONE, 0)), True, "ns1", settings, state.zones, state=state)
     packet = dns.message.make_query(*question.split()).to_wire()
     assert rcode == respond(packet, QueryClient("127.0.0.1", transport), view).rcode

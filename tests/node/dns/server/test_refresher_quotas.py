@@ -33,7 +33,8 @@ class Leader:
     """One refresher for several refreshes, with a clock that the test sets."""
 
     def __init__(self, pair: Pair) -> None:
-        self.pair, self.now_s = pair, 1
+        self.pair = pair
+        self.now_s = 1
         self.server = DnsServer(DnsSettings((pair.address,)), lambda: view_of(pair.primary))
         self.refresher = Refresher(
             lambda: pair.ours.state,

@@ -125,7 +125,8 @@ def use_table(server: DnsServer) -> AnswerTable:
     """Answer from a table what it has; the caller keeps it."""
     if load_library() is None:
         pytest.skip("the compiled reader was not built")
-    table, reader = AnswerTable(server.view().zones), StreamReader()
+    table = AnswerTable(server.view().zones)
+    reader = StreamReader()
     reader.use_table(table.writer.heap.buffer)
     server.streams.answer_prepared = reader.answer_stream
     return table

@@ -120,7 +120,8 @@ def test_missing_certificate_error_names_files(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 def test_earlier_session_does_not_replace_a_client_certificate(tmp_path: Path, version: ssl.TLSVersion) -> None:
-    authority, files = trustme.CA(), CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
+    authority = trustme.CA()
+    files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
     issue(authority, "ns.example", files)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     certificate, context = Certificate(files), client_context(authority)

@@ -55,7 +55,8 @@ def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) 
     assert negative_ttls(A) == {7}
     node.do(ChangeZone(ZONE, (PutRRset(rrset("other", "A", IPV4)),)))  # a new serial
     assert negative_ttls(A) == {7}
-    rebuilt, missing = AnswerTable(node.served.zones), packet(from_text("missing.example.org"), A)
+    rebuilt = AnswerTable(node.served.zones)
+    missing = packet(from_text("missing.example.org"), A)
     assert rebuilt.is_expected(missing, rebuilt.answer(missing) or b"")
     node.do(unchecked(fqdn, IPV4, ttl=9))
     assert negative_ttls(AAAA) == {9}

@@ -44,7 +44,8 @@ def texts(number: int) -> list[bytes]:
 
 
 def test_reader_never_sees_partial_write() -> None:
-    apex, name = from_text("example."), from_text("www.example.")
+    apex = from_text("example.")
+    name = from_text("www.example.")
     table = AnswerTable(zones({"example.": "www TXT start\n"}))
     zone_map = {
         apex: with_changes(table.zones[apex], [Replacement(name, 16, make_rrset(name, 16, 60, texts(0)))], 1)

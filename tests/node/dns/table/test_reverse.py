@@ -29,7 +29,8 @@ RECORDS = """
 def test_answers_of_reverse_zone(style: Elsewhere | None) -> None:
     reverse = zone("2.0.192.in-addr.arpa.", RECORDS)
     reverse = reverse if style is None else style.sign(reverse)
-    table, names = AnswerTable({APEX: reverse}), [from_text(str(number), APEX) for number in range(1, 7)]
+    table = AnswerTable({APEX: reverse})
+    names = [from_text(str(number), APEX) for number in range(1, 7)]
     renderer = Renderer(1232, lambda _: 0)
     is_plain = [renderer.plain_node(1, reverse, name) is not None for name in names]
     assert is_plain == [True, False, False, True, True, True]

@@ -88,7 +88,8 @@ def compare(table: AnswerTable, seed: int, count: int) -> None:
     """Compare the table with ``respond``, also for other names of the same length."""
     rng = random.Random(seed)
     for _, name in zip(range(count), random_names(table.zones[APEX], rng), strict=False):
-        type_, edns = rng.choice(TYPES), rng.choice((512, 1232, 1232, 4096))
+        type_ = rng.choice(TYPES)
+        edns = rng.choice((512, 1232, 1232, 4096))
         sibling = name[:1] + rng.randbytes(name[0]) + name[1 + name[0] :]
         for asked in (name, sibling):
             query = packet(asked, type_, edns=edns, dnssec=True)
@@ -130,7 +131,8 @@ def test_changes(rrsets: list[RRset], steps: list[list[RRset]], is_hashed: bool,
 def test_large_zone_is_signed_in_place(rrsets: list[RRset], is_hashed: bool, seed: int) -> None:
     """Other changes of the zone need not wait meanwhile, and answers are right after each part."""
     more = [make_rrset(from_text(f"n{number}", APEX), A, 60, [b"1234"]) for number in range(12)]
-    zone, signed_by = new_zone(APEX, [*rrsets, *more], 1), signer(APEX, is_hashed=is_hashed)
+    zone = new_zone(APEX, [*rrsets, *more], 1)
+    signed_by = signer(APEX, is_hashed=is_hashed)
     table, names = AnswerTable({APEX: zone}), list(signed_by.in_order(zone))
     parameters = Replacement(APEX, NSEC3PARAM, RRset(APEX, NSEC3PARAM, 0, (b"\1\0\0\0\0",)))
 

@@ -70,7 +70,8 @@ def test_parent_zone_after_deletion_of_child_zone(parent: str, whole: bool) -> N
     zone_map = zones(
         {"example.": f"{parent}www A 192.0.2.5\n", "sub.example.": "ns A 192.0.2.9\nwww A 192.0.2.1\n"}
     )
-    above, below = from_text("example."), from_text("sub.example.")
+    above = from_text("example.")
+    below = from_text("sub.example.")
     table = AnswerTable({above: zone_map[above]})
     table.change(zone_map, Changed(zones=(below,)))
     table.change({above: zone_map[above]}, None if whole else Changed(zones=(below,)))
@@ -90,7 +91,9 @@ def test_cname_into_changed_dname() -> None:
             "other.": "c CNAME www.old.\n",
         }
     )
-    table, apex, request = AnswerTable(zone_map), from_text("old."), packet(from_text("c.other."), A)
+    table = AnswerTable(zone_map)
+    apex = from_text("old.")
+    request = packet(from_text("c.other."), A)
     assert table.answer(request) in table.expected(request)
     renaming = Replacement(apex, DNAME, make_rrset(apex, DNAME, 300, [from_text("newer.")]))
     zone_map[apex] = with_changes(zone_map[apex], [renaming], 2)
@@ -100,11 +103,9 @@ def test_cname_into_changed_dname() -> None:
 
 def test_cname_target_from_new_wildcard() -> None:
     table = AnswerTable(zones({"example.": "a.a.* CNAME b.b\n"}))
-    query, apex, wildcard = (
-        packet(from_text("a.a.*.example."), A),
-        from_text("example."),
-        from_text("*.example."),
-    )
+    query = packet(from_text("a.a.*.example."), A)
+    apex = from_text("example.")
+    wildcard = from_text("*.example.")
     assert table.expected(query, 1) == [table.answer(query)]
     after = with_changes(
         table.zones[apex], [Replacement(wildcard, A, make_rrset(wildcard, A, 60, [b"1234"]))], 2
@@ -125,7 +126,8 @@ def test_common_queries_are_answered_from_table(edns: int | None) -> None:
 def test_query_during_rebuild_of_zone() -> None:
     """The reader still has the zone's old number: it must not answer NXDOMAIN."""
     table = AnswerTable(zones({"example.": "www A 192.0.2.1\nother A 192.0.2.2\n"}))
-    query, apex = packet(from_text("other.example."), A), from_text("example.")
+    query = packet(from_text("other.example."), A)
+    apex = from_text("example.")
     assert table.answer(query) in table.expected(query)
     heap = table.writer.heap
     heap.epochs[0] = heap.words[layout.WORD_EPOCH]

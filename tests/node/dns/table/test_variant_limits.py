@@ -77,7 +77,9 @@ def test_deferred_names_end_with_their_zone(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_zones_take_turns() -> None:
-    limits, busy, quiet = VariantLimits(), from_text("busy."), from_text("quiet.")
+    limits = VariantLimits()
+    busy = from_text("busy.")
+    quiet = from_text("quiet.")
     limits.steps_left = 0
     for apex, label in ((busy, "a"), (busy, "b"), (busy, "c"), (quiet, "a")):
         limits.begin_name(apex, from_text(label, apex))
@@ -182,7 +184,8 @@ def test_signed_cname_to_another_zone_is_prepared_for_every_type() -> None:
 def test_cname_is_followed_only_while_no_zone_below_has_its_target() -> None:
     parent = zone("example.", "alias CNAME www.sub\nwww.sub A 192.0.2.7\n")
     child = zone("sub.example.", "www A 192.0.2.8\n")
-    alone, both = {parent.name: parent}, {parent.name: parent, child.name: child}
+    alone = {parent.name: parent}
+    both = {parent.name: parent, child.name: child}
     table = AnswerTable({})
     for zones, record_count in ((alone, 2), (both, 1), (alone, 2)):
         table.writer.publish(zones, None)

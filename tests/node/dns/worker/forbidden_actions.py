@@ -75,7 +75,8 @@ def main(folder: Path, kind: str, *options: str) -> None:
     if options:
         patch.object(sandbox, "_restrict_files", side_effect=OSError(errno.ENOSYS, "too old")).start()
     missing = {} if kind == "none" else sandbox.enter(folder if kind == "udp" else None, needs_open=False)
-    succeeded, refused = [], []
+    succeeded = []
+    refused = []
     for name, action in actions.items():
         try:
             action()

@@ -128,16 +128,15 @@ def test_only_queries_get_a_truncated_response(worker: Worker) -> None:
 
 
 def test_compiled_reader_agrees_with_python(worker: Worker) -> None:
-    chance, compared = random.Random(1), 0
+    chance = random.Random(1)
+    compared = 0
     for packet in (*MESSAGES, *(mutated(list(MESSAGES), chance) for _ in range(600))):
         worker.batch.backlog.clear()
         source = f"127.0.{chance.randrange(256)}.{chance.randrange(1, 255)}"
         if worker.ask(packet, source) is not None:
             continue
-        flow, expected = (
-            flow_of_ticket(worker.tickets[-1]),
-            datagram_flow(packet, socket.inet_aton(source), lambda _: 0),
-        )
+        flow = flow_of_ticket(worker.tickets[-1])
+        expected = datagram_flow(packet, socket.inet_aton(source), lambda _: 0)
         assert (kind_of(expected), expected % ADDRESS_GROUPS) == (kind_of(flow), flow % ADDRESS_GROUPS), packet
         worker.batch.backlog.by_flow[flow] = PLACES
         assert shed_response(packet) == worker.ask(packet, source)

@@ -119,7 +119,8 @@ def test_batch_agrees_with_respond(
     limits: LimiterSettings | None, zone_map: dict[Name, Zone], seed: int
 ) -> None:
     """For repeated queries in any case and order, with and without a rate limit. All responses are counted."""
-    table, rng = AnswerTable(zone_map), random.Random(seed)
+    table = AnswerTable(zone_map)
+    rng = random.Random(seed)
     accounts = mmap.mmap(-1, ACCOUNTS_BYTES)
     limiter = None if limits is None else Limiter(accounts, 2, 0, limits, bytes(range(16)))
     forwarded: list[bytes] = []

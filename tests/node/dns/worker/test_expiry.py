@@ -15,7 +15,8 @@ from node.util.behind import BEHIND_S
 
 def test_notice_counts_for_a_while_and_only_without_a_main_process(monkeypatch: pytest.MonkeyPatch) -> None:
     words = memoryview(bytearray(16)).cast("Q")
-    receiver, other_worker = expiry.Notices(words), expiry.Notices(words)
+    receiver = expiry.Notices(words)
+    other_worker = expiry.Notices(words)
 
     def is_behind_at(now_s: float) -> bool:
         monkeypatch.setattr(expiry, "time", SimpleNamespace(monotonic=lambda: now_s))

@@ -21,7 +21,8 @@ _DATA_RACE = 66
 
 
 def run_with_sanitizer(folder: Path) -> "subprocess.CompletedProcess[str]":
-    library, thread = folder / "libnative.so", Path(__file__).with_name("reader_thread.c")
+    library = folder / "libnative.so"
+    thread = Path(__file__).with_name("reader_thread.c")
     runtime = subprocess.check_output(
         [*build_native.compiler(), "-print-file-name=libtsan.so"], text=True
     ).strip()

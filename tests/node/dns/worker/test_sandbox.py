@@ -144,7 +144,8 @@ def test_worker_with_invalid_message_is_replaced(tmp_path: Path, message: bytes,
 
 def test_file_is_not_adopted_as_a_table(tmp_path: Path) -> None:
     """The main process would write to it."""
-    heap, resources = Heap(), WorkerResources(Policy(), 1)
+    heap = Heap()
+    resources = WorkerResources(Policy(), 1)
     counters = create_memory("counters", stats.BYTES + ACCOUNTS_BYTES)
     capture = create_memory("capture", memory.size_bytes())
     with (tmp_path / "file").open("wb") as file:

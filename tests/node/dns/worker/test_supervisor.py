@@ -306,7 +306,8 @@ def test_stop_and_leave_close_files(tmp_path: Path) -> None:
 
 def test_adopted_workers_have_the_former_table_until_the_new_one_is_written(tmp_path: Path) -> None:
     async def scenario() -> None:
-        first, address = MainProcess(tmp_path), free_address()
+        first = MainProcess(tmp_path)
+        address = free_address()
         await first.workers.start((address,))
         assert not first.workers.has_former_table
         with socket.socket(type=socket.SOCK_DGRAM) as client:
@@ -353,7 +354,8 @@ def test_restart_while_workers_are_replaced_keeps_the_port_open(
 ) -> None:
     async def scenario() -> None:
         first, second, third = (MainProcess(tmp_path) for _ in range(3))
-        address, query = free_address(), packet(WWW, 1)
+        address = free_address()
+        query = packet(WWW, 1)
         await leave_workers(first, address)
 
         has_started_successor = asyncio.Event()
@@ -389,7 +391,9 @@ def test_restart_while_workers_are_replaced_keeps_the_port_open(
 
 def test_main_process_that_stalls_still_adopts_the_workers(tmp_path: Path) -> None:
     async def scenario() -> None:
-        former, main, address = MainProcess(tmp_path), MainProcess(tmp_path), free_address()
+        former = MainProcess(tmp_path)
+        main = MainProcess(tmp_path)
+        address = free_address()
         await leave_workers(former, address)
         asyncio.get_running_loop().call_soon(time.sleep, supervisor._ADOPT_S + 0.1)
         async with running(main, address):
@@ -564,7 +568,8 @@ def test_workers_of_other_version_are_replaced(tmp_path: Path, *, has_other_tabl
     """The new main process takes over their sockets, and no query is lost."""
     address = free_address()
     host, _, port = address.rpartition(":")
-    old, directory = tmp_path / "old", tmp_path / "run"
+    old = tmp_path / "old"
+    directory = tmp_path / "run"
     shutil.copytree(ROOT / "node", old / "node")
     with (old / "node/dns/worker/udp_worker.py").open("a") as code:
         code.write("# another version\n")

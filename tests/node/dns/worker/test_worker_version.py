@@ -9,6 +9,7 @@ from node.dns.worker import ipc
 
 @pytest.mark.parametrize("changed", ["libnative.so", "memory.py", "native_library.py", "shared_words.py"])
 def test_version_covers_the_code_for_shared_memory(changed: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    before, read_bytes = ipc.version.__wrapped__(), Path.read_bytes
+    before = ipc.version.__wrapped__()
+    read_bytes = Path.read_bytes
     monkeypatch.setattr(Path, "read_bytes", lambda path: b"" if path.name == changed else read_bytes(path))
     assert before != ipc.version.__wrapped__()

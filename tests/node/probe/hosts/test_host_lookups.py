@@ -90,7 +90,8 @@ def failed_lookups():
 
 
 def test_name_is_looked_up_once_for_all_services_and_reported_once():
-    world, resolver = World(alias("www"), alias("shop"), nodes=ONE), resolving("192.0.2.1", ttl_s=59)
+    world = World(alias("www"), alias("shop"), nodes=ONE)
+    resolver = resolving("192.0.2.1", ttl_s=59)
     run_for(590, world, resolver)
     assert resolver.queries == {(LB, A): 10, (LB, AAAA): 10}
     assert [len(command.reports) for command in report_commands(world)] == [2]
@@ -112,7 +113,8 @@ def test_service_of_one_family_reports_and_probes_only_that_one():
     ("family", "address", "other_type"), [("ipv4", "192.0.2.1", AAAA), ("ipv6", "2001:db8::1", A)]
 )
 def test_service_of_one_family_ignores_failures_of_the_other(family, address, other_type):
-    world, resolver = World(replace(alias(), family=family), nodes=ONE), resolving(address)
+    world = World(replace(alias(), family=family), nodes=ONE)
+    resolver = resolving(address)
     run_for(5, world, resolver)
     resolver.put(LB)
     resolver.answers[LB, other_type] = SERVFAIL
@@ -122,7 +124,8 @@ def test_service_of_one_family_ignores_failures_of_the_other(family, address, ot
 
 
 def test_service_of_one_family_withdraws_its_report_if_only_that_family_fails():
-    world, resolver = World(replace(alias(), family="ipv6"), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    world = World(replace(alias(), family="ipv6"), nodes=ONE)
+    resolver = resolving("192.0.2.1", "2001:db8::1")
     run_for(5, world, resolver)
     resolver.answers[LB, AAAA] = SERVFAIL
     run_for(300, world, resolver)
@@ -131,7 +134,8 @@ def test_service_of_one_family_withdraws_its_report_if_only_that_family_fails():
 
 
 def test_interval_has_limits_and_ignores_a_missing_family():
-    world, resolver = World(alias("a", "short.test"), alias("b", "long.test")), StubResolver()
+    world = World(alias("a", "short.test"), alias("b", "long.test"))
+    resolver = StubResolver()
     resolver.put("short.test", "192.0.2.1", ttl_s=0)
     resolver.put("long.test", "192.0.2.1", ttl_s=86_400)
     resolver.answers["long.test", AAAA] = AddressAnswer(ttl_s=0)
@@ -140,7 +144,8 @@ def test_interval_has_limits_and_ignores_a_missing_family():
 
 
 def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
-    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
+    world = World(alias(), nodes=ONE)
+    resolver = resolving("192.0.2.1")
     resolver.answers[LB, AAAA] = AddressAnswer(ttl_s=95)
 
     async def script(_):
@@ -220,7 +225,8 @@ def test_hanging_voter_does_not_hold_up_a_target_that_differs_by_voter():
 
 
 def test_failing_family_keeps_its_addresses_also_after_a_restart():
-    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    world = World(alias(), nodes=ONE)
+    resolver = resolving("192.0.2.1", "2001:db8::1")
     run_for(5, world, resolver)
     resolver.put(LB, "192.0.2.2")
     resolver.answers[LB, AAAA] = HANGS
@@ -229,7 +235,8 @@ def test_failing_family_keeps_its_addresses_also_after_a_restart():
 
 
 def test_name_that_vanishes_from_a_cache_by_halves_is_reported_once():
-    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    world = World(alias(), nodes=ONE)
+    resolver = resolving("192.0.2.1", "2001:db8::1")
 
     async def script(_):
         for type_ in (A, AAAA):
@@ -311,7 +318,8 @@ def test_many_reports_of_one_zone_do_not_delay_another_zone(monkeypatch):
 
 
 def test_rotating_pool_is_reported_rarely():
-    world, resolver = World(alias(), nodes=ONE), StubResolver()
+    world = World(alias(), nodes=ONE)
+    resolver = StubResolver()
 
     async def script(_):
         for number in range(120):
@@ -348,7 +356,8 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
 
     def visible(name, target):
         stored = world.state.services[from_text(f"{name}.example.test")]
-        host, ((_, state),) = stored.hosts[target], stored.endpoints
+        host = stored.hosts[target]
+        ((_, state),) = stored.endpoints
         return repr((host.addresses, host.problem, host.reports, state.verdict, state.votes)).replace(
             target, ""
         )
@@ -366,7 +375,8 @@ def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
 
     def visible(name, target):
         stored = world.state.services[from_text(f"{name}.example.test")]
-        host, health = stored.hosts[target], dict(stored.endpoints)[target]
+        host = stored.hosts[target]
+        health = dict(stored.endpoints)[target]
         votes = [(vote.up, vote.evidence) for _, vote in health.votes]
         return repr((host, health.verdict, votes, health.withdrawn_votes)).replace(target, "")
 
@@ -384,7 +394,8 @@ def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
 
 
 def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an_internal_name():
-    world, resolver = World(alias("www", "hop.example.test"), nodes=ONE), resolving("10.0.0.1", "127.0.0.1")
+    world = World(alias("www", "hop.example.test"), nodes=ONE)
+    resolver = resolving("10.0.0.1", "127.0.0.1")
     world.do(PutZone(ZONE, SETTINGS))
     world.do(record("hop.example.test", "CNAME", f"{LB}."))
     run_for(5, world, resolver)
@@ -531,7 +542,8 @@ def test_private_address_is_probed_only_if_no_limited_client_can_write_it(writab
 
 
 def test_forbidden_address_stays_so_while_a_cname_keeps_it():
-    world, resolver = registering(service("www", INNER)), StubResolver()
+    world = registering(service("www", INNER))
+    resolver = StubResolver()
     resolver.fail(LB, SERVFAIL)
     world.do(record(INNER, "A", "169.254.169.254"))
     world.do(record(INNER, "A"))
@@ -743,7 +755,8 @@ def test_placeholder_as_host_is_replaced_in_parts():
 
 
 def test_only_a_real_change_of_the_ttl_is_reported():
-    world, resolver = World(replace(alias(), ttl=600), nodes=ONE), resolving("192.0.2.1", ttl_s=60)
+    world = World(replace(alias(), ttl=600), nodes=ONE)
+    resolver = resolving("192.0.2.1", ttl_s=60)
     run_for(5, world, resolver)
     for counted_down_s in (17, 3, 59):
         resolver.put(LB, "192.0.2.1", ttl_s=counted_down_s)
@@ -755,7 +768,8 @@ def test_only_a_real_change_of_the_ttl_is_reported():
 
 
 def test_family_that_becomes_link_local_loses_its_addresses_while_the_other_has_some():
-    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1", "2001:db8::1")
+    world = World(alias(), nodes=ONE)
+    resolver = resolving("192.0.2.1", "2001:db8::1")
     link_local = AddressAnswer(error="not the address of a server", is_link_local=True)
     run_for(5, world, resolver)
     resolver.answers[LB, AAAA] = link_local

@@ -10,7 +10,8 @@ from node.probe.hosts.rotation import HOLD_S, RotationFilter
 
 def follow(answers):
     """Return the addresses after each answer; the answers are ten seconds apart."""
-    rotation, results = RotationFilter(), []
+    rotation = RotationFilter()
+    results = []
     for number, answer in enumerate(answers):
         rotation.update(tuple(answer), 10.0 * number)
         results.append("".join(rotation.addresses))

@@ -15,7 +15,9 @@ Resolver = Callable[[float], int]
 
 def reported(resolver: Resolver, lookups: int, former: int | None = None) -> list[int]:
     """Return the TTLs that a node reports one after the other; it looks the name up as ``HostLookups`` does."""
-    estimate, now_s, ttls = TtlEstimate(), 0.0, []
+    estimate = TtlEstimate()
+    now_s = 0.0
+    ttls = []
     for _ in range(lookups):
         ttl_s = resolver(now_s)
         estimate.update(ttl_s, now_s)

@@ -189,7 +189,8 @@ def test_unusable_credentials_send_nothing_and_do_not_count(authority, name, tab
 
 
 def test_renewed_client_certificate_is_used(authority, tmp_path):
-    path, clock = tmp_path / "client.pem", [0.0]
+    path = tmp_path / "client.pem"
+    clock = [0.0]
     path.touch(0o600)
     table = CredentialsTable(["*"], cert=path, key=Secret(f"file:{path}"))
     tls = server_tls(authority.issue_cert("www.example.test"))

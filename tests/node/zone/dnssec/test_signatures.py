@@ -90,7 +90,8 @@ def test_keys_with_the_same_tag_are_bounded(signed: list[RRset], monkeypatch: py
     verify = dns.dnssec._validate_signature  # type: ignore[attr-defined]
     monkeypatch.setattr(dns.dnssec, "_validate_signature", lambda *each: tried.append(each) or verify(*each))
     by_key = {(each.name, each.type): each for each in signed}
-    keys, signatures = by_key[ORIGIN, DNSKEY], by_key[MAIL, RRSIG]
+    keys = by_key[ORIGIN, DNSKEY]
+    signatures = by_key[MAIL, RRSIG]
     key = keys.rdatas[0]
     # The tag is a sum of 16-bit words: it stays the same when they change places.
     alike = [key[:4] + key[4 + at : 6 + at] + key[4 : 4 + at] + key[6 + at :] for at in range(0, 60, 2)]

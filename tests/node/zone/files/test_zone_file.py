@@ -312,7 +312,8 @@ def test_partly_disabled_rrset():
 @given(st.text(st.sampled_from('aw@ \t\n\r;"()$\\.0123456789AMXTINCLUDEORG{}'), max_size=120))
 def test_any_text_is_parsed_or_rejected(text):
     try:
-        keys, problems = set(parse(text, ORIGIN, 5).places), ()
+        keys = set(parse(text, ORIGIN, 5).places)
+        problems = ()
     except BadZoneFile as bad:
         keys, problems = set(), bad.problems
     assert not (keys and problems)

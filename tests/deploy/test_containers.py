@@ -137,10 +137,8 @@ def test_pods_have_the_host_names_of_the_nodes(monkeypatch: pytest.MonkeyPatch) 
     headless = by_name["Service", spec["serviceName"]]["spec"]
     assert headless["clusterIP"] == "None"
     assert headless["publishNotReadyAddresses"] is True
-    assert (spec["template"]["metadata"]["labels"], "Parallel") == (
-        headless["selector"],
-        spec["podManagementPolicy"],
-    )
+    assert spec["template"]["metadata"]["labels"] == headless["selector"]
+    assert spec["podManagementPolicy"] == "Parallel"
     for number in range(spec["replicas"]):
         pod = f"ns-{number}"
         monkeypatch.setattr("socket.gethostname", lambda pod=pod: pod)

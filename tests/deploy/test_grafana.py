@@ -43,11 +43,9 @@ def test_rows_and_panels() -> None:
     rows = [panel["title"] for panel in BOARD["panels"] if panel["type"] == "row"]
     assert rows == ["State", "Services", "Probes", "DNS", "Pushes and notifications", "Raft log"]
     kinds = {panel["title"]: panel["type"] for panel in BOARD["panels"]}
-    assert (
-        kinds["Published endpoints"],
-        kinds["Health votes"],
-        kinds["Probe duration"],
-    ) == ("state-timeline", "state-timeline", "heatmap")
+    assert kinds["Published endpoints"] == "state-timeline"
+    assert kinds["Health votes"] == "state-timeline"
+    assert kinds["Probe duration"] == "heatmap"
     places: set[tuple[int, int]] = set()
     for panel in BOARD["panels"]:
         at = panel["gridPos"]

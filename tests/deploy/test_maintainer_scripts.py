@@ -113,7 +113,8 @@ def test_upgrade_leaves_the_node_and_its_workers_running(tmp_path: Path, action:
     bytecode = tmp_path / "__pycache__/module.pyc"
     create_file(bytecode)
     outcome = run_script(tmp_path, "prerm", action, "1.0.0")
-    assert (outcome.code, outcome.systemctl_calls) == (0, [])
+    assert outcome.code == 0
+    assert outcome.systemctl_calls == []
     assert not bytecode.exists()
 
 

@@ -81,7 +81,8 @@ def test_check_before_the_start_logs_warnings_but_no_summary(tmp_path: Path) -> 
     command = command.replace("/usr/bin/qdns", f"{sys.executable} -m node")
     command = command.replace("/etc/quorumdns/cluster.toml", str(config))
     done = subprocess.run(shlex.split(command), check=False, capture_output=True, text=True, timeout=120)
-    assert (done.returncode, done.stdout) == (0, "")
+    assert done.returncode == 0
+    assert done.stdout == ""
     assert "warning: cannot tell which node this is" in done.stderr
 
 
@@ -139,7 +140,8 @@ def test_tcp_clients_wait_during_a_restart(tmp_path: Path, monkeypatch: pytest.M
                     )
                 os.close(fd)
                 answer = waiting.recv(4096)[2:]
-        assert (query[:2], 0) == (answer[:2], answer[3] & 15)
+        assert query[:2] == answer[:2]
+        assert answer[3] & 15 == 0
 
 
 ACTIVATED = """
@@ -186,8 +188,10 @@ def test_socket_activation(tmp_path: Path, udp_workers: int) -> None:
             with (tmp_path / "log").open("ab") as log:
                 node.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=Path.cwd(), pass_fds=fds)
             over_tcp, over_udp = waiting.recv(4096)[2:], asking.recv(4096)
-        assert (query[:2], 0) == (over_tcp[:2], over_tcp[3] & 15)
-        assert (query[:2], 0) == (over_udp[:2], over_udp[3] & 15)
+        assert query[:2] == over_tcp[:2]
+        assert over_tcp[3] & 15 == 0
+        assert query[:2] == over_udp[:2]
+        assert over_udp[3] & 15 == 0
         ready = f"http://127.0.0.1:{node.api}/readyz"
         wait_until(lambda: requests.get(ready, timeout=30).ok, "the node is ready, says its API", 30)
 

@@ -15,7 +15,8 @@ def test_the_page_is_up_to_date() -> None:
     words = [sys.executable, "scripts/make_reference.py", "--check"]
     environ = {"PYTHONPATH": str(ROOT), "PATH": "/usr/bin:/bin"}
     done = subprocess.run(words, check=False, capture_output=True, text=True, cwd=ROOT, env=environ)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0
+    assert done.stderr == ""
 
 
 def test_the_example_loads(tmp_path: Path) -> None:
@@ -31,4 +32,5 @@ def test_the_example_loads(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text(example.replace("/etc/quorumdns", str(tmp_path)))
     config = load(path, {}, "ns1")
-    assert (len(config.nodes), config.warnings) == (3, ())
+    assert len(config.nodes) == 3
+    assert config.warnings == ()

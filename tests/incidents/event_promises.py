@@ -213,10 +213,12 @@ class AlertBook:
         assert is_wanted, f"the receiver has not asked for {event} {subject}"
 
         if event in CLOSES:
-            assert (body["phase"], body["severity"]) == ("resolved", SEVERITIES[CLOSES[event]])
+            assert body["phase"] == "resolved"
+            assert body["severity"] == SEVERITIES[CLOSES[event]]
             self._close((CLOSES[event], subject), body)
         elif event in SEVERITIES:
-            assert (body["phase"], body["severity"]) == ("problem", SEVERITIES[event])
+            assert body["phase"] == "problem"
+            assert body["severity"] == SEVERITIES[event]
             self._begin((event, subject), body, before)
         else:
             assert event in WITHOUT_END, f"{event} is sent from the log"

@@ -33,7 +33,9 @@ def read(records: bytes, count: int = 1) -> Sections:
 def test_query_with_any_bytes_and_client_subnet() -> None:
     name = from_text(r"\255\..example.org")
     query = dns.message.from_wire(build_query(name, 65, recursion=True, client="2001:db8::1"))
-    assert (query.question[0].name.to_wire(), query.question[0].rdtype, query.flags) == (name, 65, 0x0100)
+    assert query.question[0].name.to_wire() == name
+    assert query.question[0].rdtype == 65
+    assert query.flags == 0x0100
     assert [dns.edns.ECSOption("2001:db8::1", 128)] == list(query.options)
 
 

@@ -74,8 +74,11 @@ def test_keys_are_secret_unless_they_are_public() -> None:
 
 def test_options_and_form_read_what_people_type() -> None:
     interval, ports, tags = fields.options(Monitor)
-    assert (interval.flag, interval.metavar, interval.help) == ("--interval", "TIME", "Time between probes")
-    assert (interval.read_typed("5"), ports.read_typed("80, 443")) == ("5s", [80, 443])
+    assert interval.flag == "--interval"
+    assert interval.metavar == "TIME"
+    assert interval.help == "Time between probes"
+    assert interval.read_typed("5") == "5s"
+    assert ports.read_typed("80, 443") == [80, 443]
     assert fields.form_fields(Monitor) == {"Other": [interval, tags], "Network": [ports]}
 
 

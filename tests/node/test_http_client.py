@@ -71,7 +71,8 @@ def test_body_size_is_limited(start: bytes, endless: bytes) -> None:
 def test_status_only_needs_no_end_of_the_body(status: int, content: bytes) -> None:
     with serving(b"HTTP/1.1 %d Text\r\n\r\n" % status, b"x" * 1024) as (url, _):
         response = fetch("GET", url, LIMITS, status_only=True)
-    assert (status, content) == (response.status_code, response.content)
+    assert status == response.status_code
+    assert content == response.content
 
 
 @pytest.mark.parametrize(

@@ -65,11 +65,9 @@ def test_repeats_are_summed() -> None:
     """Five lines that say the same within a minute, then how many more; other texts are other lines."""
     clock = Clock()
     repeats = RepeatLimit(clock)
-    assert (
-        written(repeats, 20, target="a"),
-        written(repeats, 5, target="b"),
-        written(repeats, 20, "info", target="a"),
-    ) == (5, 5, 20)
+    assert written(repeats, 20, target="a") == 5
+    assert written(repeats, 5, target="b") == 5
+    assert written(repeats, 20, "info", target="a") == 20
     assert list(repeats.omitted()) == []
     clock.now_s += 61
     assert written(repeats, 3, target="a") == 0
@@ -107,7 +105,9 @@ def test_lines_left_out_are_told_of() -> None:
         patch.setattr("node.util.logs._REPORT_INTERVAL_S", 0.01)
         asyncio.run(main())
     (line,) = logs
-    assert (line["event"], line["of"], line["count"]) == ("log.repeated", "push.failed target=a", 4)
+    assert line["event"] == "log.repeated"
+    assert line["of"] == "push.failed target=a"
+    assert line["count"] == 4
 
 
 @pytest.mark.parametrize(
@@ -302,7 +302,8 @@ def test_process_goes_on_and_ends_while_nothing_reads_its_log(tmp_path: Path, lo
         process = flood(stderr.fileno(), log_format, tmp_path / "socket")
         dropped, problem = process.communicate(timeout=60)[0].split()
         assert os.get_blocking(stderr.fileno())
-    assert (process.returncode, problem) == (0, "log_blocked")
+    assert process.returncode == 0
+    assert problem == "log_blocked"
     assert int(dropped) > 100
 
 
@@ -324,4 +325,5 @@ def test_closed_pipe_stays_a_problem() -> None:
     process = flood(stderr)
     os.close(stderr)
     output, _ = process.communicate("\n\n\n", timeout=60)
-    assert (process.returncode, output.count("log_blocked")) == (0, 4)
+    assert process.returncode == 0
+    assert output.count("log_blocked") == 4

@@ -29,4 +29,5 @@ def test_the_events_of_a_cluster_of_one() -> None:
     seed = Seed((Member("dev"),), (PutZone(ZONE, SETTINGS),), (service("192.0.2.1"),))
     state = apply_entry(State(), 1, Entry(seed, 7)).state
     texts = {event.kind: event_text(event) for event in state.events.values()}
-    assert (texts["cluster.seeded"], texts["service.created"]) == ("1 node: dev", "1 endpoint")
+    assert texts["cluster.seeded"] == "1 node: dev"
+    assert texts["service.created"] == "1 endpoint"

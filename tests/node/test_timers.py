@@ -18,6 +18,7 @@ def test_tasks_share_a_timer_that_outlasts_a_cancelled_one() -> None:
         await asyncio.sleep(0)
         cancelled.cancel()
         await asyncio.gather(*others)
-        assert (loop.call_at.call_count, round(loop.time() - started_s, 3)) == (1, 0.2)
+        assert loop.call_at.call_count == 1
+        assert round(loop.time() - started_s, 3) == 0.2
 
     run_virtually(main)

@@ -7,7 +7,9 @@ def test_debt_is_paid_at_the_rate() -> None:
     bucket = TokenBucket(rate=10, capacity=20)
     assert bucket.is_full(0)
     bucket.spend(25, 100)
-    assert (bucket.left(100), bucket.wait_s(100), bucket.wait_s(100, tokens=10)) == (-5, 0.5, 1.5)
+    assert bucket.left(100) == (-5)
+    assert bucket.wait_s(100) == 0.5
+    assert bucket.wait_s(100, tokens=10) == 1.5
     assert bucket.left(101) == 5
     assert bucket.wait_s(101) == 0
     assert bucket.is_full(101) is False

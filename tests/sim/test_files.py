@@ -75,7 +75,8 @@ def test_idle_node_writes_a_file_again_and_keeps_the_bad_one(what: str, path: Pa
             [] if what == "was deleted" else [(f"{path.name}-damaged", {path.name: disk.read(path, 0, 10**6)})]
         )
         cluster.wait(lambda: bool(reported(cluster, "n1")), READ_S_MIN + 10 if what == "was damaged" else 5)
-        assert (reported(cluster, "n1"), disk.copies) == ({path: what}, bad)
+        assert reported(cluster, "n1") == {path: what}
+        assert disk.copies == bad
         restart_all(cluster)
 
 
@@ -130,7 +131,8 @@ def test_sound_files_raise_no_alarm() -> None:
             cluster.run_until(cluster.now_s + READ_S_MIN)
         restart_all(cluster)
         cluster.run_until(cluster.now_s + READ_S_MIN + 5)
-        assert (cluster.driver("n1").status.files.damage, cluster.machines["n1"].disk.copies) == ((), [])
+        assert cluster.driver("n1").status.files.damage == ()
+        assert cluster.machines["n1"].disk.copies == []
 
 
 def contents(disk: SimDisk) -> tuple[bytes, bytes]:
@@ -202,7 +204,8 @@ def test_rewritten_journal_that_loses_its_end_keeps_term_and_vote() -> None:
         cluster.machines["n1"].disk.cut_in_half(JOURNAL)
         cluster.start("n1")
         journal = cluster.driver("n1").core.engine.log
-        assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (term, "n1")
+        assert journal.getCurrentTerm() == term
+        assert journal.getVotedForNodeId() == "n1"
 
 
 @pytest.mark.parametrize("snapshot_entries", [20, 1000])
@@ -280,7 +283,8 @@ def test_node_without_data_leaves_the_data_that_appears_under_it(way: str) -> No
         cluster.wait(lambda: "restart the node" in halt_reason(cluster, "n1").lower())
         cluster.stop("n1")
         cluster.wait(lambda: machine.process is None)
-        assert (contents(machine.disk), machine.disk.copies) == (data, [])
+        assert contents(machine.disk) == data
+        assert machine.disk.copies == []
         for name in cluster.names:
             cluster.start(name)
         cluster.wait(lambda: has_all(cluster, "n1"))
@@ -306,7 +310,8 @@ def test_node_without_data_leaves_a_journal_of_a_newer_format() -> None:
             newer = journal_records.encode_header(journal_records.Header("test", "n1", b"salt"))
         disk.put(JOURNAL, newer)
         cluster.wait(lambda: "Restart the node" in halt_reason(cluster, "n1"))
-        assert (disk.synced_bytes(JOURNAL), disk.copies) == (newer, [])
+        assert disk.synced_bytes(JOURNAL) == newer
+        assert disk.copies == []
 
 
 def test_foreign_snapshot_is_set_aside_by_a_node_that_has_none() -> None:

@@ -77,11 +77,13 @@ def test_add_an_mx_record(has_mouse: bool) -> None:
             user.page.keyboard.press("Tab")
         user.page.keyboard.press("Enter")
         user.page.get_by_text("Added the MX record for").wait_for()
-        assert (user.clicks, user.page.evaluate("scrollY")) == (3, 0)
+        assert user.clicks == 3
+        assert user.page.evaluate("scrollY") == 0
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(ZONE, MX)
     assert rrset is not None
-    assert (rrset.ttl, rdata_to_text(MX, rrset.rdatas[0])) == (3600, "20 mx2.example.net.")
+    assert rrset.ttl == 3600
+    assert rdata_to_text(MX, rrset.rdatas[0]) == "20 mx2.example.net."
 
 
 def test_find_and_change_a_record(has_mouse: bool) -> None:
@@ -100,7 +102,8 @@ def test_find_and_change_a_record(has_mouse: bool) -> None:
         page.keyboard.press("Control+a")
         page.keyboard.type("192.0.2.26\n")
         page.get_by_text("Saved the A record for").wait_for()
-        assert (user.clicks, page.get_by_role("rowheader").all_inner_texts()) == (4, ["mail"])
+        assert user.clicks == 4
+        assert page.get_by_role("rowheader").all_inner_texts() == ["mail"]
 
     rrset = in_large_zone(task, has_mouse).state.zones[ZONE].get(MAIL, A)
     assert rrset is not None

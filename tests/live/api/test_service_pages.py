@@ -69,7 +69,8 @@ def test_see_why_an_endpoint_is_down_and_drain_it(cluster: FakeCluster, device: 
             drain.wait_for()
 
     run_in_thread(cluster, work)
-    assert (cluster.state.services[WWW].overrides, errors) == ((), [])
+    assert cluster.state.services[WWW].overrides == ()
+    assert errors == []
 
 
 @pytest.mark.parametrize("device", ["mouse", "keyboard"])
@@ -93,11 +94,9 @@ def test_give_an_a_record_a_health_check(cluster: FakeCluster, device: str) -> N
             page.get_by_text("Health check added.").wait_for()
 
     run_in_thread(cluster, work)
-    assert (
-        cluster.state.index,
-        cluster.state.services[SHOP].published,
-        errors,
-    ) == (index + 1, ("192.0.2.7",), [])
+    assert cluster.state.index == index + 1
+    assert cluster.state.services[SHOP].published == ("192.0.2.7",)
+    assert errors == []
 
 
 def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeCluster) -> None:
@@ -125,7 +124,9 @@ def test_new_service_shows_the_fields_of_its_check_and_tests_it(cluster: FakeClu
         cluster, work, prober__run_trial=returning({"192.0.2.7": ProbeResult(False, 0, "connection refused")})
     )
     service = cluster.state.services[SHOP].service
-    assert (Check("tcp", 25), "weighted", []) == (service.check, service.selection, errors)
+    assert Check("tcp", 25) == service.check
+    assert service.selection == "weighted"
+    assert errors == []
 
 
 def test_untouched_forms_change_nothing(cluster: FakeCluster) -> None:
@@ -212,7 +213,8 @@ def test_not_yet_safe_becomes_yes_and_the_drain_can_be_ended(
             page.get_by_text("2 of 3 up").wait_for()
 
     run_in_thread(cluster, work, tokens=TOKENS)
-    assert (cluster.state.services[WWW].overrides, errors) == ((), [])
+    assert cluster.state.services[WWW].overrides == ()
+    assert errors == []
 
 
 def test_drain_a_flapping_server_everywhere_in_three_taps(cluster: FakeCluster) -> None:
@@ -232,7 +234,8 @@ def test_drain_a_flapping_server_everywhere_in_three_taps(cluster: FakeCluster) 
             assert is_on_first_screen(page, drain)
             drain.tap()
             page.get_by_text("It is still in 2 other services: api.example.org, shop.example.org.").wait_for()
-            assert (addresses.all_inner_texts(), page_defects(page)) == (order, [])
+            assert addresses.all_inner_texts() == order
+            assert page_defects(page) == []
 
             everywhere = page.get_by_role("button", name=f"Drain {FAILED} everywhere")
             assert is_on_first_screen(page, everywhere)
@@ -241,4 +244,5 @@ def test_drain_a_flapping_server_everywhere_in_three_taps(cluster: FakeCluster) 
 
     run_in_thread(cluster, work, tokens=TOKENS)
     kinds = [dict(stored.overrides)[FAILED].kind for stored in cluster.state.services.values()]
-    assert (kinds, errors) == (["drain"] * 3, [])
+    assert kinds == ["drain"] * 3
+    assert errors == []

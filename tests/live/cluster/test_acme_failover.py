@@ -115,7 +115,8 @@ def test_certificate_is_issued_despite_a_killed_leader(tmp_path: Path) -> None:
             }
             done = subprocess.run(words, env=environ, check=False, capture_output=True, text=True, timeout=150)
         assert done.returncode == 0, done.stderr[-3000:]
-        assert (proxy.leader, set(proxy.statuses)) == (0, {200})
+        assert proxy.leader == 0
+        assert set(proxy.statuses) == {200}
         assert sorted(proxy.presented) == sorted(proxy.cleaned)
         assert (tmp_path / "lego" / "certificates" / "example.org.crt").exists()
         alive = [number for number in nodes.numbers if number != leader]

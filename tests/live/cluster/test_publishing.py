@@ -46,7 +46,8 @@ def test_all_push_targets_converge_after_faults(cluster: PushCluster) -> None:
         wait_until(lambda: cluster.states() == {"synced"}, "every push is known to be in step", 120)
     updates = {name: cluster.updates(name) - before[name] for name in cluster.servers}
     print(f"{cluster.changes} changes, updates {updates}, {watch.answers} answers looked at")
-    assert (watch.empty, watch.older) == ([], [])
+    assert watch.empty == []
+    assert watch.older == []
     assert watch.answers > 200
     assert all(count <= 2 * cluster.changes for count in updates.values())
 

@@ -56,7 +56,8 @@ def test_the_zone_is_valid_after_a_change(
     status = api.get(f"{PATH}/dnssec").json()
     name = BY_NUMBER[algorithm].name
     assert [(key["role"], key["algorithm"]) for key in status["keys"]] == [("zsk", name), ("ksk", name)]
-    assert (status["step"], status["nsec3"]) == ("signed", algorithm != RSASHA1)
+    assert status["step"] == "signed"
+    assert status["nsec3"] == (algorithm != RSASHA1)
     zone = api.cluster.state.zones[ZONE]
     for type_ in (DNSKEY, NSEC3PARAM):
         old, new = (getattr(version.get(ZONE, type_), "rdatas", ()) for version in (before, zone))

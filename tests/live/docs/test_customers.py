@@ -122,7 +122,8 @@ def test_checks_reach_only_public_addresses(hosting: Hosting) -> None:
         body = {"healthcheck": "tcp://{}:5432", "endpoints": [endpoint]}
         return hosting.call(token, "PUT", "services/scan.shop.example?dry_run=true", body).status_code
 
-    assert (create(hosting.token, PUBLIC), create(hosting.checks_token, PUBLIC)) == (403, 200)
+    assert create(hosting.token, PUBLIC) == 403
+    assert create(hosting.checks_token, PUBLIC) == 200
     for address in (*INTERNAL.values(), "fd00::5", "64:ff9b::10.0.0.5", "169.254.169.254"):
         assert create(hosting.checks_token, address) == 403, address
         assert create(hosting.checks_token, {"address": PUBLIC, "probe_address": address}) == 403, address

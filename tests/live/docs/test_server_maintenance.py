@@ -195,7 +195,9 @@ def test_rolling_deploy_of_a_broken_release_stops_at_the_first_server(guide: Gui
     assert "exit code 13" in script.result()
     assert (tmp_path / "web1").exists()
     assert not (tmp_path / "web2").exists()
-    assert (visited, failures, guide.hosts("www.example.com")) == ({7, 8}, [], {8})
+    assert visited == {7, 8}
+    assert failures == []
+    assert guide.hosts("www.example.com") == {8}
 
 
 @pytest.mark.parametrize("guide", [("move-server", 2)], indirect=True)

@@ -75,7 +75,9 @@ def test_named_conf(node: Process, tmp_path: Path) -> None:
     private = in_zone("bind", "inherited staff negated hidden interface")
     with running("named -g -n 1 -c named.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "named.conf")
-        assert (done.code, done.zones, done.losses.keys()) == (3, public, private)
+        assert done.code == 3
+        assert done.zones == public
+        assert done.losses.keys() == private
         assert in_zone("bind", "secondary policy") == done.skipped
         assert done.losses["hidden.bind"].startswith(f"{tmp_path}/zones/private.conf, line 1: allow-query")
         wait_for_refusal(old, private)
@@ -108,10 +110,12 @@ def test_views(node: Process, tmp_path: Path) -> None:
     with running("named -g -n 1 -c named.conf", tmp_path, old, public):
         for view in ("office", "resolver", "late"):
             done = run_import(node, tmp_path / "named.conf", "--view", view)
-            assert (3, set()) == (done.code, done.zones)
+            assert done.code == 3
+            assert set() == done.zones
             assert "both.view" in done.losses
         done = run_import(node, tmp_path / "named.conf", "--view", "world")
-        assert (done.zones, done.losses.keys()) == (public, {"private.view"})
+        assert done.zones == public
+        assert done.losses.keys() == {"private.view"}
         wait_for_refusal(old, ["private.view"])
         assert find_differences(old, node, questions_for(public, LABELS, TYPES)) == []
 

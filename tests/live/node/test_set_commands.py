@@ -36,7 +36,8 @@ def test_push_target_keeps_its_token(shell: Shell) -> None:
     shell("echo t | qdns push create dns desec --url http://127.0.0.1:1 --zone example.com --secret-file -")
     shell("qdns push set dns --min-interval 9s")
     target = json.loads(shell("qdns push show dns --json"))
-    assert (target["min_interval"], target["zones"]) == ("9s", ["example.com"])
+    assert target["min_interval"] == "9s"
+    assert target["zones"] == ["example.com"]
     assert "token is required" in shell("! qdns push set dns --url http://127.0.0.1:2 2>&1")
 
 

@@ -380,4 +380,5 @@ def test_record_types_and_name_case(server: NameServer) -> None:
 def test_closed_port_fails_at_once() -> None:
     with pytest.raises(PushError) as caught:
         push(Rfc2136(f"127.0.0.1:{free_port()}"), desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code) == ("retryable", "closed")
+    assert caught.value.kind == "retryable"
+    assert caught.value.code == "closed"

@@ -31,5 +31,6 @@ def test_rows_have_their_figures(tmp_path: Path) -> None:
 
 def test_unknown_commit_is_refused(tmp_path: Path) -> None:
     done = run_against("no-such-commit", tmp_path)
-    assert (done.returncode, done.stdout) == (1, "")
+    assert done.returncode == 1
+    assert done.stdout == ""
     assert done.stderr.startswith("cannot read the commit no-such-commit: ")

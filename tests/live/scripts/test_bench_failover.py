@@ -21,7 +21,8 @@ def test_every_installed_system_is_measured(how: list[str]) -> None:
     rows = {row[0]: row[1:] for row in cells if len(row) == 7}
     assert len(systems.installed()) == len(rows)
     for title, (rounds, *times, ratio, spread) in rows.items():
-        assert (rounds, len(times)) == ("1", 3)
+        assert rounds == "1"
+        assert len(times) == 3
         assert all(float(each) > 0 for each in times)
         assert float(ratio) > 0
         assert (spread != "-") == (title == "ours")

@@ -17,5 +17,6 @@ def test_each_flood_has_a_row() -> None:
     done = subprocess.run(
         [*words, ",".join(floods)], cwd=ROOT, capture_output=True, text=True, timeout=300, check=False
     )
-    assert (done.returncode, done.stderr[-3000:]) == (0, "")
+    assert done.returncode == 0
+    assert done.stderr[-3000:] == ""
     assert floods == re.findall(r"^\| (\S+) \| \d+% \|", done.stdout, re.MULTILINE)

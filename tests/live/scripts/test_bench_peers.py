@@ -30,5 +30,6 @@ def test_rows_have_their_figures(tmp_path: Path) -> None:
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stderr[-3000:]
     assert [done.stdout.count(f"| {name}: ") for name in ("BIND", "etcd")] == [5, 3]
-    assert (done.stdout.count(" MB |"), done.stdout.count(" ms |\n")) == (3, 3)
+    assert done.stdout.count(" MB |") == 3
+    assert done.stdout.count(" ms |\n") == 3
     assert not list(tmp_path.iterdir())

@@ -76,5 +76,6 @@ def test_wildcard_certificate(cluster: FakeCluster, tmp_path: Path) -> None:
             await dns.stop()
 
     serve(cluster, work, limit_s=90)
-    assert (max(seen), seen[-1]) == (2, 0)
+    assert max(seen) == 2
+    assert seen[-1] == 0
     assert (tmp_path / "lego" / "certificates" / "example.org.crt").exists()

@@ -66,7 +66,8 @@ def test_a_token_for_one_name(cluster: FakeCluster) -> None:
             f"{RRSETS}/{name}/ALIAS", json={"rdatas": ["www.example.org"]}, headers=bearer()
         ).status_code
 
-    assert (put("app.example.org"), put("shop.example.org")) == (200, 403)
+    assert put("app.example.org") == 200
+    assert put("shop.example.org") == 403
     assert cluster.state.aliases[from_text("app.example.org")].host.is_limited
 
 
@@ -81,7 +82,8 @@ def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> 
     assert "at most 400 ALIAS records" in put(1_200).json()["detail"]
     assert set(cluster.state.zones[ZONE].aliases) == {SHOP}
     for count in (300, 600):  # those that the zone has do not count
-        assert (put(count).status_code, len(cluster.state.zones[ZONE].aliases)) == (200, count)
+        assert put(count).status_code == 200
+        assert len(cluster.state.zones[ZONE].aliases) == count
 
 
 def test_it_is_no_service(api: Api) -> None:
@@ -132,7 +134,8 @@ def test_external_dns(api: Api) -> None:
         return [row for row in api.get("/external-dns/records").json() if row["dnsName"] == "shop.example.org"]
 
     (alias,) = rows()
-    assert (alias["recordType"], alias["targets"]) == ("ALIAS", ["lb.example.net"])
+    assert alias["recordType"] == "ALIAS"
+    assert alias["targets"] == ["lb.example.net"]
     address = alias | {"recordType": "A", "targets": ["192.0.2.1"]}
     api.call("POST", "/external-dns/records", json={"delete": [alias], "create": [address]})
     assert rows() == [address]
@@ -180,12 +183,14 @@ def test_views_have_the_served_ttl_beside_the_stored_one(cluster: FakeCluster) -
         path = f"{RRSETS}/shop.example.org/{type_}"
         api.put(path, json={"rdatas": [text], "ttl": 600})
         row = api.get(path).json()
-        assert (row["ttl"], row["ttl_now"]) == (600, 10)
+        assert row["ttl"] == 600
+        assert row["ttl_now"] == 10
         assert f"600 IN {type_} " in api.get("/v1/zones/example.org/file").text
         (rrset_row,) = (row for row in api.get(POWERDNS).json()["rrsets"] if row["type"] == type_)
         assert rrset_row["ttl"] == 600
         assert api.call("PATCH", POWERDNS, json={"rrsets": [rrset_row | {"changetype": "REPLACE"}]}).is_success
         row = api.get(path).json()
-        assert (row["ttl"], row["ttl_now"]) == (600, 10)
+        assert row["ttl"] == 600
+        assert row["ttl_now"] == 10
     assert "up to 10 seconds: the TTL of cdn.example.net" in api.get("/v1/explain?name=shop.example.org").text
     assert "max. 10m" in api.get("/zones/example.org").text

@@ -378,7 +378,8 @@ def test_running_node_matches_openapi(tmp_path: Path) -> None:
             where = where.replace("/audit/1", f"/audit/{written.json()['index']}")
             answer = session.get(where, timeout=10)
             if path == "/v1/push/{name}/diff":  # nothing listens there
-                assert (answer.status_code, answer.json()["code"]) == (502, "unreachable")
+                assert answer.status_code == 502
+                assert answer.json()["code"] == "unreachable"
                 continue
             if path.startswith("/v1/zones/{zone}/dnssec"):  # a single node has no cluster secret to sign with
                 assert answer.status_code == 404

@@ -43,7 +43,8 @@ def test_list_has_differences(api: Api) -> None:
         "CHG-7",
         True,
     )
-    assert (change["name"], change["text"]) == ("a.example.org A", "60 192.0.2.1 -> 60 192.0.2.2")
+    assert change["name"] == "a.example.org A"
+    assert change["text"] == "60 192.0.2.1 -> 60 192.0.2.2"
 
 
 def test_filters_and_pages(api: Api) -> None:
@@ -93,7 +94,8 @@ def test_undo_reports_later_changes(api: Api) -> None:
     put(api, path, **definition | {"interval": "3s"}, ttl=9)
     assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 200
     row = api.get(path).json()
-    assert (row["ttl"], row["definition"]["interval"]) == (5, "3s")
+    assert row["ttl"] == 5
+    assert row["definition"]["interval"] == "3s"
     put(api, path, **definition, ttl=7)
     refused = api.call("POST", f"/v1/audit/{index}/undo", json={})
     assert refused.status_code == 409

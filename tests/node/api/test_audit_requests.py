@@ -24,7 +24,8 @@ def test_import_and_undo(api: Api) -> None:
     assert "local imported 3 zones" in api.get("/activity").text
     api.call("POST", f"/v1/audit/{index}/undo", json={})
     request = newest(api)["request"]
-    assert ("change.undone", {"undone": str(index)}) == (request["kind"], request["data"])
+    assert request["kind"] == "change.undone"
+    assert {"undone": str(index)} == request["data"]
     assert len(api.get("/v1/audit?kind=change.undone").json()["items"]) == 1
 
 
@@ -32,7 +33,8 @@ def test_conversion_to_a_service(api: Api) -> None:
     api.put("/v1/zones/-/rrsets/shop.example.org/A", json={"rdatas": ["192.0.2.1"]})
     api.put("/v1/services/shop.example.org?replace_records=true", json={"healthcheck": "tcp://{}:80"})
     sentence = "local turned the records of shop.example.org into a service"
-    assert (newest(api)["events"][0]["kind"], newest(api)["request"]["text"]) == ("zone.changed", sentence)
+    assert newest(api)["events"][0]["kind"] == "zone.changed"
+    assert newest(api)["request"]["text"] == sentence
     for path in ("/activity", "/audit", "/services/shop.example.org/history"):
         assert sentence in api.get(path).text
 

@@ -25,7 +25,8 @@ def test_only_loopback_without_tokens(api: Api) -> None:
     """Without configured tokens a client from elsewhere is refused with a sentence."""
     api.client_address = "192.0.2.7"
     refused = api.get("/v1/status")
-    assert (refused.status_code, refused.json()["code"]) == (403, "forbidden")
+    assert refused.status_code == 403
+    assert refused.json()["code"] == "forbidden"
     assert "only clients on this machine are served, not 192.0.2.7" in refused.json()["detail"]
     assert api.get("/healthz").status_code == 200
 
@@ -34,7 +35,8 @@ def test_token(cluster: FakeCluster) -> None:
     """A known token is let in and named in the log; none and a wrong one are told how to come in."""
     api = with_token(cluster, "admin")
     refused = api.get("/v1/status")
-    assert (refused.status_code, refused.headers["www-authenticate"]) == (401, 'Bearer realm="quorumdns"')
+    assert refused.status_code == 401
+    assert refused.headers["www-authenticate"] == 'Bearer realm="quorumdns"'
     assert api.get("/v1/status", headers=bearer("wrong")).status_code == 401
     assert api.get("/v1/status", headers={"Authorization": "Basic YTpi"}).status_code == 401
     assert api.put(PATH, json=BODY, headers=bearer()).status_code == 200
@@ -78,7 +80,8 @@ def test_token_of_a_node_ends_with_its_key(cluster: FakeCluster) -> None:
         return api.get("/v1/status?scope=local", headers=bearer(token)).status_code
 
     old = tokens.issue("ns2", "old")
-    assert (status_with(old), api.get("/v1/audit", headers=bearer(old)).status_code) == (200, 403)
+    assert status_with(old) == 200
+    assert api.get("/v1/audit", headers=bearer(old)).status_code == 403
     cluster.replica = replace(cluster.replica, committed=Membership("c", (), removed_keys=(("ns2", "old"),)))
     assert status_with(tokens.issue("ns2", "new")) == 200
     for token in (

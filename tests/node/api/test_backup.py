@@ -26,7 +26,9 @@ def test_download(api: Api) -> None:
     loaded = snapshot.load(reader.pieces())
     assert snapshot.digest(loaded) == snapshot.digest(api.cluster.state)
     assert [len(zone.history) for zone in loaded.zones.values()] == [0]
-    assert (reader.header.cluster, reader.header.node, reader.header.version) == ("prod", "ns1", "1.0.0")
+    assert reader.header.cluster == "prod"
+    assert reader.header.node == "ns1"
+    assert reader.header.version == "1.0.0"
     assert str(reader.header.index) == response.headers["qdns-index"]
     assert response.headers["content-disposition"] == 'attachment; filename="quorumdns-20231114T221320Z.qdns"'
 
@@ -35,7 +37,8 @@ def test_download(api: Api) -> None:
 def test_head(api: Api, path: str) -> None:
     """HEAD tells of a file or a stream without making it, and ends."""
     response = api.call("HEAD", path, headers={"Accept": "text/event-stream"})
-    assert (response.status_code, response.content) == (200, b"")
+    assert response.status_code == 200
+    assert response.content == b""
     assert "content-length" not in response.headers
 
 
@@ -58,7 +61,8 @@ def test_without_quorum(api: Api) -> None:
     """Who asks for what the leader knows is refused without one; this node's own copy can be had."""
     api.cluster.refusal = NotCommitted("no-quorum", "1 of 3 nodes")
     refused = api.get("/v1/backup?consistency=leader")
-    assert (refused.status_code, refused.json()["code"]) == (503, "no_quorum")
+    assert refused.status_code == 503
+    assert refused.json()["code"] == "no_quorum"
     assert api.get("/v1/backup").status_code == 200
 
 

@@ -45,7 +45,8 @@ def test_one_entry(api: Api) -> None:
         {"method": "PUT", "path": "/v1/services/a.fresh.test", "body": service},
         {"method": "PUT", "path": "/v1/services/a.fresh.test/endpoints/192.0.2.1/drain", "body": {}},
     )
-    assert (answer.status_code, answer.json()) == (200, {"index": before + 1, "serial": None, "changed": True})
+    assert answer.status_code == 200
+    assert answer.json() == {"index": before + 1, "serial": None, "changed": True}
     state = api.cluster.state
     assert before + 1 == state.index
     assert isinstance(api.cluster.entries[-1].command, BatchCommand)
@@ -165,4 +166,5 @@ def test_operation_with_a_query(api: Api) -> None:
         "body": {"nameservers": ["a.test"]},
     }
     refused = api.call("POST", "/v1/batch", json={"operations": [operation]})
-    assert (refused.status_code, len(api.cluster.state.zones)) == (422, 1)
+    assert refused.status_code == 422
+    assert len(api.cluster.state.zones) == 1

@@ -46,7 +46,8 @@ def test_more_than_ten_probes_a_second_are_reported(api: Api) -> None:
     assert "ALIAS" in warning
     status = read_status(api.cluster.context(), peers(api.cluster))
     (note,) = [problem for problem in status["problems"] if problem["code"] == "many_probes"]
-    assert (note["severity"], note["text"][: len(LOAD)]) == ("note", LOAD)
+    assert note["severity"] == "note"
+    assert note["text"][: len(LOAD)] == LOAD
 
     other = api.put("/v1/services/c.example.org", json=SITE | {"endpoints": ["192.0.2.77"]})
     assert "probes a second" not in other.headers["Qdns-Warning"]
@@ -102,10 +103,8 @@ def test_certificate_warning_is_a_problem_until_it_ends(api: Api) -> None:
     decided(cluster)
     cluster.do(CastVotes("ns2", (HealthVote(WWW, "192.0.2.10", True, warning=warning),)))
     status = read_status(cluster.context(), peers(cluster))
-    assert (status["problems"][0]["code"], status["problems"][0]["severity"]) == (
-        "endpoint_certificate_ends",
-        "warning",
-    )
+    assert status["problems"][0]["code"] == "endpoint_certificate_ends"
+    assert status["problems"][0]["severity"] == "warning"
     assert f"192.0.2.10: {warning}" in status["problems"][0]["text"]
     assert f"192.0.2.10: {warning}" in text(api.get(SERVICE).text)
 

@@ -70,7 +70,8 @@ def test_undo_and_batch_are_checked(api: Api, cluster: FakeCluster) -> None:
         operations = [{"method": "PUT", "path": PATH, "body": body(address)}]
         return api.call("POST", "/v1/batch", json={"operations": operations}, headers=TENANT).status_code
 
-    assert (batch("127.0.0.1"), batch("203.0.113.1")) == (403, 200)
+    assert batch("127.0.0.1") == 403
+    assert batch("203.0.113.1") == 200
     assert cluster.state.services[APP].limited == ("203.0.113.1",)
 
 
@@ -106,7 +107,8 @@ def test_undo_brings_each_endpoint_back_as_limited_as_it_was(
     cluster.do(removal)
     undo_as_administrator(api, cluster.state.index)
     after = cluster.state.services[APP]
-    assert (after.service, after.limited) == (before, ("203.0.113.1",))
+    assert after.service == before
+    assert after.limited == ("203.0.113.1",)
 
 
 def test_administrator_does_not_add_an_unlimited_endpoint_to_the_check_of_a_tenant(

@@ -117,7 +117,8 @@ def test_file_cannot_claim_a_service_for_the_zone_of_its_client() -> None:
     claimed = with_check(NEW, zone=WWW)
     (difference,) = SERVICE.differences(Change(SERVICE, WWW, with_check(OLD), claimed))
     row = change_row(difference, Identity("ci", ("read", "services:write zone=www.example.org")))
-    assert ("expect_body removed" in row.text, "login" in repr(row)) == (True, False)
+    assert ("expect_body removed" in row.text) is True
+    assert ("login" in repr(row)) is False
 
 
 def test_reader_cannot_guess_secrets_one_by_one() -> None:
@@ -157,5 +158,6 @@ def test_preview_of_an_import(api: Api, scopes: tuple[str, ...], shows_path: boo
     zone_file = "@ 60 SOA ns.example.net. host.example.net. 1 60 60 600 60\n@ 60 NS ns.example.net.\n"
     line = json.dumps({"zone": "new.example", "file": zone_file, "services": [table]})
     shown = api.put("/v1/zone-files?dry_run=true", content=line, headers=headers).text
-    assert ("/signin?(hidden)" in shown, "s3cret" in shown) == (shows_path, False)
+    assert ("/signin?(hidden)" in shown) == shows_path
+    assert ("s3cret" in shown) is False
     assert "new.example" in shown

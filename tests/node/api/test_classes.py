@@ -16,7 +16,9 @@ def test_records_of_a_class(api: Api) -> None:
     api.put(RECORDS, json={"rdatas": ["10.0.0.6", "10.0.0.7"], "ttl": 30})
     api.call("PATCH", RECORDS, json={"add": ["10.0.0.8"], "remove": ["10.0.0.6"]})
     (row,) = api.get("/v1/class-rrsets?class_name=office&name=wiki.*").json()["items"]
-    assert (row["ttl"], row["rdatas"], api.get(RECORDS).json()) == (30, ["10.0.0.7", "10.0.0.8"], row)
+    assert row["ttl"] == 30
+    assert row["rdatas"] == ["10.0.0.7", "10.0.0.8"]
+    assert api.get(RECORDS).json() == row
     rcodes = [
         api.get(f"/v1/explain?name=wiki.example.org&from={each}").json()["rcode"]
         for each in ("10.1.2.3", "::1")
@@ -41,7 +43,9 @@ def test_maps(api: Api) -> None:
         False,
     ]
     found = api.get("/v1/clients/1.2.3.4").json()
-    assert (found["class_name"], found["network"], found["map"]) == ("eu", "1.0.0.0/8", "regions")
+    assert found["class_name"] == "eu"
+    assert found["network"] == "1.0.0.0/8"
+    assert found["map"] == "regions"
     commit(api, "/settings/classes", "map regions", action="unload", name="regions")
     assert api.get("/v1/clients/1.2.3.4").json()["class_name"] is None
 

@@ -88,7 +88,8 @@ def test_programs_can_try_again(api: Api, monkeypatch: pytest.MonkeyPatch) -> No
     waits = []
     monkeypatch.setattr("node.cli.client.time", SimpleNamespace(sleep=waits.append))
     sender = SimpleNamespace(_send_once=lambda *_, **__: next(responses))
-    assert (Client._send(sender, "GET", "", None).status_code, waits) == (200, [7])
+    assert Client._send(sender, "GET", "", None).status_code == 200
+    assert waits == [7]
 
 
 def test_the_share_grows_with_the_quota(api: Api) -> None:
@@ -109,7 +110,8 @@ def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.Monke
         await until(lambda: bool(started))
         assert (await client.get("/v1/zones", headers=BLOG)).is_success
         written = await client.put(f"{RRSETS}/a.example.org/A", json={"rdatas": ["192.0.2.1"]}, headers=SHOP)
-        assert (written.status_code, len(started)) == (200, 1)
+        assert written.status_code == 200
+        assert len(started) == 1
         may_end.set()
         assert all(response.is_success for response in await reads)
 

@@ -52,7 +52,9 @@ def test_tsig_key(cluster: FakeCluster) -> None:
         assert node.pusher.settings.tsig == {"dyn": TsigSecret("hmac-sha256", SECRET)}
     listed = api.get("/v1/tsig")
     (row,) = listed.json()["items"]
-    assert (row["name"], row["grant"], row["source"]) == ("dyn", ["**.dyn.example.org A"], "cluster")
+    assert row["name"] == "dyn"
+    assert row["grant"] == ["**.dyn.example.org A"]
+    assert row["source"] == "cluster"
     seen = [
         listed.content,
         api.get("/v1/events").content,
@@ -64,7 +66,8 @@ def test_tsig_key(cluster: FakeCluster) -> None:
     assert api.call("DELETE", "/v1/tsig/dyn").status_code == 409
     cluster.do(TARGET.delete("far"))
     assert api.call("DELETE", "/v1/tsig/dyn").status_code == 200
-    assert (second.dns.settings.respond.keys, second.pusher.settings.tsig) == ({}, {})
+    assert second.dns.settings.respond.keys == {}
+    assert second.pusher.settings.tsig == {}
 
 
 def test_powerdns_metadata_names_the_key_of_a_secondary_zone(cluster: FakeCluster) -> None:
@@ -131,7 +134,8 @@ def test_only_administrators_change_tsig_keys(cluster: FakeCluster) -> None:
 )
 def test_invalid_tsig_key(cluster: FakeCluster, changes: dict[str, Any], pointer: str) -> None:
     refused = Node(cluster).api(cluster).put("/v1/tsig/dyn", json=KEY | changes)
-    assert (refused.status_code, refused.json()["errors"][0]["pointer"]) == (422, pointer)
+    assert refused.status_code == 422
+    assert refused.json()["errors"][0]["pointer"] == pointer
     assert "no base64!" not in refused.text
 
 
@@ -167,7 +171,8 @@ def test_receiver(cluster: FakeCluster) -> None:
         ({"events": ["no.such"]}, "/events/0"),
     ):
         refused = api.put("/v1/notify/other", json=hook | changes)
-        assert (refused.status_code, refused.json()["errors"][0]["pointer"]) == (422, pointer)
+        assert refused.status_code == 422
+        assert refused.json()["errors"][0]["pointer"] == pointer
         assert "hidden" not in refused.text
     assert api.call("DELETE", "/v1/notify/ops").status_code == 200
     assert node.notifier.settings.receivers == {}
@@ -196,7 +201,8 @@ def test_push_target(cluster: FakeCluster) -> None:
     assert api.put("/v1/push/far", json=without_token).status_code == 200
     assert tokens == node.pusher.settings.tokens
     refused = api.put("/v1/push/far", json={**without_token, "url": "https://evil.test"})
-    assert (refused.status_code, refused.json()["errors"][0]["pointer"]) == (422, "/token")
+    assert refused.status_code == 422
+    assert refused.json()["errors"][0]["pointer"] == "/token"
     moved = msgspec.structs.replace(cluster.state.targets["far"].spec, url="https://evil.test")
     cluster.do(TARGET.put(moved))  # as qdns apply does
     assert node.pusher.settings.tokens == {}
@@ -345,7 +351,8 @@ def test_undo_keeps_a_target_with_its_later_token(cluster: FakeCluster) -> None:
         target = {"type": "powerdns", "url": f"https://{host}.test", "token": token, "zones": ["example.org"]}
         api.put("/v1/push/far", json=target)
     undone = api.call("POST", f"/v1/audit/{cluster.state.index - 1}/undo", json={})
-    assert (undone.status_code, list(node.pusher.settings.tokens.values())) == (409, ["3"])
+    assert undone.status_code == 409
+    assert list(node.pusher.settings.tokens.values()) == ["3"]
 
 
 @pytest.mark.parametrize(("secret", "text"), [(SECRET, "accepts the key"), ("c2VjcmV0", "a different secret")])

@@ -100,7 +100,8 @@ def test_forms_ask_again(api: Api, fields: dict[str, str]) -> None:
     assert 'name="confirmation"' in send(api, session, **fields, step="", confirmation="").text
     assert send(api, session, **fields, confirmation="").status_code == 403
     asked = send(api, session, **fields, confirmation="a wrong guess")
-    assert (asked.status_code, api.cluster.state.index) == (403, index)
+    assert asked.status_code == 403
+    assert api.cluster.state.index == index
     assert "a wrong guess" not in asked.text
     assert "the password of a thief" not in asked.text
     confirmed = send(api, session, fields["path"], **hidden(asked))
@@ -137,10 +138,12 @@ def test_session_of_a_token_ends(api: Api) -> None:
     for session in (first, session_of(api)):
         assert api.call("POST", "/login", data={"token": session}).status_code == 401
     api.call("POST", "/logout", headers={"Cookie": f"qdns_token={first}"})
-    assert (status(first), status(second)) == (401, 200)
+    assert status(first) == 401
+    assert status(second) == 200
     api.cluster.now_ms += 12 * 3_600_000
     third = token_session_of(api)
-    assert (status(second), status(third)) == (401, 200)
+    assert status(second) == 401
+    assert status(third) == 200
     assert api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN)).status_code == 200
     assert status(third) == 401
 

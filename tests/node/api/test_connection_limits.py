@@ -61,7 +61,9 @@ def test_order_of_closing() -> None:
     for each in others:
         assert open_.add(each)
         open_.authenticated(each, Holder(str(id(each)), is_admin=True))
-    assert (crowd[3].problem, idle.problem, served.problem) == ("busy", "busy", "")
+    assert crowd[3].problem == "busy"
+    assert idle.problem == "busy"
+    assert served.problem == ""
     assert not open_.add(Held("192.0.2.4"))
     open_.remove(served)
     assert open_.add(Held("192.0.2.4"))
@@ -122,7 +124,8 @@ def test_many_headers(cluster: FakeCluster) -> None:
 
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         many = await client.get("/healthz", headers=[(f"x-{each}", "") for each in range(200)])
-        assert (many.status_code, many.json()["code"]) == (431, "long_headers")
+        assert many.status_code == 431
+        assert many.json()["code"] == "long_headers"
 
     serve(cluster, work)
 
@@ -166,11 +169,13 @@ def test_connections_of_one_client() -> None:
     idle_of_other = connect(Holder("b"), is_served=False)
     idle = connect(Holder("a"), is_served=False)
     served = [connect(Holder("a")) for _ in range(2)]
-    assert (idle.problem, idle_of_other.problem) == ("too_many_at_once", "")
+    assert idle.problem == "too_many_at_once"
+    assert idle_of_other.problem == ""
     with pytest.raises(Problem, match="a has reached its limit of 2 connections"):
         connect(Holder("a"))
     served += [connect(Holder(name)) for name in "ccdd"]
-    assert (idle_of_other.problem, idle_of_admin.problem) == ("busy", "")
+    assert idle_of_other.problem == "busy"
+    assert idle_of_admin.problem == ""
     with pytest.raises(Problem, match="the rest is for administrators"):
         connect(Holder("e"))
     served += [connect(Holder("ops", is_admin=True)) for _ in range(2)]

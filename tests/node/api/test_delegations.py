@@ -164,7 +164,8 @@ def test_form_of_secondaries_keeps_the_default(api: Api) -> None:
     index = str(api.get("/v1/settings").json()["index"])
     send(api, "/settings/cluster", action="settings", also_notify="192.0.2.9", index=index)
     settings = api.get("/v1/settings").json()
-    assert (settings["also_notify"], settings["nameservers_from"]) == (["192.0.2.9:53"], "first.com")
+    assert settings["also_notify"] == ["192.0.2.9:53"]
+    assert settings["nameservers_from"] == "first.com"
 
 
 def test_deleted_zone_of_the_name_servers(api: Api) -> None:
@@ -189,7 +190,8 @@ def test_add_zone_ends_with_the_registrar(api: Api) -> None:
 def test_address_follows_the_node(api: Api) -> None:
     for type_, address in (("A", NEW), ("A", TWO), ("AAAA", "2a00::1")):
         set_nodes(api, ONE, address)
-        assert (api.get(f"{NS2}/{type_}").json()["rdatas"], problems(api)) == ([address], [])
+        assert api.get(f"{NS2}/{type_}").json()["rdatas"] == [address]
+        assert problems(api) == []
     assert api.get(f"{NS2}/A").status_code == 404
 
 
@@ -198,7 +200,8 @@ def test_entered_address_stays_unless_the_node_moves_there(api: Api, entered: st
     api.put(f"{NS2}/A", json={"rdatas": [entered], "comment": api.get(f"{NS2}/A").json()["comment"]})
     set_nodes(api, ONE, NEW)
     set_nodes(api, ONE, TWO)
-    assert (api.get(f"{NS2}/A").json()["rdatas"], problems(api)) == ([expected], [])
+    assert api.get(f"{NS2}/A").json()["rdatas"] == [expected]
+    assert problems(api) == []
 
 
 @pytest.mark.parametrize("addresses", [(ONE,), (ONE, "10.0.0.2")])
@@ -216,7 +219,8 @@ def test_node_is_removed_or_moves_behind_nat(api: Api, addresses: tuple[str, ...
 def test_other_delegation_is_no_problem(api: Api, internet: Internet, glue: dict[str, str], state: str) -> None:
     internet.glue = glue
     internet.check()
-    assert (delegation(api, "first.com"), problems(api)) == ((state, "none"), [])
+    assert delegation(api, "first.com") == (state, "none")
+    assert problems(api) == []
 
 
 def test_servers_of_the_former_provider_are_not_ours(api: Api, internet: Internet) -> None:
@@ -240,7 +244,8 @@ def test_without_internet(api: Api, internet: Internet) -> None:
     internet.check()
     internet.running.clear()
     internet.check()
-    assert (delegation(api, "first.com"), problems(api)) == (("unknown", "unknown"), [])
+    assert delegation(api, "first.com") == ("unknown", "unknown")
+    assert problems(api) == []
 
 
 def test_stale_glue_is_one_problem(api: Api, internet: Internet) -> None:
@@ -281,7 +286,8 @@ def test_parent_of_a_client_cannot_blame_our_name_servers(api: Api, internet: In
     create(api, "zone.client.com")
     internet.glue[SERVERS[1]] = OTHER
     internet.check(after_s=5)
-    assert (delegation(api, "zone.client.com")[0], problems(api)) == ("delegated", [])
+    assert delegation(api, "zone.client.com")[0] == "delegated"
+    assert problems(api) == []
 
 
 def test_private_address_of_a_node_cannot_be_guessed(api: Api, internet: Internet) -> None:
@@ -329,7 +335,8 @@ def test_add_node(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     page = send(api, "/new-node", role="replacement", replaces="ns2").text
     token = parse_join_token(re.findall(r"(qdnsjoin_\w+) --name ns2", page)[0])
     stored = api.cluster.state.join_tokens[token.name].spec
-    assert (hashlib.sha256(token.secret.encode()).digest(), "ns2") == (stored.sha256, stored.replaces)
+    assert hashlib.sha256(token.secret.encode()).digest() == stored.sha256
+    assert stored.replaces == "ns2"
 
 
 def add_client(api: Api, scope: str) -> None:
@@ -541,7 +548,8 @@ def test_refusal_by_the_own_nat_router_is_no_problem(api: Api, internet: Interne
     (internet.without_zones if has_server else internet.closed).add(ONE)
     for internet.router, state in (("", "lame"), (ONE, "delegated")):
         internet.check()
-        assert (delegation(api, "first.com")[0], bool(problems(api))) == (state, state == "lame")
+        assert delegation(api, "first.com")[0] == state
+        assert bool(problems(api)) == (state == "lame")
 
 
 def test_silent_address_is_dead_for_a_node_with_a_public_address(api: Api, internet: Internet) -> None:
@@ -624,7 +632,8 @@ def test_correction_is_seen_on_request(api: Api, internet: Internet, path: str) 
     api.get(path.partition("?")[0], headers={"X-Refresh": "1"}).raise_for_status()
     assert delegation(api, "first.com")[1] == "wrong"
     api.get(path).raise_for_status()
-    assert (delegation(api, "first.com"), severities(api, "ds_mismatch")) == (("delegated", "none"), [])
+    assert delegation(api, "first.com") == ("delegated", "none")
+    assert severities(api, "ds_mismatch") == []
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,9 @@ def test_a_key_from_its_first_to_its_last_day(api: Api) -> None:
     assert api.call("POST", f"{PATH}/ds-seen", json={"tag": key["tag"]}).status_code == 200
     assert api.call("POST", f"{PATH}/roll", json={}).status_code == 200
     rolling = api.get(PATH).json()
-    assert (rolling["step"], len(rolling["keys"]), rolling["ds"]) == ("publish", 2, [ds])
+    assert rolling["step"] == "publish"
+    assert len(rolling["keys"]) == 2
+    assert rolling["ds"] == [ds]
 
     assert api.call("DELETE", PATH).status_code == 200
     waiting = api.get(PATH).json()
@@ -112,7 +114,8 @@ def test_an_import_keeps_what_signed_zones_below_need(api: Api) -> None:
     api.cluster.do(PutZone(child, SETTINGS))
     assert api.cluster.state.zones[ZONE].get(child, NS) is not None
     imported = api.call("PUT", "/v1/zones/example.org/file", content=before.encode())
-    assert (imported.status_code, imported.json()["diff"]) == (200, [])
+    assert imported.status_code == 200
+    assert imported.json()["diff"] == []
 
 
 def rsa_key() -> str:
@@ -153,7 +156,8 @@ def test_the_cluster_must_be_able_to_sign(cluster: FakeCluster) -> None:
     problem = "ns2 is not connected"
     api = Api(cluster, cluster__signing_problem=lambda needs_all: problem if needs_all else "")
     refused = api.put(PATH, json={})
-    assert (refused.status_code, refused.json()["detail"]) == (409, problem)
+    assert refused.status_code == 409
+    assert refused.json()["detail"] == problem
     sign(cluster)
     assert api.call("POST", f"{PATH}/roll", json={}).status_code == 200
 
@@ -164,7 +168,8 @@ def test_a_new_key_needs_the_same_secret_everywhere(cluster: FakeCluster) -> Non
     refused = Api(cluster, cluster__signing_problem=lambda **_: "ns2 has another [encryption] secret").call(
         "POST", f"{PATH}/roll", json={}
     )
-    assert (refused.status_code, refused.json()["detail"]) == (409, "ns2 has another [encryption] secret")
+    assert refused.status_code == 409
+    assert refused.json()["detail"] == "ns2 has another [encryption] secret"
 
 
 def test_the_state_refuses_what_cannot_be(api: Api) -> None:
@@ -264,7 +269,8 @@ def test_powerdns_cryptokeys(api: Api) -> None:
     assert api.get(keys).json() == []
     assert api.get(zone).json()["dnssec"] is False
     created = api.call("POST", keys, json={"keytype": "ksk", "active": True})
-    assert (created.status_code, created.json()["keytype"]) == (201, "csk")
+    assert created.status_code == 201
+    assert created.json()["keytype"] == "csk"
     key = f"{keys}/{created.json()['id']}"
     assert api.get(keys).json() == [created.json()]
     assert api.get(zone).json()["dnssec"] is True

@@ -43,14 +43,17 @@ def test_one_entry(api: Api) -> None:
     last = state.events_next - 1
     api.cluster.state = msgspec.structs.replace(state, events=Map({last: state.events[last]}))
     gone = api.get("/v1/events/1")
-    assert (gone.status_code, gone.json()["hint"]) == (410, "qdns event list")
+    assert gone.status_code == 410
+    assert gone.json()["hint"] == "qdns event list"
 
 
 def test_address(api: Api) -> None:
     """An address is explained by the names that have it, and by each service it is an endpoint of."""
     api.cluster.vote("192.0.2.10", False, evidence="HTTP 503")
     gone = api.get("/v1/explain?name=192.0.2.10").json()
-    assert (gone["name"], gone["kind"], gone["records"]) == ("192.0.2.10", "address", [])
+    assert gone["name"] == "192.0.2.10"
+    assert gone["kind"] == "address"
+    assert gone["records"] == []
     assert "www.example.org: 192.0.2.10 is not published" in gone["endpoints"][0]["lines"][0]["text"]
     here = api.get("/v1/explain?name=2001:DB8:0::12").json()
     assert here["records"] == ["www.example.org. AAAA 2001:db8::12"]

@@ -50,7 +50,9 @@ def test_heartbeat(cluster: FakeCluster) -> None:
     here, heard = api(cluster, "heartbeat name=www.example.org")
     before = cluster.state.index
     answer = post(here)
-    assert (answer.status_code, heard, cluster.state.index) == (200, [(WWW, "192.0.2.1")], before)
+    assert answer.status_code == 200
+    assert heard == [(WWW, "192.0.2.1")]
+    assert cluster.state.index == before
     body = answer.json()
     assert tuple(body[key] for key in ("node", "lease_s", "verdict", "published")) == (
         "ns1",
@@ -123,10 +125,8 @@ def test_push_check(cluster: FakeCluster) -> None:
     path = "/v1/services/jobs.example.org"
     assert here.put(path, json={"healthcheck": "push://5m", "endpoints": ["192.0.2.1"]}).status_code == 200
     read = here.get(path).json()
-    assert (
-        read["definition"]["healthcheck"],
-        read["check_text"],
-    ) == ({"url": "push://300s"}, "push://300s")
+    assert read["definition"]["healthcheck"] == {"url": "push://300s"}
+    assert read["check_text"] == "push://300s"
     narrowed = [{"address": "192.0.2.1", "probe_from": ["ns1"]}]
     assert (
         "sends heartbeats"

@@ -80,7 +80,8 @@ def test_search_does_not_block(large: Api, gate: Gate, path: str) -> None:
         return other, await searching
 
     other, found = large.run(work)
-    assert (other.status_code, found.status_code) == (200, 200)
+    assert other.status_code == 200
+    assert found.status_code == 200
 
 
 def test_handlers_run_in_threads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -131,7 +131,8 @@ def test_a_large_import_is_split_by_the_cost_of_the_key(api: Api) -> None:
     move(api, KSK, ZSK)
     hosts = "".join(f"h{number} A 192.0.2.1\n" for number in range(200))
     imported = api.call("PUT", f"{PATH}/file", content=(TEXT + hosts).encode())
-    assert (imported.status_code, imported.json().get("rrsets_added")) == (200, 200)
+    assert imported.status_code == 200
+    assert imported.json().get("rrsets_added") == 200
 
 
 def test_the_dashboard_changes_the_algorithm(api: Api) -> None:

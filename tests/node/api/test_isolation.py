@@ -156,10 +156,8 @@ def test_any_other_effect_refuses_the_entry(
     before = cluster.state.zones
     result = cluster.do(put_records("team.corp.test", "team.corp.test", "NS", "ns.example."))
     assert isinstance(result, Refused)
-    assert (
-        result.code,
-        result.detail,
-    ) == ("forbidden", f"this would also change {name} {type_} in the zone {zone}")
+    assert result.code == "forbidden"
+    assert result.detail == f"this would also change {name} {type_} in the zone {zone}"
     assert before is cluster.state.zones
 
 

@@ -117,7 +117,8 @@ def test_responses_match_openapi(voter: Api) -> None:
     state = voter.cluster.state
     assert state.join_tokens["valid"].node == "ns9"
     entry = state.audit.entries[max(state.audit.entries)]
-    assert (entry.actor, entry.reason) == ("join:valid", "from 127.0.0.1")
+    assert entry.actor == "join:valid"
+    assert entry.reason == "from 127.0.0.1"
 
 
 def test_wrong_tokens_are_limited(voter: Api) -> None:
@@ -335,7 +336,8 @@ def test_replica_gets_no_secret_of_the_voters(api: Api, config: Config) -> None:
     assert [
         path.name for path in (config.base / "secrets").iterdir() if path.read_bytes().strip() in contents
     ] == []
-    assert (list(faults.present()), replica.config.warnings) == ([], ())
+    assert list(faults.present()) == []
+    assert replica.config.warnings == ()
     voter = node_settings(load(config.path, {}), {})
     assert voter.node_token != replica.node_token
     assert voter.secrets.tables.dns.cookie_master == replica.secrets.tables.dns.cookie_master

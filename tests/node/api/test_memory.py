@@ -41,7 +41,8 @@ def test_import_is_refused_before_it_is_proposed(api: Api, text: str, query: str
     leave_free(api, 1_000_000)
     index = api.cluster.state.index
     response = put(api, text, query)
-    assert (response.status_code, api.cluster.state.index) == (409, index)
+    assert response.status_code == 409
+    assert api.cluster.state.index == index
     assert "the limit of ns2 is 500.0 MB" in response.json()["detail"]
 
 

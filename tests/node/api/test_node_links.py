@@ -93,15 +93,14 @@ def test_cors_of_readyz(cluster: FakeCluster) -> None:
     ):
         headers = {"Origin": origin} if origin else {}
         answer = api.get("/readyz", headers=headers)
-        assert (
-            answer.status_code,
-            answer.headers.get("access-control-allow-origin"),
-        ) == (200, origin if is_shared else None)
+        assert answer.status_code == 200
+        assert answer.headers.get("access-control-allow-origin") == (origin if is_shared else None)
         assert "access-control-allow-origin" not in api.get("/v1/status", headers=headers).headers
         assert "access-control-allow-origin" not in api.get("/", headers=headers).headers
     cluster.replica = replace(cluster.replica, leader=None)
     unready = api.get("/readyz", headers={"Origin": "http://ns3"})
-    assert (unready.status_code, unready.headers["access-control-allow-origin"]) == (503, "http://ns3")
+    assert unready.status_code == 503
+    assert unready.headers["access-control-allow-origin"] == "http://ns3"
 
 
 @pytest.mark.parametrize(
@@ -123,4 +122,5 @@ def test_redirect_after_login(cluster: FakeCluster, referer: str, place: str) ->
     api = Api(cluster, tokens=tokens, trusted_loopback=False)
     headers = {"Referer": referer} if referer else {}
     done = api.call("POST", "/login", data={"token": SECRET}, headers=headers)
-    assert (done.status_code, done.headers["location"]) == (303, place)
+    assert done.status_code == 303
+    assert done.headers["location"] == place

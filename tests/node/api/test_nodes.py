@@ -32,10 +32,8 @@ def test_list_and_show(api: Api) -> None:
     assert [row["name"] for row in rows] == ["ns1", "ns2", "ns3"]
     assert [row["member_role"] for row in rows] == ["voter"] * 3
     assert api.call("GET", "/v1/nodes/ns2").json()["name"] == "ns2"
-    assert (
-        api.call("GET", "/v1/nodes/ns9").status_code,
-        api.call("GET", "/v1/nodes/ns9").json()["code"],
-    ) == (404, "not_found")
+    assert api.call("GET", "/v1/nodes/ns9").status_code == 404
+    assert api.call("GET", "/v1/nodes/ns9").json()["code"] == "not_found"
 
 
 @pytest.mark.parametrize(("method", "path"), [("PUT", "/v1/nodes/ns4"), ("POST", "/v1/nodes/ns3/replace")])
@@ -54,15 +52,15 @@ def test_add_node(cluster: FakeCluster) -> None:
     api = Api(cluster, cluster__change_nodes=asked)
     body = {"raft": "192.0.2.4:7300", "api": "https://192.0.2.4:7380", "site": "ams", "role": "replica"}
     answer = api.call("PUT", "/v1/nodes/ns4", json=body, headers={"Qdns-Reason": "edge"})
-    assert (answer.status_code, answer.json()["index"], answer.headers["Qdns-Index"]) == (200, 77, "77")
+    assert answer.status_code == 200
+    assert answer.json()["index"] == 77
+    assert answer.headers["Qdns-Index"] == "77"
     ((kind, name, more),) = asked.calls
-    assert (
-        kind,
-        name,
-        more["raft"],
-        more["role"],
-        more["reason"],
-    ) == ("add", "ns4", "192.0.2.4:7300", "replica", "edge")
+    assert kind == "add"
+    assert name == "ns4"
+    assert more["raft"] == "192.0.2.4:7300"
+    assert more["role"] == "replica"
+    assert more["reason"] == "edge"
     assert Member("ns4", api="https://192.0.2.4:7380", site="ams") == more["member"]
 
 
@@ -78,7 +76,8 @@ def test_invalid_api_url(cluster: FakeCluster, method: str, path: str, more: dic
     """Other nodes and browsers are sent there, so it is a URL of HTTP or nothing reaches the leader."""
     asked = Asked(Committed(77, None))
     answer = Api(cluster, cluster__change_nodes=asked).call(method, path, json={"api": url, **more})
-    assert (answer.status_code, [each["pointer"] for each in answer.json()["errors"]]) == (422, ["/api"])
+    assert answer.status_code == 422
+    assert [each["pointer"] for each in answer.json()["errors"]] == ["/api"]
     assert asked.calls == []
 
 
@@ -94,7 +93,8 @@ def test_other_changes(cluster: FakeCluster, method: str, path: str, kind: str) 
     """One call each, and the answer carries the log index."""
     asked = Asked(Committed(78, None))
     answer = Api(cluster, cluster__change_nodes=asked).call(method, path)
-    assert (answer.status_code, answer.json()["index"]) == (200, 78)
+    assert answer.status_code == 200
+    assert answer.json()["index"] == 78
     assert asked.calls[0][:2] == (kind, "ns3")
 
 
@@ -102,17 +102,16 @@ def test_refusal(cluster: FakeCluster) -> None:
     """The leader's sentence reaches the caller."""
     api = Api(cluster, cluster__change_nodes=Asked(NotCommitted("refused", "the quorum would be lost")))
     answer = api.call("DELETE", "/v1/nodes/ns3")
-    assert (answer.status_code, answer.json()["code"]) == (409, "conflict")
+    assert answer.status_code == 409
+    assert answer.json()["code"] == "conflict"
     assert "the quorum would be lost" in answer.json()["detail"]
 
 
 def test_no_leader(cluster: FakeCluster) -> None:
     """Nothing was changed, and the code says so."""
     api = Api(cluster, cluster__change_nodes=Asked(NotCommitted("no-leader", "nobody leads")))
-    assert (
-        api.call("DELETE", "/v1/nodes/ns3").status_code,
-        api.call("DELETE", "/v1/nodes/ns3").json()["code"],
-    ) == (503, "no_leader")
+    assert api.call("DELETE", "/v1/nodes/ns3").status_code == 503
+    assert api.call("DELETE", "/v1/nodes/ns3").json()["code"] == "no_leader"
 
 
 def test_requires_admin(cluster: FakeCluster) -> None:
@@ -188,7 +187,8 @@ def test_node_runs_at_another_address(cluster: FakeCluster, configured: str, com
     (problem,) = [problem for problem in status["problems"] if problem["code"] == "config_differs"]
     assert problem["text"] == f"ns1 runs at {configured}, but the list of members has 127.0.0.1:7300"
     assert command.split() == problem["next"]
-    assert (status["nodes"][0]["raft"], status["nodes"][0]["configured_raft"]) == ("127.0.0.1:7300", configured)
+    assert status["nodes"][0]["raft"] == "127.0.0.1:7300"
+    assert status["nodes"][0]["configured_raft"] == configured
 
 
 @pytest.mark.parametrize(("external", "is_reported"), [("192.0.2.1", True), ("127.0.0.1", False)])

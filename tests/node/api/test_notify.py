@@ -27,7 +27,8 @@ def test_list_receivers(cluster: FakeCluster) -> None:
     reply = Api(cluster, notifier__status=lambda: ROWS).get("/v1/notify").json()
     assert [row["state"] for row in reply["items"]] == ["failing", "new", "ok"]
     assert {"failures": 2, "node": "ns2", "detail": "HTTP 503"}.items() <= reply["items"][0].items()
-    assert (reply["items"][2]["delivered"], reply["items"][2]["last_at"]) == (3, "2023-11-14T22:13:20.000Z")
+    assert reply["items"][2]["delivered"] == 3
+    assert reply["items"][2]["last_at"] == "2023-11-14T22:13:20.000Z"
 
 
 def test_notification(cluster: FakeCluster) -> None:
@@ -40,14 +41,15 @@ def test_notification(cluster: FakeCluster) -> None:
 
     api = Api(cluster, notifier__test=try_it)
     taken = api.call("POST", "/v1/notify/ops/test")
-    assert (taken.status_code, taken.json()["detail"], taken.json()["node"]) == (200, "HTTP 204", "ns1")
+    assert taken.status_code == 200
+    assert taken.json()["detail"] == "HTTP 204"
+    assert taken.json()["node"] == "ns1"
     refused = api.call("POST", "/v1/notify/mail/test")
-    assert (
-        refused.status_code,
-        refused.json()["detail"],
-    ) == (502, "mail rejected the test notification: the mail server said 550")
+    assert refused.status_code == 502
+    assert refused.json()["detail"] == "mail rejected the test notification: the mail server said 550"
     missing = api.call("POST", "/v1/notify/nobody/test")
-    assert (missing.status_code, missing.json()["hint"]) == (404, "qdns notify list")
+    assert missing.status_code == 404
+    assert missing.json()["hint"] == "qdns notify list"
 
 
 def test_dashboard_lists_the_filters(cluster: FakeCluster) -> None:

@@ -36,7 +36,8 @@ def test_plan_and_apply(api: Api) -> None:
         "after": {"ttl": 60, "rdatas": ["192.0.2.1"], "disabled": False},
         "text": "60 192.0.2.1",
     }
-    assert ([change], before.index) == (planned["changes"], planned["index"])
+    assert [change] == planned["changes"]
+    assert before.index == planned["index"]
     assert before == api.cluster.state
     applied = post(api, "/v1/apply", plan=planned["plan"])
     assert applied.status_code == 200

@@ -13,12 +13,15 @@ def test_series(cluster: FakeCluster) -> None:
 
     api = Api(cluster, prober__history__cells=series)
     row = api.get("/v1/probe-history?service=www.example.org").json()
-    assert (row["name"], row["step_s"], len(row["endpoints"]["192.0.2.10"])) == ("ns1", 60, 60)
+    assert row["name"] == "ns1"
+    assert row["step_s"] == 60
+    assert len(row["endpoints"]["192.0.2.10"]) == 60
     last = {"probes": 30, "good": 29, "mean_ms": 1, "longest_ms": 70}
     assert row["endpoints"]["192.0.2.10"][-2:] == [None, last]
     assert row["endpoints"]["2001:db8::12"] == [None] * 60
     day = api.get("/v1/probe-history?service=www.example.org&span=24h").json()
-    assert (day["step_s"], len(day["endpoints"]["192.0.2.10"])) == (900, 96)
+    assert day["step_s"] == 900
+    assert len(day["endpoints"]["192.0.2.10"]) == 96
 
 
 def test_refusals(api: Api) -> None:

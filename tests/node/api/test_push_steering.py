@@ -38,7 +38,8 @@ def test_response_has_the_keys_of_the_file(far, api):
 
 def test_unknown_target(far, api):
     missing = api.call("POST", "/v1/push/near/pause")
-    assert (missing.status_code, missing.json()["hint"]) == (404, "qdns push list")
+    assert missing.status_code == 404
+    assert missing.json()["hint"] == "qdns push list"
 
 
 def test_diff(far):
@@ -72,7 +73,8 @@ def test_unreachable_target(far):
         raise Problem("unreachable", "192.0.2.53:53 does not answer")
 
     reply = Api(far, pusher__diff=diff).get("/v1/push/far/diff")
-    assert (reply.status_code, reply.json()["detail"]) == (502, "192.0.2.53:53 does not answer")
+    assert reply.status_code == 502
+    assert reply.json()["detail"] == "192.0.2.53:53 does not answer"
 
 
 @pytest.mark.parametrize(

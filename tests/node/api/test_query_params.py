@@ -102,7 +102,8 @@ def test_fields(api: Api) -> None:
     assert set(api.get(f"{ENDPOINTS}?fields=address, verdict").json()["items"][0]) == {"verdict", "address"}
     for wrong in ("nmae", "name,", ""):
         refused = api.get(f"{RECORDS}?fields={wrong}")
-        assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
+        assert refused.status_code == 400
+        assert refused.json()["code"] == "bad_request"
         assert "use one of: name, type, ttl, rdatas," in refused.json()["detail"]
 
 
@@ -119,7 +120,8 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
     path = filled(pattern)
     path += "&" if "?" in path else "?"
     refused = api.get(f"{path}vredict=down")
-    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
+    assert refused.status_code == 400
+    assert refused.json()["code"] == "bad_request"
     assert LISTS[pattern] == refused.json()["detail"].partition("use one of: ")[2].split(", ")
     assert api.get(f"{path}min_index=1&consistency=leader&limit=5").status_code == 200
 
@@ -138,7 +140,8 @@ def test_unknown_parameters(api: Api, pattern: str) -> None:
 def test_invalid_values(api: Api, question: str) -> None:
     """A value that means nothing is refused, with what it could be."""
     refused = api.get(question)
-    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
+    assert refused.status_code == 400
+    assert refused.json()["code"] == "bad_request"
 
 
 def test_openapi_lists_parameters(api: Api) -> None:
@@ -180,4 +183,5 @@ def test_patterns_are_not_cached(api: Api, path: str) -> None:
 @pytest.mark.parametrize("name", ["dry-run", "dryRun", "DRY_RUN"])
 def test_misspelled_dry_run_changes_nothing(cluster: FakeCluster, name: str) -> None:
     refused = Api(cluster).call("DELETE", "/v1/services/www.example.org", params={name: "true"})
-    assert (refused.status_code, len(cluster.state.services)) == (400, 1)
+    assert refused.status_code == 400
+    assert len(cluster.state.services) == 1

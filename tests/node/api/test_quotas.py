@@ -61,13 +61,15 @@ def test_zone_quota(api: Api, method: str, path: str, options: dict[str, Any]) -
     assert api.put(quota, json={"records": 1}, headers=token("admin")).status_code == 200
     refused = api.call(method, path, headers=token("tenant"), **options)
     status = 503 if "external-dns" in path else 403
-    assert (status, before) == (refused.status_code, api.cluster.state.zones[ZONE])
+    assert status == refused.status_code
+    assert before == api.cluster.state.zones[ZONE]
     assert "but its quota is 1; an administrator can raise it" in refused.text
     assert api.put(quota, json={"records": 99}, headers=token("tenant")).status_code == 403
     api.put(quota, json={"records": 99}, headers=token("admin"))
     assert api.call(method, path, headers=token("tenant"), **options).is_success
     shown = api.get("/v1/zones/example.org", headers=token("tenant")).json()
-    assert (99, before.record_count + 1) == (shown["quota"]["records"], shown["usage"]["records"])
+    assert shown["quota"]["records"] == 99
+    assert before.record_count + 1 == shown["usage"]["records"]
 
 
 def send_many(api: Api, name: str, method: str, path: str, options: dict[str, Any]) -> list[httpx.Response]:
@@ -84,7 +86,8 @@ def test_write_rate(api: Api, method: str, path: str, options: dict[str, Any]) -
     responses = send_many(api, "tenant", method, path, options)
     assert all(response.is_success for response in responses[:9])
     status = 503 if "external-dns" in path else 429
-    assert (responses[-1].status_code, responses[-1].headers["Retry-After"]) == (status, "1")
+    assert responses[-1].status_code == status
+    assert responses[-1].headers["Retry-After"] == "1"
     assert "tenant has exceeded its quota of 1 writes per second" in responses[-1].text
     assert all(response.is_success for response in send_many(api, "admin", method, path, options))
 

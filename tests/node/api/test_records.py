@@ -129,7 +129,8 @@ def test_undo_never_leaves_an_empty_rrset(api: Api) -> None:
     path = "/v1/zones/-/rrsets/new.example.org/A"
     added = [api.put(path, json={"rdatas": each}).json()["index"] for each in ([OLD], [OLD, NEW], [NEW])][1]
     (change,) = undo_plan(api, added)["changes"]
-    assert (change["change"], change["text"]) == ("left", "it has been changed since")
+    assert change["change"] == "left"
+    assert change["text"] == "it has been changed since"
 
 
 def test_undo_of_a_delegated_zone(api: Api) -> None:
@@ -137,7 +138,9 @@ def test_undo_of_a_delegated_zone(api: Api) -> None:
     api.cluster.do(SignZone(ZONE, KEYRING.new_key(ZONE), api.cluster.now_ms // 1000))
     created = api.put("/v1/zones/sub.example.org", json={"nameservers": ["ns1.example.org"]}).json()["index"]
     (change,) = undo_plan(api, created)["changes"]
-    assert (change["change"], change["kind"], change["name"]) == ("removed", "zone", "sub.example.org")
+    assert change["change"] == "removed"
+    assert change["kind"] == "zone"
+    assert change["name"] == "sub.example.org"
     undo(api, created)
     assert api.get("/v1/zones/-/rrsets/sub.example.org/NS").status_code == 404
 
@@ -153,7 +156,8 @@ def test_large_changes_take_effect_at_once(api: Api, monkeypatch: pytest.MonkeyP
     changed_zones = []
     api.cluster.subscribe(lambda _state, changed: changed_zones.append(len(changed.zones) if changed else -1))
     index = post(api, "apply", **MOVE).json()["index"]
-    assert (set(changed_zones[:-1]), changed_zones[-1]) == ({0}, 3)
+    assert set(changed_zones[:-1]) == {0}
+    assert changed_zones[-1] == 3
     assert records(api)[2] == "60 192.0.2.81"
     undo(api, index)
     assert first == records(api)

@@ -64,7 +64,8 @@ def test_key_reused(path: str, options: dict[str, Any], api: Api, cluster: FakeC
     api.put(RECORD, json=BODY, headers=KEY)
     before = serial(cluster)
     refused = api.put(path, **(options | {"headers": options.get("headers", {}) | KEY}))
-    assert (refused.status_code, refused.json()["code"]) == (422, "key_reused")
+    assert refused.status_code == 422
+    assert refused.json()["code"] == "key_reused"
     assert before == serial(cluster)
 
 
@@ -105,7 +106,8 @@ def test_repeated_precondition_failure(api: Api) -> None:
     headers = KEY | {"If-Match": '"1"'}
     first = api.put(RECORD, json=BODY, headers=headers)
     again = api.put(RECORD, json=BODY, headers=headers)
-    assert (first.status_code, again.status_code) == (412, 412)
+    assert first.status_code == 412
+    assert again.status_code == 412
     assert first.json()["detail"] == again.json()["detail"]
 
 
@@ -170,7 +172,8 @@ def test_invalid_keys(text: str, api: Api, cluster: FakeCluster) -> None:
     """A header that is not one short string is a bad request, before anything is proposed."""
     before = len(cluster.entries)
     refused = api.put(RECORD, json=BODY, headers={"Idempotency-Key": text.encode()})
-    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
+    assert refused.status_code == 400
+    assert refused.json()["code"] == "bad_request"
     assert before == len(cluster.entries)
 
 
@@ -197,7 +200,8 @@ def test_unknown_outcome(api: Api, cluster: FakeCluster) -> None:
         cluster.refusal = outcome
         for path in (RECORD, "/v1/zones/nowhere.test/rrsets/a.nowhere.test/A"):
             answer = api.call("DELETE", path, headers=KEY)
-            assert (answer.status_code, answer.json()["code"]) == (503, code)
+            assert answer.status_code == 503
+            assert answer.json()["code"] == code
     cluster.refusal = None
     assert api.call("DELETE", RECORD, headers=KEY).status_code == 200
 

@@ -63,10 +63,8 @@ def test_name_servers(api: Api) -> None:
     """A zone's name servers and mailbox without a dot lie in the zone."""
     api.put("/v1/zones/example.net", json={"nameservers": ["ns1", "ns2.example.com"], "contact": "admin"})
     row = api.get("/v1/zones/example.net").json()
-    assert (
-        row["nameservers"],
-        row["contact"],
-    ) == (["ns1.example.net.", "ns2.example.com."], "admin.example.net.")
+    assert row["nameservers"] == ["ns1.example.net.", "ns2.example.com."]
+    assert row["contact"] == "admin.example.net."
 
 
 def test_default_ttl(api: Api) -> None:
@@ -79,11 +77,9 @@ def test_longest_zone(api: Api) -> None:
     """``-`` is the longest zone that holds the name; outside all zones the zones are named."""
     assert api.put("/v1/zones/-/rrsets/a.b.example.org/TXT", json={"rdatas": ['"x"']}).status_code == 200
     refused = api.put("/v1/zones/-/rrsets/a.example.net/A", json={"rdatas": ["192.0.2.1"]})
-    assert (
-        refused.status_code,
-        refused.json()["code"],
-        refused.json()["hint"],
-    ) == (404, "not_found", "the zones are: example.org")
+    assert refused.status_code == 404
+    assert refused.json()["code"] == "not_found"
+    assert refused.json()["hint"] == "the zones are: example.org"
 
 
 def test_a_mistyped_name_creates_no_zone_in_development_mode(cluster: FakeCluster) -> None:
@@ -144,7 +140,8 @@ def test_errors_have_pointers(api: Api) -> None:
 def test_bad_json(api: Api) -> None:
     """Text that is not JSON is refused with its place."""
     refused = api.put(PATH, content=b'{"ttl": 5,\n "rdatas": [}')
-    assert (refused.status_code, refused.json()["code"]) == (400, "bad_request")
+    assert refused.status_code == 400
+    assert refused.json()["code"] == "bad_request"
     assert "line 2, column 13" in refused.json()["detail"]
 
 
@@ -161,7 +158,8 @@ def test_condition_is_checked_when_applied(api: Api) -> None:
     tag = api.get(PATH).headers["etag"]
     api.put(PATH, json={"rdatas": ["192.0.2.2"]})
     refused = api.put(PATH, json={"rdatas": ["192.0.2.3"]}, headers={"If-Match": tag})
-    assert (refused.status_code, refused.json()["code"]) == (412, "precondition")
+    assert refused.status_code == 412
+    assert refused.json()["code"] == "precondition"
     assert api.get(PATH).json() == refused.json()["present"]
     assert api.get(PATH).json()["rdatas"] == ["192.0.2.2"]
 
@@ -173,7 +171,8 @@ def test_create_only(api: Api) -> None:
     assert api.put(PATH, json={"rdatas": ["192.0.2.2"]}, headers=only_new).status_code == 412
     api.call("DELETE", PATH)
     gone = api.put(PATH, json={"rdatas": ["192.0.2.2"]}, headers={"If-Match": '"2"'})
-    assert (gone.status_code, gone.json()["present"]) == (412, None)
+    assert gone.status_code == 412
+    assert gone.json()["present"] is None
 
 
 def test_not_modified(api: Api) -> None:
@@ -182,14 +181,16 @@ def test_not_modified(api: Api) -> None:
     present = api.get(PATH).headers["etag"]
     for known in (present, f"W/{present}", f'"0", {present}', "*"):
         read = api.get(PATH, headers={"If-None-Match": known})
-        assert (read.status_code, read.content) == (304, b"")
+        assert read.status_code == 304
+        assert read.content == b""
 
 
 def test_patch(api: Api) -> None:
     """PATCH adds and removes single records and keeps the rest, the ttl included."""
     api.put(PATH, json={"rdatas": ["192.0.2.1", "192.0.2.2"], "ttl": 77})
     api.call("PATCH", PATH, json={"add": ["192.0.2.3"], "remove": ["192.0.2.1"]})
-    assert (api.get(PATH).json()["rdatas"], api.get(PATH).json()["ttl"]) == (["192.0.2.2", "192.0.2.3"], 77)
+    assert api.get(PATH).json()["rdatas"] == ["192.0.2.2", "192.0.2.3"]
+    assert api.get(PATH).json()["ttl"] == 77
     assert api.call("PATCH", PATH, json={}).status_code == 422
 
 
@@ -213,10 +214,8 @@ def test_pages_in_canonical_order(api: Api) -> None:
     rest = api.get(f"{path}&after={first['next']}").json()
     assert [each["name"] for each in rest["items"]] == ["aa.example.org.", "b.example.org."]
     last = api.get(f"{path}&after={rest['next']}").json()
-    assert (
-        [each["name"] for each in last["items"]],
-        last["next"],
-    ) == (["a.b.example.org.", "z.example.org."], None)
+    assert [each["name"] for each in last["items"]] == ["a.b.example.org.", "z.example.org."]
+    assert last["next"] is None
 
 
 def test_filters(api: Api) -> None:
@@ -248,15 +247,14 @@ def test_outcomes(api: Api) -> None:
     """No quorum says that nothing was changed; an unknown outcome says that repeating is safe."""
     api.cluster.refusal = NotCommitted("no-quorum", "1 of 3 nodes")
     refused = api.put(PATH, json={"rdatas": ["192.0.2.1"]})
-    assert (
-        refused.status_code,
-        refused.json()["code"],
-        refused.headers["retry-after"],
-    ) == (503, "no_quorum", "1")
+    assert refused.status_code == 503
+    assert refused.json()["code"] == "no_quorum"
+    assert refused.headers["retry-after"] == "1"
     assert "not changed" in refused.json()["detail"]
     api.cluster.refusal = Unknown("the leader changed")
     refused = api.put(PATH, json={"rdatas": ["192.0.2.1"]})
-    assert (refused.status_code, refused.json()["code"]) == (503, "outcome_unknown")
+    assert refused.status_code == 503
+    assert refused.json()["code"] == "outcome_unknown"
     api.cluster.refusal = NotCommitted("too-large", "the entry")
     assert api.put(PATH, json={"rdatas": ["192.0.2.1"]}).status_code == 413
 
@@ -265,14 +263,16 @@ def test_actor_and_reason(api: Api) -> None:
     """A write carries who asked and why into the log."""
     api.put(PATH, json={"rdatas": ["192.0.2.1"]}, headers={"Qdns-Reason": "moving in — at last".encode()})
     entry = api.cluster.entries[-1]
-    assert (entry.actor, entry.reason) == ("local", "moving in — at last")
+    assert entry.actor == "local"
+    assert entry.reason == "moving in — at last"
 
 
 def test_min_index(api: Api) -> None:
     """A read can ask for an index and is refused when the node does not reach it in time."""
     assert api.get("/v1/zones?min_index=1").status_code == 200
     refused = api.get("/v1/zones?min_index=99")
-    assert (refused.status_code, refused.json()["code"]) == (503, "not_ready")
+    assert refused.status_code == 503
+    assert refused.json()["code"] == "not_ready"
     assert api.get("/v1/zones?min_index=x").status_code == 400
 
 

@@ -57,7 +57,8 @@ def test_dashboard_offers_to_apply_anyway(api: Api) -> None:
     assert refused.status_code == 409
     assert f"{TWO} is down" in refused.text
     assert api.call("POST", path, data=hidden(refused)).status_code == 303
-    assert (api.cluster.state.services[WWW].published, api.cluster.entries[-1].reason) == ((TWO,), "gone")
+    assert api.cluster.state.services[WWW].published == (TWO,)
+    assert api.cluster.entries[-1].reason == "gone"
 
 
 def test_dry_run_lists_automatic_hints(api: Api) -> None:
@@ -96,7 +97,8 @@ def test_refusal_has_its_own_code_also_for_a_retry(api: Api) -> None:
         api.cluster.vote(address, address == "192.0.2.13")
     for _ in range(2):
         refused = api.call("POST", undo, json={}, headers={"Idempotency-Key": "k"})
-        assert (refused.status_code, refused.json()["code"]) == (409, "worse_answer")
+        assert refused.status_code == 409
+        assert refused.json()["code"] == "worse_answer"
 
 
 def test_plan_of_a_customer_follows_what_an_administrator_defined(api: Api) -> None:

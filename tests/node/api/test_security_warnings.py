@@ -41,7 +41,8 @@ def create_zone(api: Api, zone: str) -> str:
 )
 def test_internal_zone_at_public_address(cluster: FakeCluster, zone: str, address: str, warns: bool) -> None:
     warnings = create_zone(Api(cluster, dns__server__addresses=(PRIVATE, address)), zone)
-    assert (bool(warnings), "public addresses (11.0.0.1)" in warnings) == (warns, warns)
+    assert bool(warnings) == warns
+    assert ("public addresses (11.0.0.1)" in warnings) == warns
 
 
 def test_public_address_of_another_node(cluster: FakeCluster) -> None:
@@ -91,7 +92,8 @@ def _hoster(api: Api) -> Api:
 )
 def test_token_with_rights_to_name_servers(hoster: Api, scopes: list[str], warns: bool) -> None:
     warnings = put(hoster, "/v1/tokens/shop", sha256="ab" * 32, scopes=scopes)
-    assert (bool(warnings), EXPOSED in warnings) == (warns, warns)
+    assert bool(warnings) == warns
+    assert (EXPOSED in warnings) == warns
 
 
 def test_user_who_gets_rights_to_name_servers(hoster: Api) -> None:
@@ -106,4 +108,5 @@ def test_user_who_gets_rights_to_name_servers(hoster: Api) -> None:
 @pytest.mark.parametrize(("grant", "warns"), [("**.example.net", True), ("**.example.net TXT", False)])
 def test_key_with_rights_to_name_servers(hoster: Api, grant: str, warns: bool) -> None:
     warnings = put(hoster, "/v1/tsig/shop", secret="abcd" * 11, grant=[grant])
-    assert (bool(warnings), EXPOSED in warnings) == (warns, warns)
+    assert bool(warnings) == warns
+    assert (EXPOSED in warnings) == warns

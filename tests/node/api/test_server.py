@@ -130,7 +130,8 @@ def test_body_limit(cluster: FakeCluster) -> None:
     async def work(server: ApiServer, client: httpx.AsyncClient) -> None:
         path = "/v1/zones/example.org/rrsets/a.example.org/TXT"
         refused = await client.put(path, content=b" " * 20_000)
-        assert (refused.status_code, refused.json()["code"]) == (413, "too_large")
+        assert refused.status_code == 413
+        assert refused.json()["code"] == "too_large"
         assert (await client.put(path, json={"rdatas": ['"x"']})).status_code == 200
 
     serve(cluster, work)
@@ -221,7 +222,8 @@ def test_blocking_query(cluster: FakeCluster) -> None:
         path = "/v1/services/www.example.org"
         known = (await client.get(path)).headers["qdns-index"]
         same = await client.get(f"{path}?index={known}&wait=50ms")
-        assert (same.status_code, same.headers["qdns-index"]) == (200, known)
+        assert same.status_code == 200
+        assert same.headers["qdns-index"] == known
         waiting = asyncio.create_task(client.get(f"{path}?index={known}&wait=10s"))
         await until(lambda: server._app is not None and server._app._waiting.used == 1)
         cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))
@@ -273,7 +275,8 @@ def test_stream(cluster: FakeCluster) -> None:
             assert await next_block(lines) == {"retry": "2000"}
             cluster.do(DeleteEndpoint(WWW, "192.0.2.10"))
             first = await next_block(lines)
-            assert (first["event"], json.loads(first["data"])["kind"]) == ("change", "service.changed")
+            assert first["event"] == "change"
+            assert json.loads(first["data"])["kind"] == "service.changed"
             assert f"{cluster.state.index}.0" == first["id"]
             assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
             last = await next_block(lines)
@@ -290,7 +293,8 @@ def test_stream(cluster: FakeCluster) -> None:
             lines = stream.aiter_lines()
             await next_block(lines)
             missed = json.loads((await next_block(lines))["data"])
-            assert (int(last["id"]) + 1, "service.changed") == (missed["index"], missed["kind"])
+            assert int(last["id"]) + 1 == missed["index"]
+            assert missed["kind"] == "service.changed"
 
     serve(cluster, work)
 
@@ -456,7 +460,8 @@ def test_stop_during_write(cluster: FakeCluster, capfd: pytest.CaptureFixture[st
 
     proposed = asyncio.Event()
     answer = asyncio.run(go())
-    assert (answer.status_code, answer.json()["code"]) == (503, "outcome_unknown")
+    assert answer.status_code == 503
+    assert answer.json()["code"] == "outcome_unknown"
     captured = capfd.readouterr()
     assert "Traceback" not in captured.err + captured.out
     assert "Cancel" not in captured.err
@@ -614,7 +619,8 @@ def test_memory_limit_of_bodies(cluster: FakeCluster) -> None:
         first = asyncio.create_task(client.put(path, content=slowly(go_on)))
         await until(lambda: server._app is not None and server._app._bodies.used > 200_000)
         busy = await client.put(path, content=b";" * 200_000)
-        assert (busy.status_code, busy.json()["code"]) == (429, "too_many_at_once")
+        assert busy.status_code == 429
+        assert busy.json()["code"] == "too_many_at_once"
         short = "/v1/zones/example.org/rrsets/a.example.org/A"
         assert (await client.put(short, json={"rdatas": ["192.0.2.1"]})).status_code == 200
         go_on.set()
@@ -692,7 +698,9 @@ def test_peers_rows(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> No
 
     rows = {row["name"]: row for row in asyncio.run(go())}
     assert list(rows) == ["ns1", "ns2", "ns3", "ns4"]
-    assert (rows["ns2"]["state"], rows["ns2"]["error"]) == ("ready", None)
-    assert (rows["ns3"]["state"], rows["ns4"]["state"]) == ("connected", "unreachable")
+    assert rows["ns2"]["state"] == "ready"
+    assert rows["ns2"]["error"] is None
+    assert rows["ns3"]["state"] == "connected"
+    assert rows["ns4"]["state"] == "unreachable"
     assert "connection refused 127.0.0.1:1" in rows["ns4"]["error"]
     assert "timed out" in rows["ns3"]["error"]

@@ -87,7 +87,8 @@ IDS = [str(settings)[:100] for settings, _ in COMBINATIONS]
 def test_api(api: Api, settings: dict[str, Any], expected: list[str] | str) -> None:
     response = api.put(PATH, json=BASE | settings)
     if isinstance(expected, str):
-        assert (response.status_code, api.get(PATH).status_code) == (422, 404)
+        assert response.status_code == 422
+        assert api.get(PATH).status_code == 404
         assert expected in response.text
         assert "hunter2" not in response.text
     else:
@@ -124,7 +125,8 @@ def test_standby_endpoints_keep_their_order(api: Api) -> None:
     api.put(PATH, json=BASE | STANDBY)
     assert api.put(f"{PATH}/endpoints/{C}").json()["changed"]
     assert api.put(f"{PATH}/endpoints/{B}", json={"tags": ["rack7"]}).json()["changed"]
-    assert (priorities(api), api.get(PATH).json()["published"]) == ([1, 2, 3], [A])
+    assert priorities(api) == [1, 2, 3]
+    assert api.get(PATH).json()["published"] == [A]
 
 
 def test_change_of_mode_adapts_priorities(api: Api) -> None:

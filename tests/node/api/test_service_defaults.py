@@ -37,7 +37,9 @@ def test_api_takes_the_table_of_the_file(api: Api) -> None:
     assert api.put("/v1/services/www.example.com", json=tomli.loads(table)).status_code == 200
     assert in_file == stored(api, "www.example.com")
     shown = api.get("/v1/services/www.example.com").json()["definition"]
-    assert (shown["interval"], shown["fail_open"], shown["failback"]) == ("10s", "20%", "5m")
+    assert shown["interval"] == "10s"
+    assert shown["fail_open"] == "20%"
+    assert shown["failback"] == "5m"
 
 
 def test_seeded_defaults_apply_to_the_api_and_the_form() -> None:
@@ -46,7 +48,9 @@ def test_seeded_defaults_apply_to_the_api_and_the_form() -> None:
     api = Api(cluster)
     assert api.put("/v1/services/new.example.com", json=PLAIN | {"fall": 4}).status_code == 200
     service = stored(api, "new.example.com")
-    assert (service.ttl, service.interval_ms, service.fall) == (30, 10_000, 4)
+    assert service.ttl == 30
+    assert service.interval_ms == 10_000
+    assert service.fall == 4
     assert service.flap_limit is not None
     assert 'placeholder="10s"' in api.get("/new-service").text
     api.put("/v1/services/new.example.com", json=PLAIN | {"flap_limit": False})
@@ -57,13 +61,15 @@ def test_apply_changes_the_defaults_and_undo_restores_them(api: Api) -> None:
     request = encode(DesiredState(service_defaults=accepted(MINIMAL + DEFAULTS).service_defaults))
     changes = api.call("POST", "/v1/plan", content=request).json()["changes"]
     (change,) = [change for change in changes if change["kind"] == "defaults"]
-    assert (change["before"]["interval"], change["after"]["interval"]) == ("2s", "10s")
+    assert change["before"]["interval"] == "2s"
+    assert change["after"]["interval"] == "10s"
     index = api.call("POST", "/v1/apply", content=request).json()["index"]
     assert not api.call("POST", "/v1/apply", content=request).json()["changed"]
     api.put(PATH, json=PLAIN)
     assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 200
     assert ServiceDefaults() == api.cluster.state.service_defaults
-    assert (stored(api).ttl, stored(api).interval_ms) == (30, 10_000)
+    assert stored(api).ttl == 30
+    assert stored(api).interval_ms == 10_000
 
 
 def test_file_without_defaults_keeps_them_unless_it_prunes() -> None:

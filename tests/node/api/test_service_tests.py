@@ -88,14 +88,17 @@ def test_each_node_probes_once_and_nothing_is_saved(cluster: FakeCluster) -> Non
     response, requests = run_test(cluster, ADMIN)
     assert results(response) == {"ns1": ["up"], "ns2": ["up"], "ns3": []}
     assert response.json()["nodes"][2]["error"]
-    assert ([request.split()[1] for request in requests], cluster.state) == ([b"/up"] * 2, before)
+    assert [request.split()[1] for request in requests] == [b"/up"] * 2
+    assert cluster.state == before
 
 
 def test_each_node_applies_its_own_egress_policy_to_a_limited_client(cluster: FakeCluster) -> None:
     response, requests = run_test(cluster, SECRET)
-    assert (response.status_code, requests) == (403, [])
+    assert response.status_code == 403
+    assert requests == []
     response, requests = run_test(cluster, SECRET, "127.0.0.0/8")
-    assert (results(response), len(requests)) == ({"ns1": ["up"], "ns2": ["untested"], "ns3": []}, 1)
+    assert results(response) == {"ns1": ["up"], "ns2": ["untested"], "ns3": []}
+    assert len(requests) == 1
 
 
 def test_results_of_all_nodes_have_the_name_of_the_endpoint(cluster: FakeCluster) -> None:
@@ -147,7 +150,8 @@ def test_host_name_does_not_lead_a_limited_client_to_a_forbidden_address(cluster
             return [await client.post(PATH, json=draft, headers=bearer(secret)) for secret in (SECRET, ADMIN)]
 
     limited, admin = asyncio.run(main())
-    assert (results(admin)["ns2"], len(requests)) == (["up"], 2)
+    assert results(admin)["ns2"] == ["up"]
+    assert len(requests) == 2
     assert ["up"] not in results(limited).values()
 
 
@@ -164,7 +168,9 @@ def test_log_names_who_asked(cluster: FakeCluster) -> None:
     with capture_logs() as lines:
         Api(cluster, tokens=TOKENS).call("POST", PATH, json=draft, headers=bearer(ADMIN))
     (line,) = (line for line in lines if line["event"] == "service.tested")
-    assert (line["actor"], line["targets"], line["port"]) == ("admin", ["192.0.2.1"], 22)
+    assert line["actor"] == "admin"
+    assert line["targets"] == ["192.0.2.1"]
+    assert line["port"] == 22
 
 
 def test_limits_of_a_limited_client(cluster: FakeCluster) -> None:
@@ -175,7 +181,8 @@ def test_limits_of_a_limited_client(cluster: FakeCluster) -> None:
         return api.call("POST", path, json=draft | more, headers=bearer(secret)).status_code
 
     assert status(1, path="/v1/services/www.other.test/test", zone="other.test") == 403
-    assert (status(LIMITED_ENDPOINTS_MAX + 1), status(LIMITED_ENDPOINTS_MAX + 1, ADMIN)) == (403, 200)
+    assert status(LIMITED_ENDPOINTS_MAX + 1) == 403
+    assert status(LIMITED_ENDPOINTS_MAX + 1, ADMIN) == 200
     assert [status(1) for _ in range(TESTS_PER_MINUTE + 1)] == [200] * TESTS_PER_MINUTE + [429]
 
 

@@ -81,12 +81,14 @@ def test_share_and_reserve(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 
         await occupy("ann/one")
         own = await refuse("ann/two")
-        assert (own.status_code, own.headers["Retry-After"]) == (429, "1")
+        assert own.status_code == 429
+        assert own.headers["Retry-After"] == "1"
         assert "ann/* has reached its limit" in own.text
         await occupy("bob")
         await occupy("cyd")
         full = await refuse("dan")
-        assert (full.status_code, full.headers["Retry-After"]) == (503, "1")
+        assert full.status_code == 503
+        assert full.headers["Retry-After"] == "1"
         assert "the rest is for administrators" in full.text
         await occupy("ops")
         assert not any(task.done() for task in running)
@@ -106,11 +108,9 @@ def test_write_that_cannot_wait_changes_nothing(cluster: FakeCluster) -> None:
         body = {"rdatas": ["192.0.2.1"]}
         headers = {"X-API-Key": "qdns_bob"}
         refused = await client.put(f"{RRSET}?wait=all", json=body, headers=headers)
-        assert (
-            refused.status_code,
-            refused.json()["code"],
-            cluster.state.index,
-        ) == (429, "too_many_at_once", index)
+        assert refused.status_code == 429
+        assert refused.json()["code"] == "too_many_at_once"
+        assert cluster.state.index == index
         waiting.cancel()
 
     serve(cluster, work, FOUR_OF_EACH, tokens=TOKENS)

@@ -40,7 +40,9 @@ def test_lists_show_no_generated_records(signed: Api) -> None:
     assert [each["key"] for each in children if len(each["key"]) > 40] == []
     file = signed.get(f"{PATH}/file").text
     same = signed.put(f"{PATH}/file?dry_run=true", content=file).json()
-    assert (same["rrsets_added"], same["rrsets_changed"], same["rrsets_removed"]) == (0, 0, 0)
+    assert same["rrsets_added"] == 0
+    assert same["rrsets_changed"] == 0
+    assert same["rrsets_removed"] == 0
 
 
 def test_etcd_watches_ignore_signatures(signed: Api) -> None:
@@ -49,7 +51,8 @@ def test_etcd_watches_ignore_signatures(signed: Api) -> None:
     signed.cluster.do(ChangeZone(ZONE, (PutRRset(rrset("a.b", "A", "192.0.2.2")),)))
     path = "/v2/keys/helix/org/example"
     change = signed.get(f"{path}?wait=true&recursive=true&waitIndex={index}").json()
-    assert (change["action"], change["node"]["value"]) == ("set", "192.0.2.2")
+    assert change["action"] == "set"
+    assert change["node"]["value"] == "192.0.2.2"
 
 
 def test_a_file_of_another_signer_keeps_the_signatures(signed: Api) -> None:

@@ -57,14 +57,16 @@ def test_write_before_start(early: Api) -> None:
     """Nothing is changed, and the client is told to come again or go elsewhere."""
     early.cluster.state = State()
     refused = early.put(MISSING, json={"rdatas": ["192.0.2.1"]})
-    assert (refused.status_code, refused.json()["code"]) == (503, "not_ready")
+    assert refused.status_code == 503
+    assert refused.json()["code"] == "not_ready"
     assert refused.headers["Retry-After"] == "1"
 
 
 def test_status_and_linearizable_reads(early: Api) -> None:
     """Status says how far the node is, and a read behind a barrier knows all that there is."""
     status = early.get("/v1/status?scope=local")
-    assert (status.status_code, status.json()["state"]) == (200, "starting")
+    assert status.status_code == 200
+    assert status.json()["state"] == "starting"
     assert early.get(f"{MISSING}?consistency=leader").status_code == 404
     assert early.get("/v1/nothing").status_code == 404
 
@@ -112,7 +114,9 @@ def test_no_admin_without_token(
     """What is not read yet may hold the first token: till then this machine's clients read, the socket does all."""
     before = early.cluster.state
     refused = early.call(method, path, json=given, headers=headers)
-    assert (refused.status_code, refused.json()["code"], early.cluster.state) == (503, "not_ready", before)
+    assert refused.status_code == 503
+    assert refused.json()["code"] == "not_ready"
+    assert early.cluster.state == before
     early.client_address = "unix:root"
     assert early.call(method, path, json=given).status_code == 200
 
@@ -137,7 +141,8 @@ def test_revoked_token_on_node_that_was_away(
         cluster.do(command)
     away = Behind(cluster, TOKEN.delete("ci"), **replica)
     refused = away.api.call(method, path, json=given, headers=bearer(SECRET))
-    assert (401, TOKEN.delete("ci")) == (refused.status_code, cluster.entries[-1].command)
+    assert refused.status_code == 401
+    assert TOKEN.delete("ci") == cluster.entries[-1].command
     cluster.replica = replace(cluster.replica, **replica)
     assert away.api.call(method, path, json=given, headers=bearer(ADMIN)).status_code == 200
     assert cluster.entries[-1].actor == "admin"
@@ -148,7 +153,8 @@ def test_new_token_closes_loopback(cluster: FakeCluster, replica: dict[str, Any]
     """Without a token nothing comes into the log of a cluster that has one by now, and all may where it has none."""
     away = Behind(cluster, ADMINISTRATOR, **replica)
     refused = away.api.call("POST", "/v1/batch", json=BATCH)
-    assert (refused.status_code, cluster.entries[-1].command) == (401, ADMINISTRATOR)
+    assert refused.status_code == 401
+    assert cluster.entries[-1].command == ADMINISTRATOR
     cluster.do(TOKEN.delete("admin"))
     cluster.replica = replace(cluster.replica, **replica)
     assert away.api.call("POST", "/v1/batch", json=BATCH).status_code == 200
@@ -162,10 +168,12 @@ def test_no_write_without_read_index(cluster: FakeCluster) -> None:
     cluster.refusal = None
     assert away.barriers == 1
     away.api.client_address = "unix:root"
-    assert (away.api.put(RECORD, json=BODY).status_code, away.barriers) == (200, 1)
+    assert away.api.put(RECORD, json=BODY).status_code == 200
+    assert away.barriers == 1
     cluster.replica = replace(cluster.replica, stale_s=0.0)
     away.api.client_address = "127.0.0.1"
-    assert (away.api.put(RECORD, json=BODY).status_code, away.barriers) == (200, 1)
+    assert away.api.put(RECORD, json=BODY).status_code == 200
+    assert away.barriers == 1
 
 
 def test_local_client_of_a_node_without_a_leader_only_reads(cluster: FakeCluster) -> None:

@@ -152,7 +152,8 @@ def test_shown_by_api_and_page(used: FakeCluster) -> None:
     used.do(TOKEN.put(ApiToken("spare", bytes(32), ("read",)), force=True))
     rows = api.get("/v1/tokens", headers=bearer(ADMIN)).json()["items"]
     last_used = {row["name"]: row["last_used_on"] for row in rows}
-    assert (last_used["ci"], last_used["spare"]) == ("2023-11-14", None)
+    assert last_used["ci"] == "2023-11-14"
+    assert last_used["spare"] is None
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={ADMIN}"})
     assert "ci Viewer All zones 0s ago 2023-11-14 Never" in text(page.text)
     page = api.get("/settings/tokens", headers={"Cookie": f"qdns_token={SECRET}"})

@@ -29,7 +29,9 @@ def test_lifecycle(kept: Api) -> None:
     ]
     events = kept.get("/v1/events", headers=bearer(ADMIN))
     told = events.json()["items"][-1]
-    assert (told["kind"], told["subject"], told["actor"]) == ("token.created", "ci", "admin")
+    assert told["kind"] == "token.created"
+    assert told["subject"] == "ci"
+    assert told["actor"] == "admin"
     assert digest_of(SECRET) not in listed.text + events.text
     assert kept.call("DELETE", "/v1/tokens/ci", headers=bearer(ADMIN)).status_code == 200
     assert kept.get("/v1/events", headers=bearer(SECRET)).status_code == 401
@@ -51,7 +53,8 @@ def test_requires_admin(kept: Api) -> None:
     kept.put("/v1/tokens/ci", json=body("write"), headers=bearer(ADMIN))
     for method, path in (("GET", "/v1/tokens"), ("PUT", "/v1/tokens/x"), ("DELETE", "/v1/tokens/admin")):
         refused = kept.call(method, path, json=body("admin"), headers=bearer(SECRET))
-        assert (refused.status_code, refused.json()["detail"]) == (403, "the token ci lacks the scope admin")
+        assert refused.status_code == 403
+        assert refused.json()["detail"] == "the token ci lacks the scope admin"
         assert refused.json()["hint"] == "ask an administrator to do this"
 
 
@@ -63,7 +66,8 @@ def test_first_token_is_admin(api: Api) -> None:
     assert api.get("/v1/status").status_code == 401
     api.cluster.do(TOKEN.put(ApiToken("other", b"\x00" * 32, ("read",)), force=True))
     refused = api.call("DELETE", "/v1/tokens/admin", headers=bearer(ADMIN))
-    assert (refused.status_code, refused.json()["code"]) == (409, "conflict")
+    assert refused.status_code == 409
+    assert refused.json()["code"] == "conflict"
     api.client_address = "unix:root"
     assert api.call("DELETE", "/v1/tokens/admin").status_code == 200
     assert api.put("/v1/tokens/ci", json=body("read")).status_code == 200
@@ -76,7 +80,8 @@ def test_last_admin_token_stays(kept: Api, less: dict[str, Any], others: int) ->
     for _ in range(others):
         kept.put("/v1/tokens/ci", json=body("read"), headers=bearer(ADMIN))
     refused = kept.put("/v1/tokens/admin", json=less, headers=bearer(ADMIN))
-    assert (refused.status_code, refused.json()["code"]) == (409, "conflict")
+    assert refused.status_code == 409
+    assert refused.json()["code"] == "conflict"
     again = body("admin", secret=ADMIN)
     assert kept.put("/v1/tokens/admin", json=again, headers=bearer(ADMIN)).status_code == 200
     kept.put("/v1/tokens/second", json=body("admin", secret="second"), headers=bearer(ADMIN))
@@ -237,4 +242,5 @@ def test_failed_condition_shows_token(kept: Api) -> None:
     again = {"If-None-Match": "*", **bearer(ADMIN)}
     assert kept.put("/v1/tokens/ci", json=body("read"), headers=again).status_code == 200
     refused = kept.put("/v1/tokens/ci", json=body("write"), headers=again)
-    assert (refused.status_code, refused.json()["present"]["scopes"]) == (412, ["read"])
+    assert refused.status_code == 412
+    assert refused.json()["present"]["scopes"] == ["read"]

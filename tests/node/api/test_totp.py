@@ -47,7 +47,8 @@ class Alice:
         """Log in at a new node, which knows only what is in the log."""
         node = Api(self.cluster)
         asked = log_in(node)
-        assert (asked.status_code, asked.headers.get("set-cookie")) == (401, None)
+        assert asked.status_code == 401
+        assert asked.headers.get("set-cookie") is None
         return node.call("POST", "/login", data={"ticket": hidden_value(asked, "ticket"), "code": code})
 
     def is_valid(self, session: str) -> bool:
@@ -160,4 +161,5 @@ def test_secret_of_another_user_lets_nobody_in(alice: Alice) -> None:
     )
     ticket = hidden_value(log_in(alice.api, "bob"), "ticket")
     refused = alice.api.call("POST", "/login", data={"ticket": ticket, "code": alice.next_code()})
-    assert (refused.status_code, refused.headers.get("set-cookie")) == (409, None)
+    assert refused.status_code == 409
+    assert refused.headers.get("set-cookie") is None

@@ -52,7 +52,8 @@ def rows(*nodes: dict[str, Any]) -> list[NodeStatus]:
 )
 def test_next_step(nodes: tuple[dict[str, Any], ...], step: str, next_node: str | None, advice: str) -> None:
     status = upgrade_status(1, rows(*nodes))
-    assert (step, next_node) == (status.step, status.next_node)
+    assert step == status.step
+    assert next_node == status.next_node
     assert advice in status.text
 
 
@@ -73,7 +74,8 @@ def test_finish_is_refused_while_a_voter_is_away() -> None:
     cluster = FakeCluster()
     cluster.do(SEED)
     answer = Api(cluster, reads_format=2).call("POST", "/v1/upgrade/finish")
-    assert (answer.status_code, cluster.state.format) == (409, 1)
+    assert answer.status_code == 409
+    assert cluster.state.format == 1
     assert "ns2 (does not answer)" in answer.json()["detail"]
 
 
@@ -83,10 +85,12 @@ def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.do(msgspec.structs.replace(SEED, members=(Member("ns1"),), services=()))
     api = Api(cluster, reads_format=2)
     refusal = api.call("PUT", "/v1/zones/new.org", json={"nameservers": ["ns1.example.net"]})
-    assert (refusal.status_code, refusal.json()["hint"]) == (409, "qdns upgrade status")
+    assert refusal.status_code == 409
+    assert refusal.json()["hint"] == "qdns upgrade status"
     status = api.get("/v1/status").json()
     (note,) = (problem for problem in status["problems"] if problem["code"] == "upgrade_unfinished")
-    assert (note["severity"], note["next"]) == ("note", ["qdns", "upgrade", "finish"])
+    assert note["severity"] == "note"
+    assert note["next"] == ["qdns", "upgrade", "finish"]
     assert "finish the upgrade when" in text(api.get("/nodes").text)
 
     assert api.call("POST", "/v1/upgrade/finish?dry_run=true").json()["changed"]
@@ -94,7 +98,8 @@ def test_finish_permits_new_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     answers = [api.call("POST", "/v1/upgrade/finish") for _ in range(2)]
     assert [answer.json()["changed"] for answer in answers] == [True, False]
     assert [answer.headers.get("Qdns-Undo") for answer in answers] == ["none", None]
-    assert (cluster.state.format, api.get("/v1/upgrade").json()["step"]) == (2, "none")
+    assert cluster.state.format == 2
+    assert api.get("/v1/upgrade").json()["step"] == "none"
     requests = [entry.request for entry in cluster.state.audit.entries.values()]
     assert [request.data for request in requests if request.kind == "cluster.format_raised"] == [
         {"format": "2"}

@@ -33,7 +33,8 @@ def _users(cluster: FakeCluster) -> Api:
 def test_sessions_act_as_their_user(users: Api) -> None:
     secret = session_of(users)
     written = users.put(RECORD, json={"rdatas": ["192.0.2.1"]}, headers=bearer(secret))
-    assert (written.status_code, users.cluster.entries[-1].actor) == (200, "alice")
+    assert written.status_code == 200
+    assert users.cluster.entries[-1].actor == "alice"
     users.cluster.do(PutUser("alice", ("read",)))
     refused = users.put(RECORD, json={"rdatas": ["192.0.2.2"]}, headers=bearer(secret))
     assert refused.status_code == 403
@@ -172,7 +173,8 @@ def test_user_form(users: Api) -> None:
     form |= {"zones": "example.org", "reset_totp": "on"}
     assert [send(users, secret, "/settings/users", **form).status_code for _ in range(2)] == [303, 412]
     bob = users.cluster.state.users["bob"]
-    assert (bob.scopes, bob.totp) == (("read zone=example.org",), None)
+    assert bob.scopes == ("read zone=example.org",)
+    assert bob.totp is None
 
 
 def test_token_form_offers_only_own_rights(users: Api) -> None:

@@ -201,7 +201,8 @@ def test_node_without_main_process(api: Api, answers: Answers, server: SerialSer
     assert "ns3" in write(api)[1]["confirmed"]["nodes"]
     server.close()
     status, body = write(api, body={"rdatas": ["192.0.2.2"]})
-    assert (status, body["confirmed"]["nodes"]) == (200, ["ns1", "ns2"])
+    assert status == 200
+    assert body["confirmed"]["nodes"] == ["ns1", "ns2"]
 
 
 def test_serial_says_nothing_about_weights(api: Api, answers: Answers, server: SerialServer) -> None:
@@ -297,7 +298,8 @@ def test_secondary_that_is_behind(cluster: FakeCluster, server: SerialServer) ->
 def test_secondary_catches_up(cluster: FakeCluster, server: SerialServer) -> None:
     server.after_response = server.transfer
     status, body = write(with_secondary(cluster, server.address))
-    assert (200, [server.address]) == (status, body["confirmed"]["secondaries"])
+    assert status == 200
+    assert [server.address] == body["confirmed"]["secondaries"]
 
 
 def test_silent_secondary(cluster: FakeCluster, server: SerialServer, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -347,7 +349,8 @@ def test_secondary_without_the_zone(cluster: FakeCluster, server: SerialServer) 
     """Only a catalog says that it must have the zone."""
     server.serials = {}
     status, body = write(with_secondary(cluster, server.address))
-    assert (status, body["confirmed"]["secondaries"]) == (200, [])
+    assert status == 200
+    assert body["confirmed"]["secondaries"] == []
     catalog = {"zones": ["*"], "secondaries": [server.address]}
     assert Api(cluster).put("/v1/catalogs/catalog.invalid", json=catalog).status_code == 200
     assert [*write(with_secondary(cluster))[1]["unconfirmed"].values()] == ["it does not serve example.org"]
@@ -400,7 +403,8 @@ def test_goal_includes_queued_changes(api: Api) -> None:
         return (await request).json()
 
     confirmation = api.run(ask)
-    assert (confirmation["index"], confirmation["unconfirmed"]) == (index + 1, {})
+    assert confirmation["index"] == index + 1
+    assert confirmation["unconfirmed"] == {}
 
 
 # --- push targets ---------------------------------------------------------------------------------

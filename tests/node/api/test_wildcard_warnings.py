@@ -52,11 +52,14 @@ def test_warning_until_the_name_has_another_record(api: Api, name: str, is_signe
     assert not put_service(api, name)
     assert put_record(api, "*")
     assert put_service(api, name, ttl=7)
-    assert (checked(api), reported(api)) == ([fqdn], [])
+    assert checked(api) == [fqdn]
+    assert reported(api) == []
     api.cluster.vote("192.0.2.1", False, fqdn=from_text(fqdn))
-    assert (checked(api), reported(api)) == ([fqdn], [fqdn])
+    assert checked(api) == [fqdn]
+    assert reported(api) == [fqdn]
     put_record(api, name, "TXT", '"keep"')
-    assert (checked(api), reported(api)) == ([], [])
+    assert checked(api) == []
+    assert reported(api) == []
 
 
 def test_no_warning_where_the_wildcard_cannot_answer(api: Api) -> None:

@@ -148,11 +148,9 @@ def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
             assert (await client.get(path)).status_code == 200
         for path in (past, "/v1/audit/1/undo"):
             refused = await client.get(path)
-            assert (
-                refused.status_code,
-                refused.json()["code"],
-                refused.headers["retry-after"],
-            ) == (429, "too_many_at_once", "1")
+            assert refused.status_code == 429
+            assert refused.json()["code"] == "too_many_at_once"
+            assert refused.headers["retry-after"] == "1"
         gate.set()
         assert [each.status_code for each in await asyncio.gather(*first)] == [200] * 26
 

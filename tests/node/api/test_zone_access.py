@@ -217,7 +217,8 @@ def test_only_clients_that_may_change_a_service_compare_it(api: Api) -> None:
     for zone, status in (("example.org", 200), ("rival.test", 403)):
         grant(api.cluster, "read zone=example.org", f"services:write zone={zone}")
         response = api.call("POST", "/v1/services/www.example.org/compare", json=CHECK, headers=OWN)
-        assert (response.status_code, "192.0.2.11" in response.text) == (status, status == 200)
+        assert response.status_code == status
+        assert ("192.0.2.11" in response.text) == (status == 200)
 
 
 def test_a_template_must_be_readable(api: Api) -> None:

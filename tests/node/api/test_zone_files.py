@@ -87,11 +87,9 @@ def test_new_zone(api: Api) -> None:
     assert answer.json()["serial"] == 2026
     assert answer.json()["is_new"] is True
     row = api.get("/v1/zones/example.net").json()
-    assert (
-        row["nameservers"],
-        row["contact"],
-        row["default_ttl"],
-    ) == (["ns1.example.net."], "host.example.net.", 300)
+    assert row["nameservers"] == ["ns1.example.net."]
+    assert row["contact"] == "host.example.net."
+    assert row["default_ttl"] == 300
     refused = put(api, "a A 192.0.2.1\n", path="/v1/zones/example.com/file")
     assert refused.status_code == 422
     assert "has no NS records" in refused.json()["detail"]
@@ -130,7 +128,8 @@ def test_signed_zone(api: Api) -> None:
     assert old.status_code == 422
     assert "serial 1 is not newer than 50, and its signature" in old.text
     new = put(api, TEXT.replace(" 1 3600", " 70 3600") + sign.format("BBBB", "svc"), path=path).json()
-    assert (new["serial"], new["rrsets_changed"]) == (70, 2)
+    assert new["serial"] == 70
+    assert new["rrsets_changed"] == 2
     refused = api.put("/v1/zones/example.net/rrsets/a.example.net/A", json={"rdatas": ["192.0.2.1"]})
     assert refused.status_code == 409
     assert "is signed elsewhere" in refused.json()["detail"]

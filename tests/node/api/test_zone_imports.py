@@ -126,7 +126,9 @@ def test_tenant_gains_no_rights(api: Api, scopes: list[str], fields: dict[str, o
     answer = put_as_tenant(api, scopes, **fields)
     assert status == answer.status_code, answer.text
     after = api.cluster.state
-    assert (before.zones, before.services, before.classes) == (after.zones, after.services, after.classes)
+    assert before.zones == after.zones
+    assert before.services == after.services
+    assert before.classes == after.classes
     assert status != 403 or not after.imports
 
 

@@ -166,7 +166,9 @@ def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent
     assert problems == restore(api, saved)["problems"]
     assert all(word in text for word, text in zip(("class vpn", "knot", "its DS"), problems, strict=True))
     again = back_up(api)
-    assert (saved.leases, saved.metadata, "keep") == (again.leases, again.metadata, again.serial_policy)
+    assert saved.leases == again.leases
+    assert saved.metadata == again.metadata
+    assert again.serial_policy == "keep"
     assert [row.class_name for row in again.class_rrsets] == ["office"]
     assert again.services[0].published == ("192.0.2.10",)
     assert is_newer(api.cluster.state.zones[ZONE].serial, 2_000_000_001)

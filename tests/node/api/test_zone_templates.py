@@ -44,7 +44,9 @@ def test_zone_from_template(api: Api) -> None:
         ("mail.new.example.", "CNAME"): (7200, ["new.example.mail.hoster.example."]),
     }
     row = api.get(NAME).json()
-    assert (row["contact"], row["default_ttl"], row["negative_ttl"]) == ("hostmaster.new.example.", 7200, 30)
+    assert row["contact"] == "hostmaster.new.example."
+    assert row["default_ttl"] == 7200
+    assert row["negative_ttl"] == 30
 
 
 def test_leased_records_are_not_copied(api: Api) -> None:
@@ -69,7 +71,9 @@ def test_changed_name_servers_of_a_template(api: Api) -> None:
     assert records(api, "new.example")[("new.example.", "NS")] == (7200, servers)
     for path, contact in ((TEMPLATE, "admin.customer.template."), (NAME, "admin.new.example.")):
         row = api.get(path).json()
-        assert (servers[::-1], contact, 30) == (row["nameservers"], row["contact"], row["negative_ttl"])
+        assert servers[::-1] == row["nameservers"]
+        assert contact == row["contact"]
+        assert row["negative_ttl"] == 30
 
 
 def test_new_zone_in_the_browser(api: Api) -> None:

@@ -71,7 +71,8 @@ def test_other_addresses_are_no_differences(qdns: Qdns, serve: Serve) -> None:
     serve({"GET /v1/push/far/diff": {"target": "far", "changes": [], "note": "", "other_addresses": [other]}})
     shown = qdns("push", "diff", "far")
     as_json = qdns("push", "diff", "far", "--json")
-    assert (shown.code, as_json.code) == (ExitCode.DONE, ExitCode.DONE)
+    assert shown.code == ExitCode.DONE
+    assert as_json.code == ExitCode.DONE
     assert "www.example.org A 192.0.2.9" in shown.out
     assert "www.example.org A 192.0.2.9" in as_json.err
     assert json.loads(as_json.out) == []

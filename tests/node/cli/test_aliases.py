@@ -109,7 +109,9 @@ def test_plan_warns_of_a_target_without_its_final_dot(run_commands: RunCommands,
     relative, absolute = run_commands("plan -f relative.toml", "plan -f absolute.toml")
     text = f"relative.toml:4: lb.cloud.example.{zone}. is probably lb.cloud.example. without its final dot"
     assert text in relative.err
-    assert (relative.code, absolute.code, absolute.err) == (12, 12, "")
+    assert relative.code == 12
+    assert absolute.code == 12
+    assert absolute.err == ""
 
 
 def test_export_says_that_services_become_static(run_commands: RunCommands) -> None:

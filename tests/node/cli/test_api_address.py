@@ -87,16 +87,13 @@ def test_ca_of_configuration_is_for_its_nodes_only() -> None:
     def ca_for(url: str, api: str | None = None, flag: Path | None = None, **environ: str) -> str | None:
         return api_address.ca_path(flag, api, (url,), None, environ)
 
-    assert (ca_for(node_socket), ca_for("http://192.0.2.1:7380")) == ("ca.pem", None)
+    assert ca_for(node_socket) == "ca.pem"
+    assert ca_for("http://192.0.2.1:7380") is None
     with_conf = {"CONF": "cluster.toml"}
-    assert (
-        ca_for(node_socket, node_socket, **with_conf),
-        ca_for(other, other, **with_conf),
-    ) == ("ca.pem", None)
-    assert (
-        ca_for(node_socket, QDNS_API=node_socket, **with_conf),
-        ca_for(other, QDNS_API=other, **with_conf),
-    ) == ("ca.pem", None)
+    assert ca_for(node_socket, node_socket, **with_conf) == "ca.pem"
+    assert ca_for(other, other, **with_conf) is None
+    assert ca_for(node_socket, QDNS_API=node_socket, **with_conf) == "ca.pem"
+    assert ca_for(other, QDNS_API=other, **with_conf) is None
     assert api_address.ca_path(None, node_socket, (node_socket,), Path("cluster.toml"), {}) == "ca.pem"
     assert (
         ca_for(node_socket, node_socket),

@@ -71,7 +71,8 @@ def test_undo_offers_the_own_last_change(run_commands: RunCommands, cluster: Fak
     assert "no change of yours" in nothing.err
     cluster.do(PutZone(from_text("example.net"), SETTINGS), actor="bob")
     unconfirmed, undone, listed = run_commands("undo", "undo -y", "records -o name")
-    assert (unconfirmed.code, undone.code) == (2, 0)
+    assert unconfirmed.code == 2
+    assert undone.code == 0
     assert "local added an A record at b.example.org" in unconfirmed.out
     assert [name in listed.out for name in ("a.example", "b.example", "example.net")] == [True, False, True]
 

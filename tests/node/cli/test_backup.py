@@ -28,7 +28,8 @@ def normalized(text: str) -> str:
 def test_backup(qdns: Qdns, serve: Serve, tmp_path: Path) -> None:
     node = serve(backup(small_backup()))
     result = qdns("backup", "create", "prod.qdns")
-    assert (result.code, result.err) == (0, "")
+    assert result.code == 0
+    assert result.err == ""
     require_golden("backup", normalized(result.out))
     path = tmp_path / "prod.qdns"
     assert small_backup() == path.read_bytes()
@@ -47,7 +48,8 @@ def test_only_a_current_backup_replaces_another(qdns: Qdns, serve: Serve, tmp_pa
     serve(backup(small_backup()))
     path = tmp_path / "prod.qdns"
     path.write_bytes(b"the old one")
-    assert (qdns("backup", "create", "--stale", "prod.qdns").code, path.read_bytes()) == (7, b"the old one")
+    assert qdns("backup", "create", "--stale", "prod.qdns").code == 7
+    assert path.read_bytes() == b"the old one"
     assert (0, small_backup()) == (qdns("backup", "create", "prod.qdns").code, path.read_bytes())
 
 

@@ -86,8 +86,11 @@ def test_link_of_the_node_gives_it_no_file_of_root(link: str, command: list[str]
     Path("tls", link).unlink(missing_ok=True)
     Path("tls", link).symlink_to(protected)
     code = main(["cert", *command])
-    assert (protected.stat().st_uid, protected.read_text()) == (0, "of root")
-    assert (code, os.geteuid(), os.getegid()) == (ExitCode.USAGE, 0, 0)
+    assert protected.stat().st_uid == 0
+    assert protected.read_text() == "of root"
+    assert code == ExitCode.USAGE
+    assert os.geteuid() == 0
+    assert os.getegid() == 0
 
 
 def test_missing_ca_key_is_a_warning(capsys: pytest.CaptureFixture[str]) -> None:

@@ -11,7 +11,8 @@ def test_check_without_a_scheme_is_called_a_tcp_check(run_commands: RunCommands)
         "service create a.example.org 192.0.2.1 --check {}:80",
         "service create b.example.org 192.0.2.1 --check tcp://{}:80",
     )
-    assert (short.code, explicit.code) == (0, 0)
+    assert short.code == 0
+    assert explicit.code == 0
     assert "{}:80 is only a TCP check" in short.out
     assert "--check 'http://{}:80'" in short.out
     assert "TCP check" not in explicit.out

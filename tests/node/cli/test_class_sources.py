@@ -170,7 +170,8 @@ def test_csv_of_geolite2(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match=r"IPv4\.csv, line 3: 3 is not in the locations file"):
         classes(blocks, "country")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(f"{locations}3,en,EU,Europe,,\n")
-    assert (classes(blocks, "country"), classes(blocks, "continent")) == ("de - us", "eu eu na")
+    assert classes(blocks, "country") == "de - us"
+    assert classes(blocks, "continent") == "eu eu na"
     with pytest.raises(ValueError, match="no region codes"):
         classes(blocks, "region")
     (tmp_path / "GeoLite2-Country-Locations-en.csv").write_text(

@@ -29,7 +29,8 @@ def iter_commands(command: click.Command, words: tuple[str, ...] = ()) -> Iterat
 @pytest.mark.parametrize("words", [*iter_commands(cli)], ids=" ".join)
 def test_help_has_example(words: tuple[str, ...], qdns: Qdns) -> None:
     result = qdns(*words, "--help")
-    assert (result.code, result.err) == (0, "")
+    assert result.code == 0
+    assert result.err == ""
     example = result.out.partition("Example:\n")[2]
     assert "qdns " in example
     assert len(result.out.partition("\n\n")[2].strip()) > 20
@@ -116,7 +117,8 @@ def test_completion(
     monkeypatch.setenv("COMP_WORDS", line)
     monkeypatch.setenv("COMP_CWORD", str(len(words) - 1))
     result = qdns()
-    assert (result.code, {each.partition(",")[2] for each in result.out.split()}) == (0, expected)
+    assert result.code == 0
+    assert {each.partition(",")[2] for each in result.out.split()} == expected
 
 
 def test_completion_without_node(qdns: Qdns, free_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -125,7 +127,9 @@ def test_completion_without_node(qdns: Qdns, free_url: str, monkeypatch: pytest.
     monkeypatch.setenv("COMP_WORDS", "qdns service show ")
     monkeypatch.setenv("COMP_CWORD", "3")
     result = qdns()
-    assert (result.code, result.out.strip(), result.err) == (0, "", "")
+    assert result.code == 0
+    assert result.out.strip() == ""
+    assert result.err == ""
 
 
 def test_version(qdns: Qdns) -> None:

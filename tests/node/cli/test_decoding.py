@@ -46,7 +46,8 @@ def newer_status() -> dict[str, Any]:
 def test_unknown_fields_and_values_are_shown(qdns: Qdns, serve: Serve) -> None:
     serve({"GET /v1/status": newer_status()})
     result = qdns("status", "-v")
-    assert (result.code, result.err) == (10, "")
+    assert result.code == 10
+    assert result.err == ""
     assert [text for text in ("dozing", "1 shaky", "1 pinned") if text in result.out] == [
         "dozing",
         "1 shaky",
@@ -74,7 +75,8 @@ def test_response_that_does_not_fit(body: Any, fact: str, qdns: Qdns, serve: Ser
     serve({"GET /v1/status": {"body": body}})
     result = qdns("status")
     hint = "hint: check that the node has the same version as this program"
-    assert (result.code, result.err) == (4, f"error: cannot read the node's response\n  {fact}\n{hint}\n")
+    assert result.code == 4
+    assert result.err == f"error: cannot read the node's response\n  {fact}\n{hint}\n"
 
 
 def test_unreadable_result_of_a_write_says_that_it_was_accepted(qdns: Qdns, serve: Serve) -> None:
@@ -93,7 +95,8 @@ def test_verdict_is_kept_by_the_rule_of_the_service(rule: str, is_kept: bool, qd
     service["endpoints"] = [endpoint | {"verdict": "down", "votes": [endpoint["votes"][0] | {"up": False}]}]
     serve(answers)
     result = qdns("service", "show", "www.example.com")
-    assert (result.code, "(kept)" in result.out) == (0, is_kept)
+    assert result.code == 0
+    assert ("(kept)" in result.out) == is_kept
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,8 @@ def test_private_keys_have_mode_0600(qdns: Qdns, serve: Serve) -> None:
 )
 def test_without_a_terminal_yes_is_needed(qdns: Qdns, serve: Serve, words: tuple[str, ...]) -> None:
     node = serve(ANSWERS)
-    assert (qdns("dnssec", *words).code, node.requests) == (2, [])
+    assert qdns("dnssec", *words).code == 2
+    assert node.requests == []
     assert qdns("dnssec", *words, "--yes").code == 0
 
 

@@ -140,7 +140,8 @@ def test_clocks_are_checked_without_a_token(serve: Serve, offset_s: float, verdi
     status = decode(ClusterStatus, complete(ClusterStatus, nodes=[row]))
     client = Client((node.url,), token=None, timeout_s=30, environ={})
     _, clock = check_nodes(Mock(client=client), None, status)
-    assert (clock.verdict, clock.text) == (verdict, f"{text} the cluster's time")
+    assert clock.verdict == verdict
+    assert clock.text == f"{text} the cluster's time"
 
 
 @pytest.mark.parametrize(("third_host", "verdict"), [("127.0.0.3", "ok"), ("192.0.2.77", "warning")])
@@ -228,7 +229,8 @@ def test_damaged_journal(tmp_path: Path, stored: bytes, verdict: str) -> None:
     # An incomplete write at the end is no damage.
     path.write_bytes(path.read_bytes().replace(b"change", stored) + b"torn")
     (result,) = (result for result in check_machine(config) if result.subject == "data directory")
-    assert (result.verdict, "is damaged" in result.text) == (verdict, verdict == "critical")
+    assert result.verdict == verdict
+    assert ("is damaged" in result.text) == (verdict == "critical")
 
 
 @pytest.mark.parametrize(

@@ -51,7 +51,8 @@ def test_dry_run_then_write_then_undo(run_commands: RunCommands, cluster: FakeCl
 def test_write_without_effect_has_no_undo(run_commands: RunCommands) -> None:
     line = "record set new.example.org A 192.0.2.7"
     _, dry_run, repeated = run_commands(line, f"{line} --dry-run", line)
-    assert (dry_run.code, dry_run.out) == (ExitCode.DONE, "dry run: nothing would change\n")
+    assert dry_run.code == ExitCode.DONE
+    assert dry_run.out == "dry run: nothing would change\n"
     assert "undo" not in repeated.out
 
 
@@ -78,6 +79,7 @@ def test_secret_is_alone_on_standard_output(run_commands: RunCommands) -> None:
 def test_dry_run_of_node_change(run_commands: RunCommands, cluster: FakeCluster) -> None:
     before = cluster.state
     member, stranger = run_commands("node remove ns3 --dry-run", "node remove ns9 --dry-run")
-    assert (member.code, stranger.code) == (ExitCode.DIFFERENT, ExitCode.NOT_FOUND)
+    assert member.code == ExitCode.DIFFERENT
+    assert stranger.code == ExitCode.NOT_FOUND
     assert "ns3   would be removed" in member.out
     assert before is cluster.state

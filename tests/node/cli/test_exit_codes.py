@@ -38,7 +38,8 @@ REFUSALS = [
 def test_exit_codes_of_api_errors(code: int, refusal: object, qdns: Qdns, serve: Serve) -> None:
     serve({PATH: refusal})
     result = qdns(*SET)
-    assert (result.code, result.out) == (code, "")
+    assert result.code == code
+    assert result.out == ""
     assert result.err.startswith("error: ")
     assert result.err.count("error:") == 1
 
@@ -156,7 +157,9 @@ def test_10_and_11_health(name: str, code: int, qdns: Qdns, serve: Serve) -> Non
     assert code == qdns("status").code
     assert code == qdns("status", "--json").code
     quiet = qdns("status", "-q")
-    assert (quiet.code, quiet.out, quiet.err) == (code, "", "")
+    assert quiet.code == code
+    assert quiet.out == ""
+    assert quiet.err == ""
 
 
 @pytest.mark.parametrize(("name", "code"), [("healthy", 0), ("degraded", 1), ("no_quorum", 2)])
@@ -167,7 +170,8 @@ def test_nagios_codes(name: str, code: int, qdns: Qdns, serve: Serve) -> None:
 
 def test_nagios_unknown(qdns: Qdns, free_url: str) -> None:
     result = qdns("status", "--nagios", "--api", free_url)
-    assert (result.code, result.err) == (3, "")
+    assert result.code == 3
+    assert result.err == ""
     assert result.out.startswith("QDNS UNKNOWN - no node answered; ")
 
 
@@ -223,4 +227,5 @@ def test_full_disk(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch) ->
     serve(scene("healthy"))
     monkeypatch.setattr("node.cli.output.Printer.heading", full)
     done = qdns("status")
-    assert (done.code, done.err) == (2, "error: cannot write the output: no space left on device\n")
+    assert done.code == 2
+    assert done.err == "error: cannot write the output: no space left on device\n"

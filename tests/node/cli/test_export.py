@@ -328,7 +328,10 @@ def test_keys_of_the_cluster_beside_those_of_another_signer_get_a_warning(cluste
 def test_file_of_one_zone_says_what_prune_would_delete(cluster: FakeCluster, run_commands: RunCommands) -> None:
     do(cluster, PutZone(OTHER_ZONE, SETTINGS))
     whole, partial, unknown = run_commands("export", "export --zone example.org", "export --zone example.com")
-    assert (whole.code, partial.code, unknown.code, unknown.out) == (0, 0, 6, "")
+    assert whole.code == 0
+    assert partial.code == 0
+    assert unknown.code == 6
+    assert unknown.out == ""
     assert "--prune" not in whole.out
     assert "--prune would delete" in partial.out
     tables = tomli.loads(partial.out)

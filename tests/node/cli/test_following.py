@@ -113,7 +113,8 @@ def test_follow_events(qdns: Qdns, serve: Serve, monkeypatch: pytest.MonkeyPatch
     result = qdns("event", "list", "--follow", "--verbose")
     *lines, last = result.out.splitlines()
     expected = "14:08:02    48190  vote.cast         www.example.com. 2001:db8::12  ns2 voted down: HTTP 503"
-    assert (result.code, lines[2]) == (130, expected)
+    assert result.code == 130
+    assert lines[2] == expected
     assert [each["kind"] for each in events[:5]] == [line.split()[2] for line in lines]
     assert last.startswith("(some events are missing")
 
@@ -130,6 +131,7 @@ def test_follow_events_after_outage(qdns: Qdns, serve: Serve, steps: list[Any]) 
     ]
     result = qdns("event", "list", "--follow", "--verbose")
     lines = result.out.splitlines()
-    assert (result.code, lines[3]) == (130, "(no node is ready; waiting for a node)")
+    assert result.code == 130
+    assert lines[3] == "(no node is ready; waiting for a node)"
     assert [each["kind"] for each in events[:5]] == [line.split()[2] for line in (*lines[:3], *lines[4:6])]
     assert lines[6:] == ["(no node is ready; waiting for a node)"]

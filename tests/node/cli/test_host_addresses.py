@@ -101,7 +101,9 @@ def test_explain_events_and_metrics_name_the_host(run_commands: RunCommands, clu
 @pytest.mark.parametrize("pattern", [f"{NAME}/{ONE}", f"*/{ONE}", ONE, f"*/{ONE}/32"])
 def test_one_address_is_drained(run_commands: RunCommands, cluster: FakeCluster, pattern: str) -> None:
     (drained,) = run_commands(f"endpoint drain {pattern}")
-    assert (drained.code, overridden(cluster), answer(cluster)) == (0, {ONE}, {TWO, FAR})
+    assert drained.code == 0
+    assert overridden(cluster) == {ONE}
+    assert answer(cluster) == {TWO, FAR}
     run_commands(f"endpoint undrain {pattern}")
     cluster.vote(ONE, True, fqdn=FQDN)
     assert answer(cluster) == {ONE, TWO, FAR}
@@ -110,7 +112,8 @@ def test_one_address_is_drained(run_commands: RunCommands, cluster: FakeCluster,
 @pytest.mark.parametrize("pattern", [FRA, "site:fra", "*fra*"])
 def test_host_name_is_drained_as_a_whole(run_commands: RunCommands, cluster: FakeCluster, pattern: str) -> None:
     _, undrained = run_commands(f"endpoint drain {NAME}/{pattern}", f"endpoint undrain {NAME}/{ONE}")
-    assert (overridden(cluster), answer(cluster)) == ({FRA}, {FAR})
+    assert overridden(cluster) == {FRA}
+    assert answer(cluster) == {FAR}
     assert f"{ONE} stays drained, as its host name {FRA} is" in undrained.err
     assert len(problems(cluster)) == 1
 
@@ -152,7 +155,9 @@ def test_failover_to_an_address_does_not_undrain_its_host_name(
     run_commands: RunCommands, cluster: FakeCluster
 ) -> None:
     _, refused = run_commands(f"endpoint drain {NAME}/{FRA}", f"service failover {NAME} --to {ONE}")
-    assert (refused.code, overridden(cluster), answer(cluster)) == (7, {FRA}, {FAR})
+    assert refused.code == 7
+    assert overridden(cluster) == {FRA}
+    assert answer(cluster) == {FAR}
     assert f"endpoint undrain {NAME}/{FRA}" in refused.err
 
 
@@ -216,4 +221,6 @@ def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
 def test_fallback_can_be_cleared(run_commands: RunCommands, cluster: FakeCluster) -> None:
     results = run_commands(f"service set {NAME} --fallback 192.0.2.9", f"service set {NAME} --fallback=")
     service = cluster.state.services[FQDN].service
-    assert ([result.code for result in results], service.when_down, service.fallback) == ([0, 0], "auto", ())
+    assert [result.code for result in results] == [0, 0]
+    assert service.when_down == "auto"
+    assert service.fallback == ()

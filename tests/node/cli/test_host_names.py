@@ -132,7 +132,8 @@ def test_client_of_one_zone_sees_no_lookups_of_an_administrator(cluster: FakeClu
     report(cluster, ns1="10.0.0.1", ns2="192.0.2.7", ns3="192.0.2.7")
     view = update_view(ZoneView(readable=frozenset({from_text("example.org")})), cluster.state)
     (host,) = service_row(view.services[FQDN]).hosts
-    assert (host.addresses, host.lookups) == (["192.0.2.7"], [])
+    assert host.addresses == ["192.0.2.7"]
+    assert host.lookups == []
     assert list(find_host_problems(view, 0)) == []
 
 
@@ -147,7 +148,8 @@ def test_endpoint_commands_take_host_names(run_commands: RunCommands, cluster: F
     )
     assert [result.code for result in done] == [0, 0, 0, 0], done
     stored = cluster.state.services[FQDN]
-    assert (stored.service.endpoints[1].name, stored.service.endpoints[1].site) == ("cloud", "fra")
+    assert stored.service.endpoints[1].name == "cloud"
+    assert stored.service.endpoints[1].site == "fra"
     assert list(dict(stored.overrides)) == [LB]
     for refused in (bad_service, bad_endpoint):
         assert refused.code
@@ -216,7 +218,9 @@ def test_hints_without_effect_give_a_warning(run_commands: RunCommands, verb: st
         f"record {verb} www.example.org HTTPS 1 . ipv4hint=auto",
     )
     assert f"warning: {NAME} HTTPS: its automatic hints are left out" in weighted.err
-    assert (weighted.code, plain.code, plain.err) == (0, 0, "")
+    assert weighted.code == 0
+    assert plain.code == 0
+    assert plain.err == ""
 
 
 def test_pages_of_a_name_without_an_address(run_commands: RunCommands, cluster: FakeCluster) -> None:

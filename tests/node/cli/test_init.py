@@ -51,13 +51,12 @@ def fixture_cluster(qdns: Qdns) -> Qdns:
 def test_init(cluster: Qdns) -> None:
     for node in ("ns1", "ns2", "ns3"):
         result = cluster("config", "check", "--node", node)
-        assert (result.code, result.err) == (0, "")
+        assert result.code == 0
+        assert result.err == ""
         assert certificate_end(node) > dt.datetime.now(dt.UTC) + dt.timedelta(days=800)
     config = load("cluster.toml", {}, "ns3")
-    assert (
-        config.cluster.name,
-        [each.raft for each in config.nodes],
-    ) == ("prod", ["192.0.2.1:7300", "192.0.2.2:7400", "[2001:db8::3]:7300"])
+    assert config.cluster.name == "prod"
+    assert [each.raft for each in config.nodes] == ["192.0.2.1:7300", "192.0.2.2:7400", "[2001:db8::3]:7300"]
     assert config.node.dns == ("[2001:db8::3]:53",)
     names = [to_text(name) for name in config.zones[0].settings.nameservers]
     assert names == ["ns1.example.com.", "ns2.example.com.", "ns3.example.com."]
@@ -118,11 +117,9 @@ def test_local_nodes_share_a_secret(qdns: Qdns, count: int) -> None:
     assert result.code == 0
     assert "qdns cluster up" in result.out
     config = load("cluster.toml", {}, "n1")
-    assert (Path.cwd() / "data/n1", ("127.0.0.1:9000",), ()) == (
-        config.data_dir,
-        config.node.dns,
-        config.warnings,
-    )
+    assert Path.cwd() / "data/n1" == config.data_dir
+    assert config.node.dns == ("127.0.0.1:9000",)
+    assert config.warnings == ()
     assert {path.name for path in Path("secrets").iterdir()} == {"nodes", "encryption"}
     assert config.cluster.secret is not None
     certificate_end("n1")
@@ -137,7 +134,8 @@ def test_nodes_with_host_names(qdns: Qdns) -> None:
         "b.example.net:7400",
         "192.0.2.3:7300",
     ]
-    assert (config.node.api, config.warnings) == ("https://a.example.net:7380", ())
+    assert config.node.api == "https://a.example.net:7380"
+    assert config.warnings == ()
     assert '["a.example.net", "b.example.net", "ns3.example.com"]' in Path("cluster.toml").read_text()
     assert hosts_in(x509.load_pem_x509_certificate(Path("tls/api/ns1.pem").read_bytes())) == (
         "a.example.net",
@@ -184,10 +182,14 @@ def test_first_node_behind_nat(qdns: Qdns) -> None:
     )
     assert qdns(*words).code == 0
     node = load("cluster.toml", {}).node
-    assert (node.raft, node.api) == ("192.0.2.77:7300", "https://192.0.2.77:7380")
-    assert (node.bind, node.api_listen, node.dns) == ("127.0.0.9:7300", "127.0.0.9:7380", ("127.0.0.9:53",))
+    assert node.raft == "192.0.2.77:7300"
+    assert node.api == "https://192.0.2.77:7380"
+    assert node.bind == "127.0.0.9:7300"
+    assert node.api_listen == "127.0.0.9:7380"
+    assert node.dns == ("127.0.0.9:53",)
     check = qdns("config", "check")
-    assert (check.code, check.err) == (0, "")
+    assert check.code == 0
+    assert check.err == ""
     files = files_with_modes()
     again = qdns(*words)
     assert again.code == 7

@@ -138,7 +138,8 @@ def test_certificates_of_other_ca_are_not_replaced(cluster: Qdns) -> None:
     foreign = create_ca("elsewhere").certificate
     Path("tls/api/ns1.pem").write_bytes(foreign)
     result = cluster("cert", "renew", "ns1")
-    assert (result.code, Path("tls/api/ns1.pem").read_bytes()) == (0, foreign)
+    assert result.code == 0
+    assert Path("tls/api/ns1.pem").read_bytes() == foreign
     text = Path("cluster.toml").read_text()
     Path("cluster.toml").write_text(text.replace('ca = "tls/ca.pem" }', 'ca = "tls/other.pem" }'))
     before = print_of("tls/api/ns2.pem")

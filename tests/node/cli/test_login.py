@@ -67,7 +67,8 @@ def test_login_lasts_until_logout(qdns: Qdns, https: Https) -> None:
         assert "example.org" in qdns("zone", "list", "--api", url).out
         Path("token").write_text("wrong")
         assert qdns("zone", "list", "--token-file", "token").code == 5
-        assert (qdns("logout").code, list(STORED.parent.iterdir())) == (0, [])
+        assert qdns("logout").code == 0
+        assert list(STORED.parent.iterdir()) == []
         assert qdns("zone", "list", "--api", url).code == 4
 
     https(check)

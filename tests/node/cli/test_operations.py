@@ -35,7 +35,8 @@ def test_drain(qdns: Qdns, serve: Serve) -> None:
     result = qdns(
         "endpoint", "drain", "www.example.com/192.0.2.1*", "--for", "30m", "--reason", "kernel update"
     )
-    assert (result.code, result.err) == (0, "")
+    assert result.code == 0
+    assert result.err == ""
     assert result.out == (
         "Endpoint www.example.com/192.0.2.10 drained: out of DNS\n"
         "Endpoint www.example.com/192.0.2.11 drained: out of DNS\n"
@@ -90,9 +91,12 @@ def test_drain_of_last_endpoint(qdns: Qdns, serve: Serve) -> None:
 def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdns: Qdns, serve: Serve) -> None:
     node = serve({f"{method} {path}": response(endpoint("192.0.2.10"))})
     result = qdns(*words)
-    assert (result.code, result.err) == (0, "")
+    assert result.code == 0
+    assert result.err == ""
     (request,) = node.writes
-    assert (method, path, body) == (request.method, request.target, request.body)
+    assert method == request.method
+    assert path == request.target
+    assert body == request.body
 
 
 def test_failover(qdns: Qdns, serve: Serve) -> None:

@@ -135,7 +135,8 @@ def test_config_import_refuses_a_credentials_file_without_credentials(qdns: Qdns
     file.write_text(json.dumps(settings))
     assert qdns("config", "import", str(file)).code == 0
     result = qdns("config", "import", str(file), "--credentials-file", str(tmp_path / "secret"))
-    assert (result.code, result.out) == (2, "")
+    assert result.code == 2
+    assert result.out == ""
     assert "has no update_credentials" in result.err
 
 

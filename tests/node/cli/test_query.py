@@ -122,7 +122,8 @@ def test_order_of_node_and_type(qdns: Qdns, serve: Serve, name_servers: Callable
     serve(with_dns(None, name_servers("192.0.2.10"), None))
     for words in (("@ns2", "soa"), ("SOA", "@ns2")):
         row = json.loads(qdns("query", "example.com", *words, "--json").out)
-        assert (row["node"], row["answer"][0]["type"]) == ("ns2", "SOA")
+        assert row["node"] == "ns2"
+        assert row["answer"][0]["type"] == "SOA"
 
 
 def test_truncated_response(qdns: Qdns, serve: Serve, name_servers: Callable[..., NameServer]) -> None:
@@ -148,7 +149,8 @@ def test_all_nodes_agree(qdns: Qdns, serve: Serve, name_servers: Callable[..., N
 def test_all_nodes_differ(qdns: Qdns, serve: Serve, name_servers: Callable[..., NameServer]) -> None:
     serve(with_dns(name_servers("192.0.2.10"), name_servers(), None))
     result = qdns("query", "www.example.com", "--all")
-    assert (result.code, result.out.splitlines()[-1]) == (12, "! the answers differ")
+    assert result.code == 12
+    assert result.out.splitlines()[-1] == "! the answers differ"
 
 
 @pytest.mark.parametrize(

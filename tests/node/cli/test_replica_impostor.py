@@ -103,7 +103,8 @@ def test_url_that_a_replica_announces_gets_no_token(tmp_path: Path) -> None:
         client = client_of(address, tmp_path, "admin")
         session: Any = SimpleNamespace(client=Mock(at=client.at, read=Mock(return_value=status)))
         results = [(result.subject, result.verdict) for result in check_nodes(session, None, status)]
-        assert (tokens, results) == ([], [("API of edge", "ok")])
+        assert tokens == []
+        assert results == [("API of edge", "ok")]
         with pytest.raises(Failure, match="edge is a replica"):
             backup_fetch(session, "edge", stale=False)
 

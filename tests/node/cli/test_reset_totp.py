@@ -21,10 +21,14 @@ def test_only_second_factor_and_sessions_end(cluster: FakeCluster, run_commands:
     assert before.totp is not None
     assert len(before.tokens) == 1
     (tried,) = run_commands(f"{line} --dry-run")
-    assert (tried.code, cluster.state.users["alice"]) == (12, before)
+    assert tried.code == 12
+    assert cluster.state.users["alice"] == before
     reset, again, unknown = run_commands(line, line, line.replace("alice", "bob"))
     after = cluster.state.users["alice"]
-    assert (after.totp, after.tokens, after.scopes, after.password) == (None, (), ("read",), password)
+    assert after.totp is None
+    assert after.tokens == ()
+    assert after.scopes == ("read",)
+    assert after.password == password
     assert reset.code == 0
     assert "unchanged" not in reset.out
     assert "unchanged" in again.out

@@ -42,7 +42,8 @@ def later_backup() -> bytes:
 def test_dry_run(qdns: Qdns, serve: Serve, path: Path) -> None:
     node = serve(backup(later_backup()))
     result = qdns("backup", "diff", path.name)
-    assert (result.code, result.err) == (12, "")
+    assert result.code == 12
+    assert result.err == ""
     require_golden("restore_dry_run", result.out)
     assert node.requests[-1].target == "/v1/backup?consistency=leader"
 
@@ -78,7 +79,8 @@ def test_json(qdns: Qdns, serve: Serve, path: Path) -> None:
     value = json.loads(result.out)
     assert value["counts"]["rrset"] == {"added": 1, "removed": 1, "changed": 1}
     assert value["counts"]["target"] == {"added": 0, "removed": 1, "changed": 0}
-    assert (len(value["differences"]), value["more"]) == (2, 2)
+    assert len(value["differences"]) == 2
+    assert value["more"] == 2
     assert {"change": "changed", "kind": "rrset", "name": "a.example.org. A"}.items() <= value["differences"][
         0
     ].items()

@@ -92,7 +92,8 @@ def test_retry_after_outcome_unknown(qdns: Qdns, serve: Serve) -> None:
     )
     second = serve("degraded")
     assert qdns(*SET, "--api", f"{first.url},{second.url}").code == 0
-    assert (len(first.writes), len(second.writes)) == (1, 1)
+    assert len(first.writes) == 1
+    assert len(second.writes) == 1
 
 
 @pytest.mark.parametrize("answer", [{"drop": True}, problem(503, "no_quorum", "there is no leader")])
@@ -116,7 +117,8 @@ def test_refused_dry_run_is_reported_after_a_dropped_connection(qdns: Qdns, serv
     second = serve({path: problem(403, "forbidden", "you may not create this zone")})
     result = qdns("zone", "create", "example.com", "--api", f"{first.url},{second.url}")
     assert "you may not create this zone" in result.err
-    assert (len(first.writes), len(second.writes)) == (1, 1)
+    assert len(first.writes) == 1
+    assert len(second.writes) == 1
 
 
 def test_number_of_tries_is_limited() -> None:
@@ -136,7 +138,8 @@ def test_write_to_next_node_if_first_is_not_ready(qdns: Qdns, serve: Serve) -> N
     first = serve(scene("degraded") | {PATH: problem(503, "not_ready", "this node has not caught up")})
     second = serve("degraded")
     assert qdns(*SET, "--api", f"{first.url},{second.url}").code == 0
-    assert (len(first.writes), len(second.writes)) == (1, 1)
+    assert len(first.writes) == 1
+    assert len(second.writes) == 1
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,9 @@ def fixture_arguments(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
 
 def test_run(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("run", "-c", str(DATA / "cluster.toml"), "--node", "ns2")
-    assert (result.code, result.out, result.err) == (70, "", "")
+    assert result.code == 70
+    assert result.out == ""
+    assert result.err == ""
     assert arguments[0].node.name == "ns2"
 
 
@@ -59,7 +61,8 @@ def test_restore(qdns: Qdns, arguments: list[Any]) -> None:
 
 def test_dev(qdns: Qdns, arguments: list[Any]) -> None:
     result = qdns("dev")
-    assert (result.code, result.out.splitlines()[0]) == (70, "  Dashboard  http://127.0.0.1:7380/")
+    assert result.code == 70
+    assert result.out.splitlines()[0] == "  Dashboard  http://127.0.0.1:7380/"
     assert [DevSettings(None)] == arguments
 
 
@@ -88,7 +91,8 @@ def test_dev_explains_a_port_in_use(
         monkeypatch.setattr(demo, "ADDRESSES", ("127.0.0.1",))
         monkeypatch.setattr(demo, "PORT", port)
         result = qdns("dev", "--with-demo", *port_options.format(port).split())
-    assert (result.code, arguments) == (ExitCode.CONFLICT, [])
+    assert result.code == ExitCode.CONFLICT
+    assert arguments == []
     assert f"127.0.0.1:{port}  in use by another program" in result.err
     assert advice.format(port) in result.err
 
@@ -125,7 +129,8 @@ def test_commands_beside_dev_need_address(qdns: Qdns, monkeypatch: pytest.Monkey
 
     monkeypatch.setattr("node.daemon.run.run_dev", run_dev)
     assert qdns("dev").code == 0
-    assert (Session().client.urls, list(path.parent.iterdir())) == ((stored_url,), [path])
+    assert Session().client.urls == (stored_url,)
+    assert list(path.parent.iterdir()) == [path]
 
 
 def test_dev_options(qdns: Qdns, arguments: list[Any]) -> None:

@@ -40,7 +40,9 @@ def test_hint_works(run_commands: RunCommands, cluster: FakeCluster, line: str) 
     for address in (ONE, TWO, SIX):
         cluster.vote(address, address == ONE)
     dry_run, refused, allowed = run_commands(f"{line} --dry-run", line, f"{line} --allow-empty")
-    assert (dry_run.code, refused.code, allowed.code) == (ExitCode.CONFLICT, ExitCode.CONFLICT, ExitCode.DONE)
+    assert dry_run.code == ExitCode.CONFLICT
+    assert refused.code == ExitCode.CONFLICT
+    assert allowed.code == ExitCode.DONE
     assert dry_run.err == refused.err
     assert "without a healthy endpoint" in refused.err
     assert refused.err.endswith("first, or add --allow-empty\n")

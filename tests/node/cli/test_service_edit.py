@@ -86,17 +86,13 @@ def test_edit(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS, "--reason", "flaps")
-    assert (
-        result.code,
-        result.out,
-    ) == (0, "Service www.example.com changed\nundo: qdns undo 48300\n")
+    assert result.code == 0
+    assert result.out == "Service www.example.com changed\nundo: qdns undo 48300\n"
     (sent,) = node.writes
-    assert (
-        sent.method,
-        sent.target,
-        sent.headers["if-match"],
-        sent.headers["qdns-reason"],
-    ) == ("PUT", PATH, '"48001"', "flaps")
+    assert sent.method == "PUT"
+    assert sent.target == PATH
+    assert sent.headers["if-match"] == '"48001"'
+    assert sent.headers["qdns-reason"] == "flaps"
     assert scene("degraded")[f"GET {PATH}"]["definition"] | {"fall": 5} == sent.body
     assert editor.drafts_left() == []
 
@@ -125,7 +121,8 @@ def test_unchanged_text_is_not_sent(step: str, editor: Editor, qdns: Qdns, serve
     node = serve_service(serve)
     editor.steps(step)
     result = qdns(*WORDS)
-    assert (result.code, result.out) == (0, "Service www.example.com unchanged\n")
+    assert result.code == 0
+    assert result.out == "Service www.example.com unchanged\n"
     assert node.writes == []
     assert editor.drafts_left() == []
 
@@ -142,7 +139,8 @@ def test_conflict_saves_text(editor: Editor, qdns: Qdns, serve: Serve, monkeypat
     node = serve_service(serve, **{f"PUT {PATH}": problem(412, "precondition", "it changed at index 48200")})
     editor.steps("text = text.replace('\"fall\": 3', '\"fall\": 5')")
     result = qdns(*WORDS)
-    assert (result.code, len(node.writes)) == (7, 1)
+    assert result.code == 7
+    assert len(node.writes) == 1
     assert '"fall": 5' in saved_draft(result, editor)
     assert "hint: run the command again" in result.err
 
@@ -166,7 +164,8 @@ def test_invalid_text_without_terminal(
     node = serve_service(serve)
     editor.steps(step)
     result = qdns(*WORDS)
-    assert (result.code, node.writes) == (2, [])
+    assert result.code == 2
+    assert node.writes == []
     assert message in result.err
     assert "Traceback" not in result.err
     saved_draft(result, editor)
@@ -236,7 +235,8 @@ def test_failed_editor(editor: Editor, qdns: Qdns, serve: Serve) -> None:
     node = serve_service(serve)
     editor.steps("raise SystemExit(3)", "path.write_text('mine'); raise SystemExit(3)")
     result = qdns(*WORDS)
-    assert (result.code, editor.drafts_left()) == (2, [])
+    assert result.code == 2
+    assert editor.drafts_left() == []
     result = qdns(*WORDS)
     assert "ended with exit code 3" in result.err
     assert saved_draft(result, editor) == "mine"
@@ -259,7 +259,8 @@ def test_no_editor(
     monkeypatch.delenv("VISUAL", raising=False)
     monkeypatch.setenv("EDITOR", value)
     result = qdns(*WORDS)
-    assert (result.code, editor.drafts_left()) == (2, [])
+    assert result.code == 2
+    assert editor.drafts_left() == []
     assert message in result.err
 
 

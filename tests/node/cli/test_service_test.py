@@ -37,4 +37,5 @@ def test_changed_check_that_fails_everywhere(
     test = {"service": "www.example.org", "nodes": [{"name": "ns1", "probes": probes, "error": ""}]}
     monkeypatch.setattr(first_results, "request_test", lambda *_: decode(ServiceTestRow, test))
     (result,) = run_commands(f"service set www.example.org --check tcp://{{}}:81 {option}")
-    assert (code, bool(code)) == (result.code, "fails on all endpoints" in result.err)
+    assert code == result.code
+    assert bool(code) == ("fails on all endpoints" in result.err)

@@ -139,7 +139,8 @@ def test_new_cluster_and_torn_write_keep_the_former_journal(settings: RaftSettin
     force_new_cluster(settings)
     copies = [(copy.reason, (copy.path / "journal").read_bytes()) for copy in list_copies(DATA)]
     assert copies[0] == ("torn-write", whole + b"torn")
-    assert (copies[1][0], copies[1][1][: len(whole)]) == ("force-new-cluster", whole)
+    assert copies[1][0] == "force-new-cluster"
+    assert copies[1][1][: len(whole)] == whole
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")

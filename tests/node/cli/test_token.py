@@ -18,7 +18,8 @@ def test_node_gets_only_hash_of_token(qdns: Qdns, serve: Serve) -> None:
     sent = node.writes[-1]
     digest = hashlib.sha256(secret.encode()).hexdigest()
     assert sent.body == {"sha256": digest, "scopes": ["acme", "read"], "expires_in_s": 7_776_000}
-    assert (sent.headers["if-none-match"], sent.headers["qdns-reason"]) == ("*", "pipeline")
+    assert sent.headers["if-none-match"] == "*"
+    assert sent.headers["qdns-reason"] == "pipeline"
     assert secret not in result.err + json.dumps(sent.headers)
     assert secret != qdns("token", "create", "ci", "--scope", "read").out.strip()
 

@@ -114,14 +114,19 @@ def test_wait_sleeps_for_the_rest(run_commands: RunCommands, cluster: FakeCluste
         "Caches have forgotten it: it is safe to switch off.",
     ]
     assert (12, lines[:2]) == (dry.code, dry.out.splitlines())
-    assert (result.code, result.out.splitlines(), sleeper.sleeps) == (0, lines, [58])
-    assert (again.code, json.loads(again.out)["cached"]["left_s"]) == (0, 0)
+    assert result.code == 0
+    assert result.out.splitlines() == lines
+    assert sleeper.sleeps == [58]
+    assert again.code == 0
+    assert json.loads(again.out)["cached"]["left_s"] == 0
 
 
 def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "@", "10 mail.example.net.", 60, "MX")
     address, host, wrong = run_commands(f"wait {ENDPOINT}", "wait Mail.Example.NET.", "wait 192.0.2")
-    assert (address.code, host.code, wrong.code) == (7, 7, 2)
+    assert address.code == 7
+    assert host.code == 7
+    assert wrong.code == 2
     assert "www.example.org A (TTL 30)" in address.err
     assert "example.org MX (TTL 60)" in host.err
 
@@ -129,12 +134,10 @@ def test_published_server_exits_with_7(run_commands: RunCommands, cluster: FakeC
 def test_own_addresses_of_a_host_name_get_a_warning(run_commands: RunCommands, cluster: FakeCluster) -> None:
     put(cluster, "web1", SERVER, 60)
     (result,) = run_commands("wait web1.example.org")
+    assert result.code == 0
     assert (
-        result.code,
-        result.err,
-    ) == (
-        0,
-        f"warning: web1.example.org keeps its own record, so clients that use this name still go to {SERVER}\n",
+        result.err
+        == f"warning: web1.example.org keeps its own record, so clients that use this name still go to {SERVER}\n"
     )
 
 
@@ -147,7 +150,8 @@ def test_host_name_counts_where_other_names_have_its_address(
     assert published.code == 7
     assert "mail.example.org A (TTL 60)" in published.err
     move_mail(cluster, 0)
-    assert (run_commands("wait web1.example.org")[0].code, sleeper.sleeps) == (0, [61])
+    assert run_commands("wait web1.example.org")[0].code == 0
+    assert sleeper.sleeps == [61]
 
 
 def test_wait_ends_in_a_busy_zone(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
@@ -158,7 +162,8 @@ def test_wait_ends_in_a_busy_zone(run_commands: RunCommands, cluster: FakeCluste
 
     move_mail(cluster, 0)
     sleeper.meanwhile.append(replace_many)
-    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, [61])
+    assert run_commands(f"wait {SERVER}")[0].code == 0
+    assert sleeper.sleeps == [61]
 
 
 def test_clock_that_is_behind_prolongs_the_wait(
@@ -167,7 +172,8 @@ def test_clock_that_is_behind_prolongs_the_wait(
     move_mail(cluster, 10)
     clock = ClockStatus(offsets_s={"ns1": 0.0, "ns2": -4.0, "ns3": -900.0})
     cluster.replica = replace(cluster.replica, clock=clock)
-    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, [55])
+    assert run_commands(f"wait {SERVER}")[0].code == 0
+    assert sleeper.sleeps == [55]
 
 
 def test_server_that_returns_during_the_wait(
@@ -176,7 +182,8 @@ def test_server_that_returns_during_the_wait(
     cluster.do(WITHDRAW)
     release = ClearOverrides(WITHDRAW.endpoints)
     sleeper.meanwhile += [lambda: cluster.do(release), lambda: cluster.do(WITHDRAW)]
-    assert (run_commands(f"wait {ENDPOINT}")[0].code, sleeper.sleeps) == (0, [31, 31])
+    assert run_commands(f"wait {ENDPOINT}")[0].code == 0
+    assert sleeper.sleeps == [31, 31]
     move_mail(cluster, 0)
     sleeper.meanwhile.append(lambda: put(cluster, "other", SERVER, 5))
     assert run_commands(f"wait {SERVER}")[0].code == 7
@@ -190,7 +197,8 @@ def test_ttl_starts_when_a_late_node_has_confirmed(
     late, repaired = run_commands(f"wait {SERVER}", f"wait {SERVER}")
     assert late.code == 13
     assert "ns3: timed out" in late.err
-    assert (repaired.code, sleeper.sleeps) == (0, [61])
+    assert repaired.code == 0
+    assert sleeper.sleeps == [61]
 
 
 def test_ttl_starts_when_a_paused_target_has_the_change(
@@ -205,7 +213,8 @@ def test_ttl_starts_when_a_paused_target_has_the_change(
     cluster.do(ReportPush("knot", "ns1", cluster.state.index, ok=True, former=(former,)))
     cluster.now_ms += 20_000
     (result,) = run_commands(f"wait {SERVER}")
-    assert (result.code, sleeper.sleeps) == (0, [41])
+    assert result.code == 0
+    assert sleeper.sleeps == [41]
     assert "on 3 nodes and 1 push target" in result.out
 
 
@@ -223,7 +232,8 @@ def test_ttl_starts_when_a_node_has_caught_up(
     index = cluster.state.index
     delay = [index - is_missed, index, cluster.now_ms - 1000 * ago_s]
     answers["ns3"] = [PeerAnswer({"name": "ns3", "delays": [delay]})]
-    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, sleeps)
+    assert run_commands(f"wait {SERVER}")[0].code == 0
+    assert sleeper.sleeps == sleeps
 
 
 def test_wait_for_replaced_endpoints(run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper) -> None:
@@ -236,7 +246,8 @@ def test_wait_for_replaced_endpoints(run_commands: RunCommands, cluster: FakeClu
         assert f"it keeps {ENDPOINT}, 192.0.2.11 in DNS until" in result.err
         assert result.err.count("it keeps") == 1
     cluster.vote(SERVER, True)
-    assert (run_commands(command)[0].code, sleeper.sleeps) == (0, [31])
+    assert run_commands(command)[0].code == 0
+    assert sleeper.sleeps == [31]
 
 
 def test_wait_fails_if_all_endpoints_were_down_and_the_new_one_is_not_up(
@@ -279,7 +290,8 @@ def test_whole_ttl_counts_without_an_agreed_time(
 ) -> None:
     move_mail(cluster, 600)
     cluster.replica = replace(cluster.replica, clock=ClockStatus(is_agreed=False))
-    assert (run_commands(f"wait {SERVER}")[0].code, sleeper.sleeps) == (0, [61])
+    assert run_commands(f"wait {SERVER}")[0].code == 0
+    assert sleeper.sleeps == [61]
 
 
 @pytest.mark.parametrize("server", ["192.0.2.1", "wbe1.example.org", "lb.example.net"])
@@ -328,7 +340,8 @@ def test_other_server_dies_during_the_wait(
 ) -> None:
     sleeper.meanwhile.append(lambda: cluster.vote("192.0.2.11", False))
     *_, result, found = run_commands(*lines, f"find {ENDPOINT}")
-    assert (result.code, sleeper.sleeps) == (code, [31])
+    assert result.code == code
+    assert sleeper.sleeps == [31]
     assert all("no other endpoint is healthy" in text for text in (result.err, found.out))
 
 
@@ -368,7 +381,8 @@ def test_server_with_its_own_record(run_commands: RunCommands, cluster: FakeClus
     _, by_address, by_name = run_commands(DRAIN, f"wait {ENDPOINT}", "wait web1.example.org")
     assert by_address.code == 7
     assert by_address.err.endswith(" wait web1.example.org\n")
-    assert (by_name.code, sleeper.sleeps) == (0, [31])
+    assert by_name.code == 0
+    assert sleeper.sleeps == [31]
 
 
 @pytest.mark.parametrize(("address", "seconds"), [("10.0.0.0", 31), (ENDPOINT, 3001)])
@@ -386,7 +400,8 @@ def test_busy_zone_counts_only_if_it_had_the_server(
         )
         assert isinstance(cluster.do(ChangeZone(zone, tuple(changes))), Accepted)
     assert pack_address(address) not in {row.server for row in cluster.state.former_records[zone].rows}
-    assert (run_commands(DRAIN, f"wait {ENDPOINT}")[1].code, sleeper.sleeps) == (0, [seconds])
+    assert run_commands(DRAIN, f"wait {ENDPOINT}")[1].code == 0
+    assert sleeper.sleeps == [seconds]
 
 
 def test_push_target_of_another_zone_is_not_asked(run_commands: RunCommands, cluster: FakeCluster) -> None:
@@ -410,7 +425,8 @@ def test_drain_waits_for_a_former_longer_ttl(
     lowered, drained = run_commands("service set www.example.org --ttl 5s", f"{DRAIN} --wait expired")
     assert "Resolvers may cache the old answers for up to 30 seconds" in lowered.out
     assert "clients notice within about 30 seconds" in drained.out
-    assert (drained.code, sleeper.sleeps) == (0, [31])
+    assert drained.code == 0
+    assert sleeper.sleeps == [31]
 
 
 @pytest.mark.parametrize(("address", "seconds"), [("192.0.2.13", 5), (SERVER, 1800)])
@@ -427,7 +443,8 @@ def test_drain_waits_only_for_answers_with_its_address(
     assert f"clients notice within about {format_wait(seconds)} " in drained.out
     assert seconds + 1 == json.loads(waited.out)["cached"]["left_s"]
     (repeated,) = run_commands(f"endpoint drain */{address} --wait expired")
-    assert (repeated.code, sleeper.sleeps) == (0, [seconds + 1])
+    assert repeated.code == 0
+    assert sleeper.sleeps == [seconds + 1]
 
 
 @pytest.mark.parametrize(
@@ -584,7 +601,8 @@ def test_drain_after_the_check_has_withdrawn_the_endpoint(
     put(cluster, "old", SERVER, 45)
     cluster.do(WITHDRAW)
     cluster.now_ms += 10_000
-    assert (run_commands(f"{DRAIN} --wait expired")[0].code, sleeper.sleeps) == (0, [36])
+    assert run_commands(f"{DRAIN} --wait expired")[0].code == 0
+    assert sleeper.sleeps == [36]
 
 
 def test_drain_says_where_the_address_stays(
@@ -599,7 +617,8 @@ def test_drain_says_where_the_address_stays(
         f"endpoint drain {others}",
         f"{DRAIN} --wait expired",
     )
-    assert (result.code, sleeper.sleeps) == (13, [])
+    assert result.code == 13
+    assert sleeper.sleeps == []
     assert f"{ENDPOINT} is still published at mail.example.org" in result.err
     assert f"service www.example.org: it still publishes {ENDPOINT}" in result.err
 
@@ -661,11 +680,13 @@ def test_write_waits_also_when_it_is_repeated(
     put(cluster, "mail", SERVER, 900)
     put(cluster, "*.wild", "192.0.2.9", 7200)
     (result,) = run_commands(f"{line} --wait expired")
-    assert (result.code, sleeper.sleeps) == (0, [seconds + 1])
+    assert result.code == 0
+    assert sleeper.sleeps == [seconds + 1]
     assert result.out.endswith("Caches have forgotten the old answers.\n")
     if "remove" not in line:
         cluster.now_ms -= 100_000  # the first wait was interrupted
-        assert (run_commands(f"{line} --wait expired")[0].code, sleeper.sleeps[1:]) == (0, [100])
+        assert run_commands(f"{line} --wait expired")[0].code == 0
+        assert sleeper.sleeps[1:] == [100]
 
 
 def test_new_name_waits_for_the_negative_ttl(
@@ -674,7 +695,8 @@ def test_new_name_waits_for_the_negative_ttl(
     soa = cluster.state.zones[ZONE].get(ZONE, SOA)
     assert soa is not None
     (result,) = run_commands("record add new.example.org A 192.0.2.8 --ttl 1d --wait expired")
-    assert (0, [negative_ttl(soa) + 1]) == (result.code, sleeper.sleeps)
+    assert result.code == 0
+    assert [negative_ttl(soa) + 1] == sleeper.sleeps
     assert "negative responses of example.org" in result.out
 
 
@@ -695,7 +717,8 @@ def test_write_without_effect_on_dns_does_not_sleep(
     run_commands: RunCommands, cluster: FakeCluster, sleeper: Sleeper
 ) -> None:
     move_mail(cluster, 0)
-    assert (run_commands("class create office --wait expired")[0].code, sleeper.sleeps) == (0, [])
+    assert run_commands("class create office --wait expired")[0].code == 0
+    assert sleeper.sleeps == []
 
 
 def test_unconfirmed_write_exits_with_13(
@@ -703,7 +726,8 @@ def test_unconfirmed_write_exits_with_13(
 ) -> None:
     answers["ns3"] = [PeerAnswer(error="timed out")]
     results = run_commands(f"{DRAIN} --wait expired", f"record ttl 1s --value {SERVER} --wait all")
-    assert ([result.code for result in results], sleeper.sleeps) == ([13, 13], [])
+    assert [result.code for result in results] == [13, 13]
+    assert sleeper.sleeps == []
 
 
 # --- other commands -------------------------------------------------------------------------------

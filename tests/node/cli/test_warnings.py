@@ -5,7 +5,5 @@ from tests.node.cli.conftest import RunCommands
 
 def test_host_name_without_address(run_commands: RunCommands) -> None:
     (result,) = run_commands("service create app.example.org lb.example.net --check none")
-    assert (
-        result.code,
-        result.err.splitlines()[0],
-    ) == (0, "warning: app.example.org: lb.example.net has no address")
+    assert result.code == 0
+    assert result.err.splitlines()[0] == "warning: app.example.org: lb.example.net has no address"

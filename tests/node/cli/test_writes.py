@@ -206,7 +206,9 @@ def test_requests(words: tuple[str, ...], method: str, path: str, body: Any, qdn
     node = serve(scene("degraded") | {f"{method} {path}": ok})
     assert qdns(*words).code == 0
     (sent,) = (each for each in node.writes if not each.target.endswith(("/test", "?dry_run=true")))
-    assert (method, path, body) == (sent.method, sent.target, sent.body)
+    assert method == sent.method
+    assert path == sent.target
+    assert body == sent.body
 
 
 @pytest.mark.parametrize(
@@ -227,7 +229,9 @@ def test_changed_endpoint_keeps_its_other_settings(qdns: Qdns, serve: Serve) -> 
     node = serve(answers | {f"PUT {path}/endpoints/{standby['address']}": ok})
     assert qdns("endpoint", "set", f"api.example.com/{standby['address']}", "--tag", "rack7").code == 0
     body = node.writes[0].body
-    assert (2, standby["name"], ["rack7"]) == (body["priority"], body["name"], body["tags"])
+    assert body["priority"] == 2
+    assert standby["name"] == body["name"]
+    assert body["tags"] == ["rack7"]
 
 
 def test_reason_header(qdns: Qdns, serve: Serve) -> None:
@@ -258,7 +262,8 @@ def test_create_needs_replace_for_existing_service(qdns: Qdns, serve: Serve) -> 
 def test_invalid_rule(words: tuple[str, ...], message: str, qdns: Qdns, serve: Serve) -> None:
     node = serve("degraded")
     result = qdns("service", "create", "new.example.com", "192.0.2.1", "--check", "icmp://{}", *words)
-    assert (result.code, len(node.requests)) == (2, 0)
+    assert result.code == 2
+    assert len(node.requests) == 0
     assert message in result.err
 
 
@@ -267,8 +272,10 @@ def test_delete_confirmation(qdns: Qdns, serve: Serve, monkeypatch: pytest.Monke
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     typed = iter(["www.example.org", "WWW.example.com."])
     monkeypatch.setattr("click.prompt", lambda *_, **__: next(typed))
-    assert (qdns("service", "delete", "www.example.com").code, len(node.writes)) == (2, 0)
-    assert (qdns("service", "delete", "www.example.com").code, len(node.writes)) == (0, 1)
+    assert qdns("service", "delete", "www.example.com").code == 2
+    assert len(node.writes) == 0
+    assert qdns("service", "delete", "www.example.com").code == 0
+    assert len(node.writes) == 1
 
 
 def test_pagination(qdns: Qdns, serve: Serve) -> None:
@@ -300,7 +307,8 @@ def test_invalid_api_url(words: tuple[str, ...], qdns: Qdns, serve: Serve) -> No
     node = serve("degraded")
     for url in ("192.0.2.4:7380", "https://192.0.2.4", "https://192.0.2.4:7380/v1"):
         result = qdns("node", *words, "--url", url)
-        assert (result.code, len(node.requests)) == (2, 0)
+        assert result.code == 2
+        assert len(node.requests) == 0
         assert f"--url: '{url}' is not an API address; write" in result.err
 
 
@@ -310,4 +318,5 @@ def test_set_that_removes_the_spf_record(text: str, is_warned: bool, qdns: Qdns,
     present = answers[f"GET {RECORD}"] | {"type": "TXT", "rdatas": ['"v=spf1 mx -all"']}
     serve(answers | {f"GET {TXT}": present, f"PUT {TXT}": {"index": 1, "serial": 1, "changed": True}})
     done = qdns("record", "set", "example.net", "TXT", text)
-    assert (done.code, "removes the SPF record" in done.err) == (0, is_warned)
+    assert done.code == 0
+    assert ("removes the SPF record" in done.err) == is_warned

@@ -29,7 +29,8 @@ def _wiki(run_commands: RunCommands) -> None:
 
 def test_without_a_terminal_yes_is_needed(run_commands: RunCommands, cluster: FakeCluster) -> None:
     refused, dry_run = run_commands(CREATE, f"{CREATE} --dry-run")
-    assert (refused.code, dry_run.code) == (ExitCode.USAGE, ExitCode.DIFFERENT)
+    assert refused.code == ExitCode.USAGE
+    assert dry_run.code == ExitCode.DIFFERENT
     assert "add --yes" in refused.err
     assert wiki_resolves(cluster)
 

@@ -69,7 +69,8 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
         "record replace A 192.0.2.25 192.0.2.26 --yes",
     )
     change = "  ~ record mail.example.org A   300 192.0.2.25 -> 300 192.0.2.26\n1 change to apply\n"
-    assert (dry_run.code, dry_run.out) == (12, change)
+    assert dry_run.code == 12
+    assert dry_run.out == change
     assert unasked.code == 2
     assert "nothing was changed: confirmation needs a terminal" in unasked.err
     assert lowered.code == 0
@@ -77,7 +78,8 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
     assert moved.code == 0
     assert f" undo {index + 2}\n" in moved.out
     assert "30 192.0.2.26 -> 300 192.0.2.26" in restored.out
-    assert (again.code, again.out) == (0, "no changes\n")
+    assert again.code == 0
+    assert again.out == "no changes\n"
 
 
 def test_zone_name_from_file_name_is_reported(run_commands: RunCommands) -> None:
@@ -86,7 +88,9 @@ def test_zone_name_from_file_name_is_reported(run_commands: RunCommands) -> None
         "zone import example.org.zone --yes", "zone import example.org example.org.zone --yes"
     )
     assert "the zone name example.org is taken from the file name" in guessed.err
-    assert (guessed.code, given.code, given.err) == (0, 0, "")
+    assert guessed.code == 0
+    assert given.code == 0
+    assert given.err == ""
 
 
 def test_undo_of_zone_with_services_names_the_next_step(
@@ -127,7 +131,8 @@ def test_create_from_template(run_commands: RunCommands, cluster: FakeCluster) -
         "zone create new.example --template example.org",
         "zone create new.example --template example.org",
     )
-    assert (created.code, again.code) == (0, 7)
+    assert created.code == 0
+    assert again.code == 7
     assert "new.example already exists" in again.err
     assert (
         from_text("ns1.new.example") in zone_settings(cluster.state.zones[from_text("new.example")]).nameservers

@@ -236,12 +236,16 @@ def test_exception_in_apply_refuses_entry(monkeypatch: pytest.MonkeyPatch) -> No
         result = machine_.apply(1, encode(Entry(SEED, 0)))
     assert isinstance(result, Refused)
     assert machine_.skipped is not None
-    assert (result.code, machine_.skipped.index, machine_.state.index) == ("failed", 1, 1)
+    assert result.code == "failed"
+    assert machine_.skipped.index == 1
+    assert machine_.state.index == 1
     with monkeypatch.context() as patch:
         patch.setattr(members, "change_members", lambda *_: 1 / 0)
         result = machine_.change_members(2, Membership("", ()))
     assert isinstance(result, Refused)
-    assert (result.code, machine_.skipped.index, machine_.state.index) == ("failed", 2, 2)
+    assert result.code == "failed"
+    assert machine_.skipped.index == 2
+    assert machine_.state.index == 2
     assert isinstance(machine_.apply(3, encode(Entry(SEED, 0))), Accepted)
 
 

@@ -210,7 +210,8 @@ def test_file_is_optional(tmp_path: Path) -> None:
     with structlog.testing.capture_logs() as lines:
         contact.save()
         contact.save()
-    assert (contact.age_s(), [line["event"] for line in lines]) == (0, ["leader_contact.not_saved"])
+    assert contact.age_s() == 0
+    assert [line["event"] for line in lines] == ["leader_contact.not_saved"]
 
 
 @pytest.mark.usefixtures("machine")

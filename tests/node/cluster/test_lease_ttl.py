@@ -33,7 +33,8 @@ def test_leader_expires_lease() -> None:
     assert node.proposed == []
     node.pass_time(0.5)
     assert [type(each) for each in node.proposed] == [ExpireLeases]
-    assert (node.state.zones[ZONE].node(HOST), len(node.state.leases)) == (None, 0)
+    assert node.state.zones[ZONE].node(HOST) is None
+    assert len(node.state.leases) == 0
     assert node.served.zones is node.state.zones
 
 
@@ -45,7 +46,8 @@ def test_renewal_keeps_answers() -> None:
         node.pass_time(3)
         assert node.served.zones is node.state.zones
         node.put(9)
-    assert (node.proposed, len(node.told)) == ([], told + 20)
+    assert node.proposed == []
+    assert len(node.told) == told + 20
     assert all(each is not None and each.names == () for each in node.told[told:])
 
 
@@ -54,7 +56,8 @@ def test_follower_does_not_expire_lease() -> None:
     node = Node(role=FOLLOWER)
     node.put(10)
     node.pass_time(100)
-    assert (node.proposed, node.ttl()) == ([], 1)
+    assert node.proposed == []
+    assert node.ttl() == 1
 
 
 def test_node_without_leader_stops_answering_expired_records() -> None:
@@ -140,7 +143,8 @@ def test_lease_of_subtree() -> None:
     assert node.ttl(from_text("ghost.example.org")) == 60
     changed = node.told[-1]
     assert changed is not None
-    assert ({HOST, names[2]}, (ZONE,)) == ({name for _, name in changed.names}, changed.zones)
+    assert {HOST, names[2]} == {name for _, name in changed.names}
+    assert changed.zones == (ZONE,)
 
 
 def test_other_changes_keep_expired_records_hidden() -> None:
@@ -148,7 +152,8 @@ def test_other_changes_keep_expired_records_hidden() -> None:
     node.put(10)
     node.pass_time(11)
     node.do(ChangeZone(ZONE, (PutRRset(rrset("mail", "A", "192.0.2.25")),)))
-    assert (node.ttl(), node.ttl(from_text("mail.example.org"))) == (None, 60)
+    assert node.ttl() is None
+    assert node.ttl(from_text("mail.example.org")) == 60
     node.put(10)
     assert node.ttl() == 5
 

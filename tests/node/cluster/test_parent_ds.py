@@ -70,7 +70,8 @@ def test_parent_servers_from_dns_get_no_query_on_loopback(monkeypatch: pytest.Mo
 
 def test_all_servers_have_the_same_ds() -> None:
     found = with_servers(Server(DS), Server(DS))
-    assert ({int.from_bytes(rdata[:2]) for rdata in found.rdatas}, found.ttl) == ({12345}, 600)
+    assert {int.from_bytes(rdata[:2]) for rdata in found.rdatas} == {12345}
+    assert found.ttl == 600
     assert ParentDs() == with_servers(Server(), Server(rcode=dns.rcode.NXDOMAIN))
 
 

@@ -85,7 +85,8 @@ def test_changed_rule_is_refused(
         RaftError, match=r"This version \(9.0\) reads .* differently .* run that version"
     ) as raised:
         check(settings, NO_KEYRING)
-    assert (raised.value.exit_code, files(tmp_path)) == (3, before)
+    assert raised.value.exit_code == 3
+    assert files(tmp_path) == before
     (tmp_path / "checkpoint").unlink()
     check(settings, NO_KEYRING)
 

@@ -153,7 +153,8 @@ def test_a_roll_over_follows_the_ds() -> None:
     scene.ds = frozenset({new.ds(ZONE)})
     for _ in range(5):
         scene.run(DAY_S)
-    assert (scene.state.signing[ZONE].step, scene.state.signing[ZONE].keys) == ("signed", (new,))
+    assert scene.state.signing[ZONE].step == "signed"
+    assert scene.state.signing[ZONE].keys == (new,)
 
 
 def test_zones_below_a_signed_one_are_delegated() -> None:
@@ -392,7 +393,8 @@ def test_ds_is_not_judged_by_the_step_from_before_the_query() -> None:
     scene = SlowParent(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
     scene.sign()
     assert NoteDs not in scene.run() + scene.run(60)
-    assert (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s) == ("withdraw-ds", 0)
+    assert scene.state.signing[ZONE].step == "withdraw-ds"
+    assert scene.state.signing[ZONE].next_s == 0
 
 
 def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
@@ -405,4 +407,5 @@ def test_ds_does_not_count_for_a_step_that_was_committed_before_it() -> None:
     scene = BusyLog(ds=frozenset({KEYRING.new_key(ZONE).ds(ZONE)}))
     scene.sign()
     assert NoteDs in scene.run() + scene.run(60)
-    assert (scene.state.signing[ZONE].step, scene.state.signing[ZONE].next_s) == ("withdraw-ds", 0)
+    assert scene.state.signing[ZONE].step == "withdraw-ds"
+    assert scene.state.signing[ZONE].next_s == 0

@@ -53,13 +53,15 @@ def test_only_a_change_is_written(api: Api) -> None:
     assert update(api, f"hostname={HOME}&myip=192.0.2.7&wildcard=NOCHG") == "good 192.0.2.7\n"
     index = api.cluster.state.index
     assert update(api, f"hostname={HOME}&myip=192.0.2.7") == "nochg 192.0.2.7\n"
-    assert (api.cluster.state.index, addresses(api)) == (index, ["192.0.2.7"])
+    assert api.cluster.state.index == index
+    assert addresses(api) == ["192.0.2.7"]
 
 
 def test_ip_versions_are_independent(api: Api) -> None:
     assert update(api, f"hostname={HOME}&myip=192.0.2.7,2001:db8::7") == "good 192.0.2.7,2001:db8::7\n"
     assert update(api, f"hostname={HOME}&myip=&myipv6=2001:db8::8") == "good 2001:db8::8\n"
-    assert (addresses(api), addresses(api, AAAA)) == (["192.0.2.7"], ["2001:db8::8"])
+    assert addresses(api) == ["192.0.2.7"]
+    assert addresses(api, AAAA) == ["2001:db8::8"]
 
 
 def test_parameter_for_each_ip_version(api: Api) -> None:
@@ -79,13 +81,16 @@ def test_default_is_address_of_client(api: Api) -> None:
 def test_address_of_local_proxy_is_not_published(api: Api, proxy: str) -> None:
     """By default, nginx and HAProxy add no header that reveals them."""
     api.client_address = proxy
-    assert (update(api, f"hostname={HOME}"), addresses(api), addresses(api, AAAA)) == ("badagent\n", [], [])
+    assert update(api, f"hostname={HOME}") == "badagent\n"
+    assert addresses(api) == []
+    assert addresses(api, AAAA) == []
 
 
 def test_address_of_node_is_not_published(api: Api) -> None:
     api.client_address = "198.51.100.1"
     url = f"http://198.51.100.1:7380/nic/update?hostname={HOME}"
-    assert (api.get(url, headers=basic("qdns_router")).text, addresses(api)) == ("badagent\n", [])
+    assert api.get(url, headers=basic("qdns_router")).text == "badagent\n"
+    assert addresses(api) == []
 
 
 def test_ttl_and_comment_stay(api: Api) -> None:
@@ -94,7 +99,9 @@ def test_ttl_and_comment_stay(api: Api) -> None:
     api.call("PUT", path, json={"ttl": 77, "rdatas": ["192.0.2.1"], "comment": "router"}, headers=admin)
     update(api, f"hostname={HOME}&myip=192.0.2.7")
     row = api.call("GET", path, headers=admin).json()
-    assert (row["ttl"], row["comment"], row["rdatas"]) == (77, "router", ["192.0.2.7"])
+    assert row["ttl"] == 77
+    assert row["comment"] == "router"
+    assert row["rdatas"] == ["192.0.2.7"]
 
 
 def test_each_host_has_a_line(api: Api) -> None:
@@ -127,7 +134,8 @@ def test_each_host_has_a_line(api: Api) -> None:
     ],
 )
 def test_bad_request_changes_nothing(api: Api, query: str, word: str) -> None:
-    assert (update(api, query), addresses(api)) == (f"{word}\n", [])
+    assert update(api, query) == f"{word}\n"
+    assert addresses(api) == []
 
 
 @pytest.mark.parametrize("tokens", [(), TOKENS])
@@ -136,7 +144,9 @@ def test_token_is_required(cluster: FakeCluster, tokens: tuple[Token, ...], head
     """Any page can make a browser send a GET, also to loopback."""
     api = Api(cluster, tokens=tokens)
     response = api.call("GET", f"/nic/update?hostname={HOME}", headers=headers)
-    assert (response.status_code, response.text, addresses(api)) == (401, "badauth\n", [])
+    assert response.status_code == 401
+    assert response.text == "badauth\n"
+    assert addresses(api) == []
     assert response.headers["WWW-Authenticate"].startswith("Basic ")
 
 
@@ -152,7 +162,9 @@ def test_browser_gets_no_challenge_and_changes_nothing(api: Api, credentials: di
     """Over HTTP, the request for an image of another site has no header that names that site."""
     headers = {"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)", "Accept-Encoding": "gzip, deflate"}
     response = api.call("GET", f"/nic/update?hostname={HOME}&myip=192.0.2.7", headers=headers | credentials)
-    assert (response.status_code, response.text, addresses(api)) == (403, "badauth\n", [])
+    assert response.status_code == 403
+    assert response.text == "badauth\n"
+    assert addresses(api) == []
     assert "WWW-Authenticate" not in response.headers
 
 
@@ -171,7 +183,8 @@ def test_no_success_without_quorum(api: Api) -> None:
 def test_other_writes_refuse_repeated_parameter(api: Api) -> None:
     path = f"/v1/zones/example.org/rrsets/{HOME}/A?dry_run=true&dry_run=false"
     response = api.put(path, json={"ttl": 60, "rdatas": ["192.0.2.1"]}, headers=basic("qdns_admin"))
-    assert (response.status_code, addresses(api)) == (400, [])
+    assert response.status_code == 400
+    assert addresses(api) == []
 
 
 def test_own_port_serves_nothing_else(cluster: FakeCluster) -> None:

@@ -60,7 +60,8 @@ def test_helixdns_example(cluster: FakeCluster) -> None:
     )
     rrset = cluster.state.zones[from_text("example.com")].get(from_text("foo.example.com"), A)
     assert rrset is not None
-    assert (5, (bytes([123] * 4),)) == (rrset.ttl, rrset.rdatas)
+    assert rrset.ttl == 5
+    assert (bytes([123] * 4),) == rrset.rdatas
 
 
 def test_name_without_zone(api: Api) -> None:
@@ -74,15 +75,15 @@ def test_name_without_zone(api: Api) -> None:
 def test_get_set_delete(api: Api) -> None:
     """A key is read as it was set, a second set tells of the first, and a deleted key is gone."""
     set_(api, "/org/example/foo/A", "192.0.2.1")
-    assert (api.get(FOO).json()["action"], api.get(FOO).json()["node"]["value"]) == ("get", "192.0.2.1")
+    assert api.get(FOO).json()["action"] == "get"
+    assert api.get(FOO).json()["node"]["value"] == "192.0.2.1"
     again = set_(api, "/org/example/foo/A", "192.0.2.2")
-    assert (again.status_code, again.json()["prevNode"]["value"]) == (200, "192.0.2.1")
+    assert again.status_code == 200
+    assert again.json()["prevNode"]["value"] == "192.0.2.1"
     deleted = api.call("DELETE", FOO)
-    assert (
-        deleted.status_code,
-        deleted.json()["action"],
-        deleted.json()["prevNode"]["value"],
-    ) == (200, "delete", "192.0.2.2")
+    assert deleted.status_code == 200
+    assert deleted.json()["action"] == "delete"
+    assert deleted.json()["prevNode"]["value"] == "192.0.2.2"
     assert error(api.get(FOO)) == (404, 100)
     assert error(api.call("DELETE", FOO)) == (404, 100)
 
@@ -115,7 +116,8 @@ def test_srv_and_soa_are_json(api: Api) -> None:
     shown = json.loads(api.get(f"{KEYS}/org/example/_tcp/_sip/SRV").json()["node"]["value"])
     assert shown[0] == {"Priority": 10, "Weight": 60, "Port": 5060, "Target": "sip.example.org."}
     soa = json.loads(api.get(f"{KEYS}/org/example/SOA").json()["node"]["value"])
-    assert (soa["Ns"], soa["Minttl"]) == ("ns1.example.org.", 60)
+    assert soa["Ns"] == "ns1.example.org."
+    assert soa["Minttl"] == 60
     soa |= {"Minttl": 30}
     assert set_(api, "/org/example/SOA", json.dumps(soa)).status_code == 200
     assert '"Minttl": 30' in api.get(f"{KEYS}/org/example/SOA").json()["node"]["value"]
@@ -165,7 +167,8 @@ def test_compare_and_swap(api: Api) -> None:
     key = "/org/example/foo/A"
     assert error(set_(api, key, "192.0.2.1", prevExist="true")) == (404, 100)
     created = set_(api, key, "192.0.2.1", prevExist="false")
-    assert (created.status_code, created.json()["action"]) == (201, "create")
+    assert created.status_code == 201
+    assert created.json()["action"] == "create"
     assert error(set_(api, key, "192.0.2.9", prevExist="false")) == (412, 105)
     assert set_(api, key, "192.0.2.2", prevExist="true").json()["action"] == "update"
     lost = set_(api, key, "192.0.2.9", prevValue="192.0.2.1")
@@ -193,7 +196,8 @@ def test_several_records(api: Api) -> None:
         "blue": "192.0.2.5",
     }
     changed = set_(api, "/org/example/foo/A/1", "192.0.2.2")
-    assert (changed.status_code, changed.json()["prevNode"]["value"]) == (200, "192.0.2.9")
+    assert changed.status_code == 200
+    assert changed.json()["prevNode"]["value"] == "192.0.2.9"
     assert api.get(f"{FOO}/2").json()["node"]["value"] == "192.0.2.1"
     rrset = api.cluster.state.zones[ZONE].get(from_text("foo.example.org"), A)
     assert rrset is not None
@@ -223,7 +227,8 @@ def test_records_without_keys_are_numbered(api: Api) -> None:
     set_(api, "/org/example/foo/A/2", "192.0.2.7")
     rrset = api.cluster.state.zones[ZONE].get(name, A)
     assert rrset is not None
-    assert ([rdata[3] for rdata in rrset.rdatas], rrset.ttl) == ([1, 7], 60)
+    assert [rdata[3] for rdata in rrset.rdatas] == [1, 7]
+    assert rrset.ttl == 60
 
 
 def test_concurrent_writers_keep_all_records(api: Api) -> None:
@@ -242,14 +247,16 @@ def test_answer_describes_own_write(api: Api, key: str) -> None:
     name = from_text("foo.example.org")
     api.overtake(ChangeZone(ZONE, (DeleteRRset(name, A),)))
     answer = api.put(key, data={"value": "192.0.2.1"})
-    assert (answer.status_code, answer.json()["node"]["value"]) == (201, "192.0.2.1")
+    assert answer.status_code == 201
+    assert answer.json()["node"]["value"] == "192.0.2.1"
 
 
 def test_post_adds(api: Api) -> None:
     """POST adds a record under a key that follows all others."""
     first = api.call("POST", FOO, data={"value": "192.0.2.2"})
     second = api.call("POST", FOO, data={"value": "192.0.2.1"})
-    assert (first.status_code, first.json()["action"]) == (201, "create")
+    assert first.status_code == 201
+    assert first.json()["action"] == "create"
     assert first.json()["node"]["key"] < second.json()["node"]["key"]
     assert len(api.get(FOO).json()["node"]["nodes"]) == 2
 
@@ -314,13 +321,16 @@ def test_watch(cluster: FakeCluster) -> None:
         await client.put(f"{KEYS}/org/example/bar/A", data={"value": "192.0.2.1"})
         await client.put(FOO, data={"value": "192.0.2.2"})
         change = (await waiting).json()
-        assert (change["action"], change["node"]["value"]) == ("set", "192.0.2.2")
+        assert change["action"] == "set"
+        assert change["node"]["value"] == "192.0.2.2"
         first = cluster.state.index - 1
         again = (await client.get(f"{KEYS}/org?recursive=true&wait=true&waitIndex={first}")).json()
-        assert (again["node"]["key"], again["node"]["modifiedIndex"]) == ("/helix/org/example/bar/A", first)
+        assert again["node"]["key"] == "/helix/org/example/bar/A"
+        assert again["node"]["modifiedIndex"] == first
         await client.delete(FOO)
         gone = (await client.get(f"{FOO}?wait=true&waitIndex={first + 2}")).json()
-        assert (gone["action"], gone["prevNode"]["value"]) == ("delete", "192.0.2.2")
+        assert gone["action"] == "delete"
+        assert gone["prevNode"]["value"] == "192.0.2.2"
 
     serve(cluster, work)
 
@@ -359,7 +369,8 @@ def test_watch_ignores_the_serial(api: Api) -> None:
     set_(api, "/org/example/foo/A", "192.0.2.1")
     api.cluster.do(ChangeZone(ZONE, (DeleteRRset(from_text("foo.example.org"), A),)))
     change = api.get(f"{KEYS}/org?recursive=true&wait=true&waitIndex=3").json()
-    assert (change["action"], change["node"]["key"]) == ("delete", "/helix/org/example/foo/A")
+    assert change["action"] == "delete"
+    assert change["node"]["key"] == "/helix/org/example/foo/A"
 
 
 labels = st.binary(min_size=1, max_size=63)
@@ -428,7 +439,9 @@ def test_answer_ignores_later_writes(api: Api, key: str) -> None:
     answer = api.put(key, data={"value": "192.0.2.2", "ttl": "60"})
     written = api.cluster.state.index - 1
     node = answer.json()["node"]
-    assert (node["value"], node["modifiedIndex"], node["ttl"]) == ("192.0.2.2", written, 60)
+    assert node["value"] == "192.0.2.2"
+    assert node["modifiedIndex"] == written
+    assert node["ttl"] == 60
     assert answer.json()["prevNode"]["value"] == "192.0.2.1"
     assert str(written) == answer.headers["x-etcd-index"]
     lost = api.put(key, data={"value": "192.0.2.3", "prevIndex": str(written)})

@@ -53,7 +53,8 @@ def _timed() -> Timed:
 def test_key_with_a_ttl(timed: Timed) -> None:
     """E2: a key has a ttl and an absolute expiration; when that is over it is not found (100)."""
     written = set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
-    assert (written.status_code, written.json()["node"]["ttl"]) == (201, 5)
+    assert written.status_code == 201
+    assert written.json()["node"]["ttl"] == 5
     assert written.json()["node"]["expiration"] == "2023-11-14T22:13:25.000000000Z"
     assert NOW_MS == 1_700_000_000_000
     timed.pass_time(1.5)
@@ -93,11 +94,9 @@ def test_refresh(timed: Timed) -> None:
     for _ in range(5):
         timed.pass_time(4)
         refreshed = timed.put(FOO, ttl="5", refresh="true", prevExist="true")
-        assert (
-            refreshed.status_code,
-            refreshed.json()["action"],
-            refreshed.json()["node"]["ttl"],
-        ) == (200, "update", 5)
+        assert refreshed.status_code == 200
+        assert refreshed.json()["action"] == "update"
+        assert refreshed.json()["node"]["ttl"] == 5
         assert "192.0.2.1" == refreshed.json()["node"]["value"] == refreshed.json()["prevNode"]["value"]
     assert zone is timed.cluster.state.zones[ZONE]
     timed.pass_time(5)
@@ -141,9 +140,11 @@ def test_directory_with_a_ttl(timed: Timed) -> None:
     set_(timed.api, "/org/example/foo/bar/TXT", "x")
     timed.pass_time(10)
     refreshed = timed.put(HOST, ttl="30", dir="true", refresh="true", prevExist="true")
-    assert (refreshed.status_code, refreshed.json()["action"]) == (200, "update")
+    assert refreshed.status_code == 200
+    assert refreshed.json()["action"] == "update"
     timed.pass_time(25)
-    assert (timed.node(HOST)["ttl"], timed.node(FOO)["ttl"]) == (5, 265)
+    assert timed.node(HOST)["ttl"] == 5
+    assert timed.node(FOO)["ttl"] == 265
     timed.pass_time(5)
     assert error(timed.api.get(HOST)) == (404, 100)
     assert error(timed.put(HOST, ttl="30", dir="true", prevExist="true")) == (404, 100)
@@ -203,11 +204,9 @@ def test_ttl_of_single_records(timed: Timed) -> None:
     timed.pass_time(5)
     assert [each["ttl"] for each in timed.node(FOO)["nodes"]] == [5, 15, 25]
     refreshed = timed.put(f"{FOO}/1", ttl="20", refresh="true", prevExist="true")
-    assert (
-        refreshed.json()["action"],
-        refreshed.json()["node"]["value"],
-        refreshed.json()["node"]["ttl"],
-    ) == ("update", "192.0.2.1", 20)
+    assert refreshed.json()["action"] == "update"
+    assert refreshed.json()["node"]["value"] == "192.0.2.1"
+    assert refreshed.json()["node"]["ttl"] == 20
     timed.pass_time(15)
     assert [each["value"] for each in timed.node(FOO)["nodes"]] == ["192.0.2.1", "192.0.2.3"]
     assert error(timed.put(f"{FOO}/2", ttl="20", refresh="true", prevExist="true")) == (404, 100)
@@ -233,11 +232,9 @@ def test_watch_expiry(timed: Timed) -> None:
     timed.pass_time(5)
     index = timed.cluster.state.index
     told = timed.api.get(f"{FOO}?wait=true&waitIndex={index}").json()
-    assert (
-        told["action"],
-        told["node"]["key"],
-        told["prevNode"]["value"],
-    ) == ("expire", "/helix/org/example/foo/A", "192.0.2.1")
+    assert told["action"] == "expire"
+    assert told["node"]["key"] == "/helix/org/example/foo/A"
+    assert told["prevNode"]["value"] == "192.0.2.1"
     timed.put(HOST, ttl="5", dir="true")
     set_(timed.api, "/org/example/foo/A", "192.0.2.1")
     timed.pass_time(5)
@@ -255,7 +252,8 @@ def test_watch_expiry_of_record(timed: Timed) -> None:
     set_(timed.api, "/org/example/foo/A/2", "192.0.2.2", ttl="5")
     timed.pass_time(5)
     told = timed.api.get(f"{FOO}?wait=true&waitIndex={timed.cluster.state.index}").json()
-    assert (told["action"], told["node"]["key"]) == ("expire", "/helix/org/example/foo/A/2")
+    assert told["action"] == "expire"
+    assert told["node"]["key"] == "/helix/org/example/foo/A/2"
 
 
 def test_lease_and_service(timed: Timed) -> None:
@@ -281,7 +279,10 @@ def test_v1_shows_leases(timed: Timed) -> None:
     assert timed.api.put(path, json={"rdatas": ["192.0.2.1"], "ttl": 60, "lease_s": 90}).is_success
     timed.pass_time(10)
     row = timed.api.get(path).json()
-    assert (row["lease_s"], row["lease_left_s"], row["ttl"], row["record_leases"]) == (90, 80.0, 45, [])
+    assert row["lease_s"] == 90
+    assert row["lease_left_s"] == 80.0
+    assert row["ttl"] == 45
+    assert row["record_leases"] == []
     assert timed.api.call("PATCH", path, json={"add": ["192.0.2.2"], "lease_s": 20}).is_success
     row = timed.api.get(path).json()
     assert row["record_leases"] == [{"rdata": "192.0.2.2", "lease_s": 20, "lease_left_s": 20.0}]

@@ -145,7 +145,5 @@ def test_read_only_zones_block_no_others(api: Api, cluster: FakeCluster) -> None
     cluster.do(PutZone(signature.name, states.SETTINGS, (signature,)))
     cluster.do(SECONDARY_ZONE.put(SecondaryZone(from_text("org"), ("127.0.0.1:1",))))
     apex = rrset("example.org", "A", "192.0.2.1")
-    assert (
-        adjust(api, rrset("app.signed.test", "A", "192.0.2.1")),
-        change(api, create=[apex, rrset("a-example.org", "TXT", "owner")]),
-    ) == ([], 204)
+    assert adjust(api, rrset("app.signed.test", "A", "192.0.2.1")) == []
+    assert change(api, create=[apex, rrset("a-example.org", "TXT", "owner")]) == 204

@@ -48,7 +48,10 @@ def test_versions(api: Api) -> None:
 def test_kinds_of_values(api: Api) -> None:
     """Lists are lists and texts are texts, as clients in Go insist."""
     zone = api.get(ZONE_PATH).json()
-    assert (zone["id"], zone["kind"], zone["masters"], zone["account"]) == ("example.org.", "Native", [], "")
+    assert zone["id"] == "example.org."
+    assert zone["kind"] == "Native"
+    assert zone["masters"] == []
+    assert zone["account"] == ""
     rrset = next(each for each in zone["rrsets"] if each["type"] == "SOA")
     assert rrset["comments"] == []
     assert rrset["records"][0]["disabled"] is False
@@ -98,10 +101,8 @@ def test_zone_ids(api: Api) -> None:
     """A zone is found with and without the final dot; a missing one is 404."""
     for text in ("example.org.", "example.org", "EXAMPLE.org."):
         assert api.get(f"{SERVER}/zones/{text}").status_code == 200
-    assert (
-        api.get(f"{SERVER}/zones/example.net.").status_code,
-        api.get(f"{SERVER}/zones/example.net.").json(),
-    ) == (404, {"error": "Not Found"})
+    assert api.get(f"{SERVER}/zones/example.net.").status_code == 404
+    assert api.get(f"{SERVER}/zones/example.net.").json() == {"error": "Not Found"}
     api.call("POST", f"{SERVER}/zones", json={"name": "0/25.2.0.192.in-addr.arpa.", "kind": "Native"})
     for text in ("0=2F25.2.0.192.in-addr.arpa.", "0%2F25.2.0.192.in-addr.arpa"):
         assert api.get(f"{SERVER}/zones/{text}").status_code == 200
@@ -125,7 +126,8 @@ def test_create_and_delete(api: Api) -> None:
     assert created.status_code == 201
     assert {rrset["type"] for rrset in created.json()["rrsets"]} == {"SOA", "NS", "A"}
     again = api.call("POST", f"{SERVER}/zones", json=body)
-    assert (again.status_code, again.json()) == (409, {"error": "Conflict"})
+    assert again.status_code == 409
+    assert again.json() == {"error": "Conflict"}
     assert api.put(f"{SERVER}/zones/example.net.", json={"kind": "Native"}).status_code == 204
     for part in ("notify", "rectify"):
         assert api.put(f"{SERVER}/zones/example.net./{part}").status_code == 200
@@ -143,7 +145,9 @@ def test_changes_are_atomic(api: Api) -> None:
         change("REPLACE", "a.example.org.", "A", "192.0.2.1", "192.0.2.2"),
         change("REPLACE", "b.example.org.", "TXT", '"x"'),
     )
-    assert (done.status_code, done.content, api.cluster.state.index) == (204, b"", index + 1)
+    assert done.status_code == 204
+    assert done.content == b""
+    assert api.cluster.state.index == index + 1
     assert records(api, "a.example.org.", "A") == ["192.0.2.1", "192.0.2.2"]
     bad = patch(
         api,
@@ -256,14 +260,16 @@ def test_fields_without_effect_are_refused(api: Api, method: str, body: dict[str
         refused = api.call(method, f"{SERVER}/zones", json={"name": "new.example.", **body})
     else:
         refused = api.call(method, ZONE_PATH, json=body)
-    assert (refused.status_code, api.cluster.state.index) == (422, index)
+    assert refused.status_code == 422
+    assert api.cluster.state.index == index
     assert word in refused.json()["error"]
 
 
 def test_zone_can_be_sent_back(api: Api) -> None:
     zone = api.get(f"{ZONE_PATH}?rrsets=false").json()
     index = api.cluster.state.index
-    assert (api.put(ZONE_PATH, json=zone).status_code, api.cluster.state.index) == (204, index)
+    assert api.put(ZONE_PATH, json=zone).status_code == 204
+    assert api.cluster.state.index == index
 
 
 def test_soa_edit_api_is_the_serial_policy(api: Api) -> None:
@@ -297,7 +303,8 @@ def test_name_servers_from_another_interface_end_the_deletion(api: Api) -> None:
     patch(api, change("DELETE", "example.org.", "NS"))
     api.cluster.do(PutZone(ZONE, ZoneSettings((NEW,), NEW)))
     (row,) = api.get(f"{ZONE_PATH}?rrset_name=example.org.&rrset_type=NS").json()["rrsets"]
-    assert (row["records"][0]["content"], row["comments"]) == ("new.example.", [])
+    assert row["records"][0]["content"] == "new.example."
+    assert row["comments"] == []
 
 
 def test_metadata_is_limited_and_ends_with_its_zone(api: Api) -> None:
@@ -373,7 +380,8 @@ def test_service_is_never_changed(api: Api, wanted: dict[str, Any], status: int)
     before = api.cluster.state.services[WWW].service
     alone = patch(api, wanted)
     mixed = patch(api, wanted, change("REPLACE", "a.example.org.", "A", "192.0.2.1"))
-    assert (status, status) == (alone.status_code, mixed.status_code)
+    assert status == alone.status_code
+    assert status == mixed.status_code
     for response in (alone, mixed):
         assert "belongs to the service www.example.org" in f"{response.text} {dict(response.headers)}"
     assert before == api.cluster.state.services[WWW].service
@@ -435,12 +443,14 @@ def test_search_is_bounded(api: Api) -> None:
     )
     longest = api.get(f"{SERVER}/search-data?q={'*' + '%3F' * 254}")
     refused = api.get(f"{SERVER}/search-data?q={'*' + '%3F' * 255}")
-    assert (longest.status_code, refused.status_code) == (200, 422)
+    assert longest.status_code == 200
+    assert refused.status_code == 422
     assert refused.json() == {"error": "q has 256 characters; the limit is 255 (use a shorter pattern)"}
     near, far = (
         api.get(f"{SERVER}/search-data?object_type=record&q=*{word}*").json() for word in ("near", "far")
     )
-    assert ([each["name"] for each in near], [each["name"] for each in far]) == (["text.example.org."], [])
+    assert [each["name"] for each in near] == ["text.example.org."]
+    assert [each["name"] for each in far] == []
 
 
 OCTODNS = os.environ.get("OCTODNS_SYNC") or shutil.which("octodns-sync")

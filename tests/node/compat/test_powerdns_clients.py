@@ -106,17 +106,17 @@ def test_external_dns(api: Api) -> None:
         "records": [{"content": OWNER}],
     }
     external_dns(api, txt, web | {"changetype": "REPLACE", "ttl": 300, "records": [{"content": "192.0.2.7"}]})
-    assert (
-        contents(api, txt["name"], "TXT"),
-        contents(api, "web.example.org.", "A"),
-    ) == ([OWNER], ["192.0.2.7"])
+    assert contents(api, txt["name"], "TXT") == [OWNER]
+    assert contents(api, "web.example.org.", "A") == ["192.0.2.7"]
     external_dns(api, web | {"changetype": "REPLACE", "ttl": 60, "records": [{"content": "192.0.2.8"}]})
     zone = as_go_reads(ask(api, "GET", f"{ZONES}/example.org."))
     (rrset,) = (each for each in zone["rrsets"] if each["name"] == "web.example.org.")
-    assert (rrset["ttl"], [each["content"] for each in rrset["records"]]) == (60, ["192.0.2.8"])
+    assert rrset["ttl"] == 60
+    assert [each["content"] for each in rrset["records"]] == ["192.0.2.8"]
     external_dns(api, web | {"changetype": "DELETE", "records": [{"content": "192.0.2.8"}]})
     external_dns(api, {key: txt[key] for key in ("name", "type", "records")} | {"changetype": "DELETE"})
-    assert (contents(api, txt["name"], "TXT"), contents(api, "web.example.org.", "A")) == ([], [])
+    assert contents(api, txt["name"], "TXT") == []
+    assert contents(api, "web.example.org.", "A") == []
 
 
 def test_external_dns_targets(api: Api) -> None:

@@ -45,7 +45,9 @@ def test_operator_sees_a_deleted_apex_rrset(api: Api, type_: str) -> None:
     row = api.get(path).json()
     # ``qdns record set`` sends the comment back.
     assert api.put(path, json={key: row[key] for key in ("rdatas", "comment")}).is_success
-    assert (problems(api), warnings(api), api.get(path).json()["comment"]) == ([], [], "")
+    assert problems(api) == []
+    assert warnings(api) == []
+    assert api.get(path).json()["comment"] == ""
     assert records(api, APEX, type_)
 
 
@@ -136,7 +138,8 @@ def test_undo_restores_metadata(api: Api) -> None:
     api.put(f"{ZONE_PATH}/metadata/X-B", json={"metadata": ["later"]})
     assert "one -> two" in api.get("/v1/audit").text
     assert undo(api, index).status_code == 200
-    assert (metadata(api)["X-A"], metadata(api)["X-B"]) == (["one"], ["later"])
+    assert metadata(api)["X-A"] == ["one"]
+    assert metadata(api)["X-B"] == ["later"]
     api.put(f"{ZONE_PATH}/metadata/X-A", json={"metadata": ["three"]})
     assert "metadata X-A: it has been changed since" in undo(api, index).text
 
@@ -158,13 +161,16 @@ def test_deleted_zone_comes_back_with_its_metadata(api: Api, fields: dict[str, A
     response = undo(api, api.cluster.state.index)
     assert response.status_code == 200, response.text
     row = api.get(path).json()
-    assert (row["kind"], row["account"], metadata(api, path)["X-A"]) == (fields["kind"], "acme", ["one"])
+    assert row["kind"] == fields["kind"]
+    assert row["account"] == "acme"
+    assert metadata(api, path)["X-A"] == ["one"]
 
 
 def test_metadata_changes_the_settings_of_the_zone(api: Api) -> None:
     path = f"{ZONE_PATH}/metadata"
     api.put(f"{path}/SOA-EDIT-API", json={"metadata": ["EPOCH"]})
-    assert (api.cluster.state.serial_policies[ZONE], metadata(api)["SOA-EDIT-API"]) == ("unixtime", ["EPOCH"])
+    assert api.cluster.state.serial_policies[ZONE] == "unixtime"
+    assert metadata(api)["SOA-EDIT-API"] == ["EPOCH"]
     assert (
         "only one value" in api.call("POST", path, json={"kind": "SOA-EDIT-API", "metadata": ["DEFAULT"]}).text
     )

@@ -85,13 +85,11 @@ def test_rules() -> None:
     """Rules for votes, and records when all endpoints are down."""
     text = 'rule = "40%"\nmin_voters = 2\nfallback = ["198.51.100.1"]\nfail_open = 1\nmax_answers = 2\n'
     service_ = accepted(service('"{}:1"', text)).services[0]
-    assert (Rule("fraction", 40, 2), "fallback", ("198.51.100.1",), 1, 2) == (
-        service_.rule,
-        service_.when_down,
-        service_.fallback,
-        service_.fail_open.count,
-        service_.max_answers,
-    )
+    assert Rule("fraction", 40, 2) == service_.rule
+    assert service_.when_down == "fallback"
+    assert service_.fallback == ("198.51.100.1",)
+    assert service_.fail_open.count == 1
+    assert service_.max_answers == 2
     assert Rule("any") == accepted('[health]\nrule = "any"\n' + service('"{}:1"')).services[0].rule
     assert '"most" is not a rule' in errors_of(service('"{}:1"', 'rule = "most"\n'))[0][2]
 

@@ -16,8 +16,10 @@ def test_each_node_has_its_own_files(tmp_path: Path) -> None:
     config = accepted(TLS + 'revoked = "tls/revoked"\n' + THREE + API, node="ns2", base=tmp_path)
     tls = config.cluster.tls
     assert tls is not None
-    assert (tls.ca, tls.cert) == (tmp_path / "tls/ca.pem", tmp_path / "tls/ns2.pem")
-    assert (tls.key.reference, tls.revoked) == (f"file:{tmp_path}/tls/ns2.key", tmp_path / "tls/revoked")
+    assert tls.ca == tmp_path / "tls/ca.pem"
+    assert tls.cert == tmp_path / "tls/ns2.pem"
+    assert tls.key.reference == f"file:{tmp_path}/tls/ns2.key"
+    assert tls.revoked == tmp_path / "tls/revoked"
 
 
 def test_tls_or_secret_is_required_off_loopback() -> None:

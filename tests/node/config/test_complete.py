@@ -51,7 +51,8 @@ def test_addresses_of_nodes(complete):
     assert [node.name for node in config.nodes] == ["ns1", "ns2", "ns3"]
     assert config.nodes[1].api == "https://10.0.1.1:7380"
     assert config.node.name == "ns3"
-    assert (config.node.raft, config.node.bind) == ("[2001:db8::3]:7300", "[::]:7300")
+    assert config.node.raft == "[2001:db8::3]:7300"
+    assert config.node.bind == "[::]:7300"
     assert config.node.api == "https://[2001:db8::3]:7380"
     assert config.node.dns == ("[2001:db8::3]:53", "[::1]:53")
     assert config.node.api_listen == "[2001:db8::3]:7380"
@@ -70,16 +71,16 @@ def test_durations_and_percentages(complete):
     health = config.service_defaults
     assert config.raft.snapshot_every == 5000
     assert Path("/var/lib/quorumdns") == config.data_dir
-    assert (config.dns.default_ttl, config.dns.udp_payload) == (7, 1400)
-    assert (
-        health.interval_ms,
-        health.timeout_ms,
-        health.recheck_ms,
-        health.rise,
-        health.fall,
-        health.fail_open.minimum,
-    ) == (5000, 2000, 1000, 3, 4, 40)
-    assert (config.log.level, config.log.format) == ("warning", "json")
+    assert config.dns.default_ttl == 7
+    assert config.dns.udp_payload == 1400
+    assert health.interval_ms == 5000
+    assert health.timeout_ms == 2000
+    assert health.recheck_ms == 1000
+    assert health.rise == 3
+    assert health.fall == 4
+    assert health.fail_open.minimum == 40
+    assert config.log.level == "warning"
+    assert config.log.format == "json"
 
 
 def test_zones(complete):
@@ -93,7 +94,8 @@ def test_zones(complete):
     assert to_text(zone.settings.contact) == "host\\.master.example.com."
     signing = ZoneDnssecTable(True, "ed25519", ["192.0.2.1:53", "[2001:db8::1]:5353"])
     assert {zone.zone: signing} == config.signed_zones
-    assert (zone.settings.default_ttl, zone.settings.negative_ttl) == (3600, 30)
+    assert zone.settings.default_ttl == 3600
+    assert zone.settings.negative_ttl == 30
     by_key = {(each.name, each.type): each for each in zone.rrsets}
     assert by_key[from_text("example.com"), MX].ttl == 300
     assert by_key[from_text("mail.example.com"), A].ttl == 3600
@@ -103,12 +105,10 @@ def test_zone_settings_from_soa_in_zone_file(complete):
     config, _ = complete
     zone = config.zones[1]
     assert to_text(zone.settings.contact) == "hostmaster.example.org."
-    assert (
-        zone.settings.refresh_s,
-        zone.settings.retry_s,
-        zone.settings.expire_s,
-        zone.settings.negative_ttl,
-    ) == (7200, 900, 1_209_600, 300)
+    assert zone.settings.refresh_s == 7200
+    assert zone.settings.retry_s == 900
+    assert zone.settings.expire_s == 1_209_600
+    assert zone.settings.negative_ttl == 300
     assert from_text("ns2.example.net") == zone.settings.nameservers[0]
     assert {each.type for each in zone.rrsets} == {SOA, NS, A, CNAME}
 
@@ -117,14 +117,12 @@ def test_services(complete):
     www, api, db = complete[0].services
     assert Check(kind="https", port=443, path="/health") == www.check
     assert tuple(each.address for each in www.endpoints) == ("192.0.2.10", "192.0.2.11", "2001:db8::12")
-    assert (
-        www.interval_ms,
-        www.timeout_ms,
-        www.recheck_ms,
-        www.rise,
-        www.fall,
-        www.fail_open.minimum,
-    ) == (5000, 2000, 1000, 3, 4, 40)
+    assert www.interval_ms == 5000
+    assert www.timeout_ms == 2000
+    assert www.recheck_ms == 1000
+    assert www.rise == 3
+    assert www.fall == 4
+    assert www.fail_open.minimum == 40
     assert (
         Check(
             kind="https",
@@ -139,46 +137,45 @@ def test_services(complete):
         )
         == api.check
     )
-    assert (
-        api.mode,
-        api.interval_ms,
-        api.timeout_ms,
-        api.recheck_ms,
-        api.rise,
-        api.fall,
-        api.fail_open.minimum,
-    ) == ("active-standby", 1000, 300, 250, 1, 2, 0)
+    assert api.mode == "active-standby"
+    assert api.interval_ms == 1000
+    assert api.timeout_ms == 300
+    assert api.recheck_ms == 250
+    assert api.rise == 1
+    assert api.fall == 2
+    assert api.fail_open.minimum == 0
     assert Endpoint("192.0.2.20", "fra", 1, 3) == api.endpoints[0]
     assert api.endpoints[1].probe_from == ("ns2", "ns3")
     assert Check(kind="tcp", port=6379, send="PING\r\n", expect="PONG") == db.check
-    assert (from_text("example.org"), 7) == (db.zone, db.ttl)
+    assert from_text("example.org") == db.zone
+    assert db.ttl == 7
 
 
 def test_push_targets(complete):
     config, environ = complete
     knot, other = config.targets
-    assert (
-        knot.name,
-        knot.kind,
-        knot.server,
-        knot.records,
-        knot.tsig,
-        knot.min_interval_ms,
-    ) == ("knot-eu", "rfc2136", "203.0.113.10:5353", "all", "push-knot", 2000)
-    assert (
-        other.name,
-        other.server,
-        other.records,
-    ) == ("203.0.113.11", "203.0.113.11:53", "services")
+    assert knot.name == "knot-eu"
+    assert knot.kind == "rfc2136"
+    assert knot.server == "203.0.113.10:5353"
+    assert knot.records == "all"
+    assert knot.tsig == "push-knot"
+    assert knot.min_interval_ms == 2000
+    assert other.name == "203.0.113.11"
+    assert other.server == "203.0.113.11:53"
+    assert other.records == "services"
     key = config.tsig[0]
-    assert (key.name, key.algorithm, len(key.secret.read(environ))) == ("push-knot", "hmac-sha512", 88)
+    assert key.name == "push-knot"
+    assert key.algorithm == "hmac-sha512"
+    assert len(key.secret.read(environ)) == 88
 
 
 def test_dns_access_lists(complete):
     config, environ = complete
     dns = config.dns
     key = config.tsig[2]
-    assert (config.node.dns_tls, dns.nsid, dns.version) == (("[2001:db8::3]:853",), "ns3.prod", "ours")
+    assert config.node.dns_tls == ("[2001:db8::3]:853",)
+    assert dns.nsid == "ns3.prod"
+    assert dns.version == "ours"
     assert [(each.key, each.network and str(each.network)) for each in dns.allow_transfer] == [
         ("ns-xfr", None),
         ("", "10.0.0.0/8"),
@@ -188,14 +185,14 @@ def test_dns_access_lists(complete):
         "203.0.113.53:53",
         "[2001:db8::53]:5353 key:ns-xfr",
     )
-    assert (dns.forward, len(dns.forward_for), dns.serve_stale_for) == (["192.0.2.53:53"], 2, 86_400_000)
-    assert (
-        dns.rate_limit.responses_per_second,
-        dns.rate_limit.slip,
-        dns.rate_limit.ipv4_prefix,
-        dns.rate_limit.ipv6_prefix,
-        len(dns.rate_limit.exempt),
-    ) == (20, 3, 25, 48, 1)
+    assert dns.forward == ["192.0.2.53:53"]
+    assert len(dns.forward_for) == 2
+    assert dns.serve_stale_for == 86_400_000
+    assert dns.rate_limit.responses_per_second == 20
+    assert dns.rate_limit.slip == 3
+    assert dns.rate_limit.ipv4_prefix == 25
+    assert dns.rate_limit.ipv6_prefix == 48
+    assert len(dns.rate_limit.exempt) == 1
     assert dns.udp_workers == 3
     assert [each.read_cookie_secret(environ) for each in dns.cookie_secret] == [b"\x0a" * 16, b"\x0b" * 16]
     assert key.grant[0].covers(from_text("_acme-challenge.www.example.com"), TXT)
@@ -207,12 +204,10 @@ def test_dns_defaults_are_restrictive():
     """Rate limit on; no zone transfers, no forwarding, no version."""
     dns = accepted("").dns
     assert dns.udp_workers == "auto"
-    assert (
-        dns.rate_limit.responses_per_second,
-        dns.rate_limit.slip,
-        dns.rate_limit.ipv4_prefix,
-        dns.rate_limit.ipv6_prefix,
-    ) == (50, 2, 24, 56)
+    assert dns.rate_limit.responses_per_second == 50
+    assert dns.rate_limit.slip == 2
+    assert dns.rate_limit.ipv4_prefix == 24
+    assert dns.rate_limit.ipv6_prefix == 56
     private = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"]
     assert [str(each) for each in dns.rate_limit.exempt] == ["127.0.0.0/8", "::1/128", *private]
     assert [str(each.network) for each in dns.allow_transfer] == ["127.0.0.0/8", "::1/128"]
@@ -220,7 +215,8 @@ def test_dns_defaults_are_restrictive():
     assert dns.version == ""
     assert dns.nsid == "node1"
     assert dns.cookies is True
-    assert (dns.allow_update, dns.serve_stale_for) == (None, None)
+    assert dns.allow_update is None
+    assert dns.serve_stale_for is None
     assert accepted("[dns]\nrate_limit = false\n").dns.rate_limit is None
 
 
@@ -236,18 +232,14 @@ def test_secrets_are_read_on_demand(complete):
 def test_seed(complete):
     config, _ = complete
     seed = config.seed()
-    assert (
-        len(seed.members),
-        len(seed.zones),
-        len(seed.services),
-        sum(command.kind == "target" for command in seed.objects),
-    ) == (3, 2, 3, 2)
-    assert (
-        seed.members[0].name,
-        seed.members[0].raft,
-        seed.members[0].api,
-        seed.members[0].site,
-    ) == ("ns1", "10.0.0.1:7300", "https://10.0.0.1:7380", "fra")
+    assert len(seed.members) == 3
+    assert len(seed.zones) == 2
+    assert len(seed.services) == 3
+    assert sum(command.kind == "target" for command in seed.objects) == 2
+    assert seed.members[0].name == "ns1"
+    assert seed.members[0].raft == "10.0.0.1:7300"
+    assert seed.members[0].api == "https://10.0.0.1:7380"
+    assert seed.members[0].site == "fra"
 
 
 def test_example_file(tmp_path):
@@ -263,11 +255,9 @@ def test_example_file(tmp_path):
 def test_service_and_push_target_without_zone():
     push = '[[push]]\ntype = "rfc2136"\nserver = "192.0.2.53"\nzones = ["example.com"]\n'
     config = accepted(SERVICE + push)
-    assert (
-        config.node.name,
-        config.node.raft,
-        config.node.api,
-    ) == ("node1", "127.0.0.1:7300", "http://127.0.0.1:7380")
+    assert config.node.name == "node1"
+    assert config.node.raft == "127.0.0.1:7300"
+    assert config.node.api == "http://127.0.0.1:7380"
     assert config.node.dns == ()
     assert from_text("example.com") == config.services[0].zone
 
@@ -300,7 +290,8 @@ def test_default_data_directory(environ, expected, monkeypatch):
 
 def test_log_settings_from_environment():
     config = accepted('[log]\nlevel = "error"\n', {"QDNS_LOG_LEVEL": "debug", "QDNS_LOG_FORMAT": "json"})
-    assert (config.log.level, config.log.format) == ("debug", "json")
+    assert config.log.level == "debug"
+    assert config.log.format == "json"
 
 
 def test_shared_hash_ignores_local_settings():

@@ -32,7 +32,9 @@ def test_invalid_durations(text):
 
 
 def test_percentages():
-    assert (parse_percent("0%"), parse_percent("50%"), parse_percent("100%")) == (0, 50, 100)
+    assert parse_percent("0%") == 0
+    assert parse_percent("50%") == 50
+    assert parse_percent("100%") == 100
 
 
 @pytest.mark.parametrize("text", ["101%", "50", "-1%", "0.5%"])

@@ -46,7 +46,9 @@ def _resolver(monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_node_with_a_name_listens_without_a_lookup(keys: str, host: str, api: str) -> None:
     node = accepted(f'{SHARED}[[nodes]]\nname = "n1"\n{keys}\n', ENVIRON).node
-    assert (node.bind, node.api_listen, node.dns) == (f"{host}:7300", f"{host}:7380", (f"{host}:53",))
+    assert node.bind == f"{host}:7300"
+    assert node.api_listen == f"{host}:7380"
+    assert node.dns == (f"{host}:53",)
     assert api == node.api
 
 

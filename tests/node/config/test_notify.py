@@ -20,7 +20,8 @@ def test_webhook(tmp_path) -> None:
     settings = notifier_settings(config, {})
     receiver = settings.receivers["ops"]
     assert Webhook("https://hooks.example.net/T0K3N?x=1", b"hunter2") == receiver.channel
-    assert (Subscription(("endpoint.*",)), "hooks.example.net") == (receiver.subscription, receiver.address)
+    assert Subscription(("endpoint.*",)) == receiver.subscription
+    assert receiver.address == "hooks.example.net"
     assert not any(secret in repr((config, settings)) for secret in ("T0K3N", "hunter2"))
 
 

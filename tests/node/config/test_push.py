@@ -37,15 +37,13 @@ def test_provider_settings(kind, monkeypatch):
         )
     )
     target = config.targets[0]
-    assert (
-        target.name,
-        target.kind,
-        target.url,
-        target.token,
-        target.ownership,
-        target.records,
-        target.min_interval_ms,
-    ) == ("there", kind, "https://dns.example.net/api", "there", "name", "all", 2000)
+    assert target.name == "there"
+    assert target.kind == kind
+    assert target.url == "https://dns.example.net/api"
+    assert target.token == "there"
+    assert target.ownership == "name"
+    assert target.records == "all"
+    assert target.min_interval_ms == 2000
     settings = node_settings(config)
     assert {token_key(target): "hunter2hunter2"} == settings.secrets.tables.push.tokens
     assert "hunter2" not in repr(settings) + repr(settings.secrets) + repr(config)

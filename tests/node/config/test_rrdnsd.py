@@ -51,19 +51,19 @@ def errors_in(path, environ=None):
 
 def test_documented_example():
     config = load(None, {"CONF": str(SEED), "LOCAL_NODE": "127.0.0.1:3334"})
-    assert (
-        config.node.name,
-        config.node.raft,
-        config.node.api,
-    ) == ("n2", "127.0.0.1:4334", "http://127.0.0.1:3334")
-    assert (config.node.api_listen, config.node.dns) == ("127.0.0.1:3334", ())
+    assert config.node.name == "n2"
+    assert config.node.raft == "127.0.0.1:4334"
+    assert config.node.api == "http://127.0.0.1:3334"
+    assert config.node.api_listen == "127.0.0.1:3334"
+    assert config.node.dns == ()
     assert f"[main] config overridden by envvar CONF: {SEED}" in config.notes
     assert config.is_rrdnsd
 
 
 def test_local_node_of_file():
     config = load(SEED, {})
-    assert (config.node.name, config.node_source) == ("n1", "file")
+    assert config.node.name == "n1"
+    assert config.node_source == "file"
 
 
 def test_nodes_on_one_machine_have_own_data_directories():
@@ -74,11 +74,14 @@ def test_nodes_on_one_machine_have_own_data_directories():
 
 def test_defaults_of_rrdnsd():
     (service,) = load(SEED, {}).services
-    assert (service.rise, service.fall, service.fail_open.minimum) == (1, 1, 0)
+    assert service.rise == 1
+    assert service.fall == 1
+    assert service.fail_open.minimum == 0
     assert config_of(service, node_count=3).period_s == pytest.approx(1.0, abs=0.002)
     assert service.timeout_ms == 500
     assert service.check == Check(kind="http", port=8778, follow_redirects=False, expect_status=((200, 399),))
-    assert (service.ttl, tuple(each.address for each in service.endpoints)) == (5, ("127.0.0.1", "127.0.0.2"))
+    assert service.ttl == 5
+    assert tuple(each.address for each in service.endpoints) == ("127.0.0.1", "127.0.0.2")
 
 
 def test_resolvers_become_push_targets(write_with):
@@ -99,7 +102,9 @@ def test_no_resolver(write_with):
 def test_credentials_become_tsig_key(write_with, credentials, name, algorithm):
     config = load(write_with(update_credentials=credentials), {})
     (key,) = config.tsig
-    assert (key.name, key.algorithm, key.secret.read({})) == (name, algorithm, b"c2VjcmV0")
+    assert key.name == name
+    assert key.algorithm == algorithm
+    assert key.secret.read({}) == b"c2VjcmV0"
     assert name == config.targets[0].tsig
     origins = dump_with_origin(config, {})
     assert "c2VjcmV0" not in repr((config, origins))
@@ -185,7 +190,8 @@ def test_optional_keys(write_with):
     config = load(
         write_with(services=[service], enable_fail_open=True, loglevel="warn", api={"enabled": False}), {}
     )
-    assert (config.services[0].interval_ms, config.services[0].fail_open.minimum) == (5000 // 3, 50)
+    assert config.services[0].interval_ms == 5000 // 3
+    assert config.services[0].fail_open.minimum == 50
     assert config.log.level == "warning"
     assert any("the API stays on" in each.message for each in config.warnings)
 
@@ -239,7 +245,8 @@ def test_error_after_conversion_has_position(write_with):
     path = write_with(services=[service])
     line = next(n for n, each in enumerate(path.read_text().split("\n"), 1) if "127.0.0.300" in each)
     (error,) = errors_in(path)
-    assert (error.line, error.path) == (line, ("services", 0, "ipaddrs", 1))
+    assert error.line == line
+    assert error.path == ("services", 0, "ipaddrs", 1)
 
 
 @pytest.mark.parametrize(
@@ -258,13 +265,11 @@ def test_converted_file_is_equivalent():
     converted = convert(read(SEED))
     reloaded = loads(converted.text, {}, "n1")
     direct = load(SEED, {})
-    assert (direct.nodes, direct.services, direct.targets, direct.service_defaults, direct.shared_hashes) == (
-        reloaded.nodes,
-        reloaded.services,
-        reloaded.targets,
-        reloaded.service_defaults,
-        reloaded.shared_hashes,
-    )
+    assert direct.nodes == reloaded.nodes
+    assert direct.services == reloaded.services
+    assert direct.targets == reloaded.targets
+    assert direct.service_defaults == reloaded.service_defaults
+    assert direct.shared_hashes == reloaded.shared_hashes
     assert converted.local_node == "127.0.0.1:3333"
     assert "# comment: three nodes, one service\n" in converted.text
 

@@ -17,9 +17,12 @@ NODES = "".join(f'[[nodes]]\nname = "ns{n}"\nraft = "127.0.0.{n}:7300"\n' for n 
 def test_order_of_config_files(tmp_path):
     default = tmp_path / "cluster.toml"
     default.write_text("")
-    assert (str(find("a.toml", {"CONF": "b.toml"}, [default])[0]), "") == ("a.toml", "")
+    path, note = find("a.toml", {"CONF": "b.toml"}, [default])
+    assert str(path) == "a.toml"
+    assert note == ""
     path, note = find(None, {"CONF": "b.toml"}, [default])
-    assert (str(path), note) == ("b.toml", "[main] config overridden by envvar CONF: b.toml")
+    assert str(path) == "b.toml"
+    assert note == "[main] config overridden by envvar CONF: b.toml"
     assert default == find(None, {}, [tmp_path / "no", default])[0]
 
 
@@ -69,7 +72,8 @@ def test_error_in_zone_file(tmp_path):
     with pytest.raises(ConfigError) as caught:
         accepted(text, base=tmp_path)
     error = caught.value.diagnostics[0]
-    assert (str(tmp_path / "z"), 2) == (error.file, error.line)
+    assert str(tmp_path / "z") == error.file
+    assert error.line == 2
     assert "2 | b A nothing\n" in caught.value.render()
 
 
@@ -87,7 +91,8 @@ def test_error_in_zone_file(tmp_path):
 )
 def test_node_from_flag_or_environment(flag, environ, expected, source):
     config = accepted(NODES, environ, flag)
-    assert (expected, source) == (config.node.name, config.node_source)
+    assert expected == config.node.name
+    assert source == config.node_source
 
 
 def test_node_from_environment_is_logged():
@@ -115,7 +120,8 @@ def test_config_check_on_other_machine(tmp_path):
     )
     environ = {"S": CLUSTER_SECRET, "STATE_DIRECTORY": str(tmp_path)}
     config = load(path, environ, needs_node=False)
-    assert (config.node.name, config.node_source) == ("ns1", "unknown")
+    assert config.node.name == "ns1"
+    assert config.node_source == "unknown"
     assert [each.code for each in config.warnings] == ["no-own-address"]
     with pytest.raises(ConfigError, match="does not match a node in this file"):
         load(path, environ, "ns9", needs_node=False)
@@ -140,23 +146,18 @@ def test_origin_of_settings(tmp_path):
     path.write_text(MINIMAL)
     environ = {"QDNS_LOG_LEVEL": "debug", "STATE_DIRECTORY": "/state"}
     origins = {each.path: each for each in dump_with_origin(load(path, environ), environ)}
-    assert (
-        origins["log.level"].value,
-        origins["log.level"].source,
-        origins["log.level"].where,
-    ) == ('"debug"', "environment", "QDNS_LOG_LEVEL")
-    assert (
-        origins["dns.listen"].value,
-        origins["dns.listen"].source,
-        origins["dns.listen"].where,
-    ) == ('["127.0.0.1:9000"]', "file", f"{path}:5")
-    assert (origins["health.interval"].value, origins["health.interval"].source) == ('"2s"', "default")
+    assert origins["log.level"].value == '"debug"'
+    assert origins["log.level"].source == "environment"
+    assert origins["log.level"].where == "QDNS_LOG_LEVEL"
+    assert origins["dns.listen"].value == '["127.0.0.1:9000"]'
+    assert origins["dns.listen"].source == "file"
+    assert origins["dns.listen"].where == f"{path}:5"
+    assert origins["health.interval"].value == '"2s"'
+    assert origins["health.interval"].source == "default"
     assert origins["raft.data_dir"].value == '"/state/node1"'
-    assert (
-        origins["node"].value,
-        origins["node"].source,
-        origins["node"].where,
-    ) == ('"node1"', "default", "the only node")
+    assert origins["node"].value == '"node1"'
+    assert origins["node"].source == "default"
+    assert origins["node"].where == "the only node"
 
 
 @pytest.mark.parametrize(

@@ -157,7 +157,8 @@ def test_interrupted_order_leaves_a_lease_and_a_pause(voter: Voter, order: Mock)
     with pytest.raises(asyncio.CancelledError):
         voter.restart()
     (lease,) = voter.cluster.propose.call_args.args[0].leases
-    assert (lease.key.rdata, lease.ttl_s) == (b"\x05proof", ORDER_S_MAX)
+    assert lease.key.rdata == b"\x05proof"
+    assert lease.ttl_s == ORDER_S_MAX
     assert "was interrupted" in voter.restart()
 
 

@@ -77,7 +77,8 @@ def test_entry_is_not_skipped_for_lack_of_memory(monkeypatch: pytest.MonkeyPatch
     machine = Machine(lambda _: None)
     with pytest.raises(MemoryError):
         machine.apply(1, b"")
-    assert (machine.state.index, machine.skipped) == (0, None)
+    assert machine.state.index == 0
+    assert machine.skipped is None
 
 
 @pytest.mark.parametrize(

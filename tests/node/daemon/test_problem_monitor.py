@@ -84,11 +84,13 @@ class Watched:
 def test_fault_becomes_status_metric_and_notification(cluster: FakeCluster) -> None:
     watched = Watched(cluster)
     watched.run()
-    assert (watched.findings.counts, watched.received) == ({}, [])
+    assert watched.findings.counts == {}
+    assert watched.received == []
     faults.begin(TABLE)
     watched.run()
     status = read_status(cluster.context(), peers(cluster))
-    assert (status["health"], status["problems"][0]["text"]) == ("degraded", "ns1: the answer table has failed")
+    assert status["health"] == "degraded"
+    assert status["problems"][0]["text"] == "ns1: the answer table has failed"
     assert watched.findings.counts == {("answers_slow", "warning"): 1}
     faults.end(TABLE.code)
     watched.run()
@@ -145,7 +147,8 @@ def test_problem_of_a_replica_is_sent_and_shown_by_the_leader(cluster: FakeClust
     with_replicas(cluster)
     replica = Watched(cluster, node="r0", cluster__status=lambda: replace(cluster.replica, role="learner"))
     replica.run()
-    assert (replica.asked, replica.received) == ([], [])
+    assert replica.asked == []
+    assert replica.received == []
     faults.begin(TABLE)
     replica.run()
     assert replica.received == [("problem.started", "answers_slow r0")]
@@ -195,7 +198,8 @@ def test_task_that_dies_is_critical() -> None:
 
     asyncio.run(main())
     (fault,) = faults.present()
-    assert (fault.code, fault.severity) == ("task_failed", "critical")
+    assert fault.code == "task_failed"
+    assert fault.severity == "critical"
     assert "the task that renews signatures has stopped" in fault.text
     assert "a secret" not in fault.text
 

@@ -86,7 +86,9 @@ def test_line_says_it_once(
 ) -> None:
     event = Event(900, 0, NOW_MS, kind, subject, data, "ns1", data.get("why", ""))
     (line,) = activity_lines(cluster.state, [event])
-    assert (line.text, line.detail, line.reason) == (sentence, "", "")
+    assert line.text == sentence
+    assert line.detail == ""
+    assert line.reason == ""
 
 
 def test_activity_filters_and_undo(api: Api) -> None:

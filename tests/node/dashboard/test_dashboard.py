@@ -85,7 +85,9 @@ def test_override_forms(api: Api) -> None:
     page = api.get(sent.headers["location"])
     assert "Undo" in text(page.text)
     override = api.get("/v1/services/www.example.org").json()["endpoints"][0]["override"]
-    assert (override["kind"], override["reason"], override["author"]) == ("drain", "CHG-1", "local")
+    assert override["kind"] == "drain"
+    assert override["reason"] == "CHG-1"
+    assert override["author"] == "local"
     assert override["until_at"] == "2023-11-14T23:13:20.000Z"
     assert "Undrain" in page.text
     for action, kind in (("undrain", None), ("force-up", "up"), ("unforce", None), ("force-down", "down")):

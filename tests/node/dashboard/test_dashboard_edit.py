@@ -25,7 +25,8 @@ def test_settings_of_a_zone(api: Api) -> None:
     assert send(api, ZONE_EDIT, **sent, default_ttl="1m39s").status_code == 303
     assert "Someone else changed" in send(api, ZONE_EDIT, **sent, default_ttl="5").text
     zone = api.get("/v1/zones/example.org").json()
-    assert (zone["nameservers"], zone["default_ttl"]) == (["ns1.example.org.", "ns9.example.net."], 99)
+    assert zone["nameservers"] == ["ns1.example.org.", "ns9.example.net."]
+    assert zone["default_ttl"] == 99
 
 
 def test_zone_file(api: Api) -> None:

@@ -33,9 +33,11 @@ def test_link_works_once(api: Api) -> None:
     assert [(user["name"], user["scopes"]) for user in users] == [("alice", ["admin"])]
     assert api.call("POST", "/login", data={"user": "alice", "password": PASSWORD}).status_code == 303
     assert CODE not in repr(api.cluster.entries)
-    assert (api.get("/setup").status_code, send(api, user="eve").status_code) == (410, 410)
+    assert api.get("/setup").status_code == 410
+    assert send(api, user="eve").status_code == 410
     api.cluster.do(USER.delete("alice", force=True))
-    assert (send(api, user="eve").status_code, len(api.cluster.state.users)) == (410, 0)
+    assert send(api, user="eve").status_code == 410
+    assert len(api.cluster.state.users) == 0
 
 
 @pytest.mark.parametrize("name", ["alice", "bob"])
@@ -47,7 +49,8 @@ def test_account_from_other_node_wins(api: Api, name: str) -> None:
 
 def test_link_expires(api: Api) -> None:
     api.cluster.now_ms = EXPIRES_S * 1000
-    assert (send(api).status_code, send(api, code=f"secret_{EXPIRES_S + 1}").status_code) == (410, 401)
+    assert send(api).status_code == 410
+    assert send(api, code=f"secret_{EXPIRES_S + 1}").status_code == 401
     assert len(api.cluster.state.users) == 0
     api.cluster.now_ms -= 1
     assert send(api).status_code == 303
@@ -57,16 +60,19 @@ def test_restore_does_not_revive_link(api: Api) -> None:
     before_use = api.cluster.state
     assert send(api).status_code == 303
     api.cluster.state = restore(before_use).state
-    assert (send(api, user="eve").status_code, len(api.cluster.state.users)) == (410, 0)
+    assert send(api, user="eve").status_code == 410
+    assert len(api.cluster.state.users) == 0
 
 
 def test_wrong_codes_are_limited(api: Api) -> None:
     statuses = [send(api, code=code).status_code for code in ("", api.context.file.setup_sha256, *"123456789")]
-    assert (statuses, len(api.cluster.state.users)) == ([401] * 10 + [429], 0)
+    assert statuses == [401] * 10 + [429]
+    assert len(api.cluster.state.users) == 0
 
 
 def test_cluster_without_link(cluster: FakeCluster) -> None:
-    assert (send(Api(cluster), code="").status_code, len(cluster.state.users)) == (404, 0)
+    assert send(Api(cluster), code="").status_code == 404
+    assert len(cluster.state.users) == 0
 
 
 @pytest.mark.parametrize(

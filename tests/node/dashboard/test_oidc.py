@@ -94,7 +94,8 @@ def log_in(
     """Begin a log-in, let the provider send these claims, and come back."""
     begun = api.get(path, headers={"Referer": "http://localhost:7380/zones"})
     sent = {key: values[0] for key, values in parse_qs(urlsplit(begun.headers["location"]).query).items()}
-    assert (sent["code_challenge_method"], sent["response_type"]) == ("S256", "code")
+    assert sent["code_challenge_method"] == "S256"
+    assert sent["response_type"] == "code"
     now_s = int(time.time())
     usual = {"iss": provider.issuer, "sub": "1", "aud": "qdns", "iat": now_s, "exp": now_s + 60}
     usual |= {"nonce": sent["nonce"], "preferred_username": "alice", "groups": ["dns-admins"]}
@@ -177,7 +178,8 @@ def test_sessions_end_with_their_provider(api: Api, provider: Provider) -> None:
 def test_settings_change_during_login(api: Api, provider: Provider, is_deleted: bool) -> None:
     demoted = Oidc(provider.issuer, "qdns", (OidcRole("dns-*", ("read",)),))
     api.cluster.before = lambda: api.cluster.do(OIDC.delete(SINGLE_KEY) if is_deleted else OIDC.put(demoted))
-    assert (log_in(api, provider).status_code, len(api.cluster.state.users)) == (409, 0)
+    assert log_in(api, provider).status_code == 409
+    assert len(api.cluster.state.users) == 0
 
 
 def test_another_state(api: Api, provider: Provider) -> None:
@@ -253,4 +255,5 @@ def test_demoted_user_cannot_confirm(api: Api, provider: Provider) -> None:
     claims = {"auth_time": api.cluster.now_ms // 1000, "email": "a@example.org", "email_verified": True}
     assert log_in(api, provider, None, "/login/oidc?confirm", **claims).status_code == 200
     refused = log_in(api, provider, None, "/login/oidc?confirm", groups=[], **claims)
-    assert (refused.status_code, refused.headers.get("set-cookie")) == (403, None)
+    assert refused.status_code == 403
+    assert refused.headers.get("set-cookie") is None

@@ -24,7 +24,8 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
     api.cluster.vote("192.0.2.10", True)
     api.cluster.vote("2001:db8::12", False, "ns1", "ns2", evidence="HTTP 503")
     page = api.get("/")
-    assert (page.status_code, page.headers["content-type"]) == (200, "text/html; charset=utf-8")
+    assert page.status_code == 200
+    assert page.headers["content-type"] == "text/html; charset=utf-8"
     shown = text(page.text)
     for expected in (
         "2001:db8::12 is down. www.example.org now points to 2 other endpoints. HTTP 503 from ns1, ns2",
@@ -177,7 +178,8 @@ def test_policy_and_size(api: Api) -> None:
     weight = len(gzip.compress(page.content))
     for path in files:
         found = api.get(path)
-        assert (found.status_code, found.headers["cache-control"]) == (200, "max-age=31536000, immutable")
+        assert found.status_code == 200
+        assert found.headers["cache-control"] == "max-age=31536000, immutable"
         weight += len(gzip.compress(found.content))
     assert weight < 40_000
     for name in re.findall(r'url\("(.*?)"\)', api.get("/static/style.css").text):
@@ -197,7 +199,8 @@ def test_login(cluster: FakeCluster) -> None:
     assert wrong.status_code == 401
     assert "expired token" in wrong.text
     right = api.call("POST", "/login", data={"token": SECRET})
-    assert (right.status_code, right.headers["location"]) == (303, "/")
+    assert right.status_code == 303
+    assert right.headers["location"] == "/"
     cookie = right.headers["set-cookie"]
     assert cookie.endswith("HttpOnly; SameSite=Strict")
     headers = {"Cookie": cookie.partition(";")[0]}

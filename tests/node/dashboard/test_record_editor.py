@@ -116,7 +116,8 @@ def test_an_untouched_form_keeps_the_data(type_text: str, written: str) -> None:
 def test_an_error_stands_at_its_field(api: Api, sent: dict[str, str], field: str, reason: str) -> None:
     before = api.cluster.state
     page = post(api, **{"name": "a", "type": "A", "ipv4": "192.0.2.1"} | sent)
-    assert (page.status_code, api.cluster.state) == (422, before)
+    assert page.status_code == 422
+    assert api.cluster.state == before
     (control,) = re.findall(r"<input[^>]*aria-invalid[^>]*>\s*<p[^>]*>[^<]*", page.text)
     assert f'name="{field}"' in control
     assert f'"{sent[field]}"' in control
@@ -148,20 +149,20 @@ def test_a_new_name_moves_the_record_in_one_entry_and_undo_moves_it_back(api: Ap
     saved = post(
         api, record=keys(api, "192.0.2.2")[0], name="b", type="A", ipv4="192.0.2.2", view="q=192&page=1"
     )
-    assert (
-        rdatas(api, "a"),
-        rdatas(api, "b"),
-        api.cluster.state.index,
-    ) == (["192.0.2.1"], ["192.0.2.2"], index + 1)
+    assert rdatas(api, "a") == ["192.0.2.1"]
+    assert rdatas(api, "b") == ["192.0.2.2"]
+    assert api.cluster.state.index == index + 1
     assert saved.headers["location"].startswith(f"{PATH}?q=192&page=1&")
     api.call("POST", f"/undo/{index + 1}", data=fields(api.get(PATH)))
-    assert (rdatas(api, "a"), rdatas(api, "b")) == (["192.0.2.1", "192.0.2.2"], [])
+    assert rdatas(api, "a") == ["192.0.2.1", "192.0.2.2"]
+    assert rdatas(api, "b") == []
 
 
 def test_an_address_becomes_a_cname(api: Api) -> None:
     put(api, "a", "A", "192.0.2.1")
     post(api, record=keys(api, "a.example.org")[0], name="a", type="CNAME", cname="example.net")
-    assert (rdatas(api, "a"), rdatas(api, "a", "CNAME")) == ([], ["example.net."])
+    assert rdatas(api, "a") == []
+    assert rdatas(api, "a", "CNAME") == ["example.net."]
 
 
 def test_disable_and_delete_one_record(api: Api) -> None:
@@ -191,7 +192,8 @@ def test_two_editors_of_one_record(api: Api, is_race: bool) -> None:
     else:
         api.cluster.do(theirs)
     page = post(api, **mine)
-    assert (page.status_code, rdatas(api, "a")) == (412, ["192.0.2.2"])
+    assert page.status_code == 412
+    assert rdatas(api, "a") == ["192.0.2.2"]
     assert "It is now 192.0.2.2" in page.text
     assert 'value="192.0.2.3"' in page.text
     post(api, **mine | {"record": key_in_form(page)})
@@ -228,7 +230,8 @@ def test_selected_records_get_a_preview(api: Api) -> None:
         assert all(key in html.unescape(preview.text) for key in selected)
         api.call("POST", PATH, data=hidden(preview) | {"selected": selected})
         ttls = [(stored(api, name) or {}).get("ttl") for name in ("app0", "app1", "app99")]
-        assert ([60, ttl, ttl], before.index + 1) == (ttls, api.cluster.state.index)
+        assert [60, ttl, ttl] == ttls
+        assert before.index + 1 == api.cluster.state.index
 
 
 def test_pages_and_types(api: Api) -> None:

@@ -104,7 +104,8 @@ def test_new_service(api: Api, policy: str, expected: tuple[object, ...]) -> Non
     assert send(api, "/new-service", **FORM, policy=policy, **more).status_code == 303
     service = stored(api, NEW)
     assert (service.mode, service.selection, service.prefer, service.endpoints[1]) == expected
-    assert (Check("http", 80, "/health", expect_body="ok"), 9) == (service.check, service.ttl)
+    assert Check("http", 80, "/health", expect_body="ok") == service.check
+    assert service.ttl == 9
 
 
 @pytest.mark.parametrize(
@@ -145,7 +146,8 @@ def test_each_kind_of_check_reads_its_own_fields(api: Api, given: dict[str, str]
 def test_error_is_at_its_field(api: Api, path: str, given: dict[str, str], field: str) -> None:
     before = api.cluster.state.services
     page = send(api, path, **FORM | given)
-    assert (page.status_code, api.cluster.state.services) == (422, before)
+    assert page.status_code == 422
+    assert api.cluster.state.services == before
     assert re.search(rf'name="{field}" aria-invalid="true"[^>]* value="{re.escape(given[field])}"', page.text)
 
 
@@ -202,11 +204,9 @@ def test_settings_keep_what_the_form_lacks(api: Api) -> None:
     assert send(api, SETTINGS, **form).status_code == 303
     service = stored(api)
     assert Check("https", 81, headers=(("X", "y"),), warn_expiry_days=7) == service.check
-    assert (0, Rule("fraction", 40, 2), FlapLimit(4, 60_000)) == (
-        service.fail_open.count,
-        service.rule,
-        service.flap_limit,
-    )
+    assert service.fail_open.count == 0
+    assert Rule("fraction", 40, 2) == service.rule
+    assert FlapLimit(4, 60_000) == service.flap_limit
 
 
 def test_untouched_field_keeps_its_line_breaks(api: Api) -> None:
@@ -223,7 +223,8 @@ def test_outdated_form_overwrites_nothing(api: Api, path: str, form: dict[str, s
     index = re.findall(r'name="index" value="(\d+)"', api.get(path).text)[0]
     send(api, SERVICE, action="add", address="192.0.2.77")
     before = stored(api)
-    assert (send(api, path, index=index, **form).status_code, stored(api)) == (412, before)
+    assert send(api, path, index=index, **form).status_code == 412
+    assert stored(api) == before
 
 
 def test_endpoints_and_deletion(api: Api) -> None:
@@ -433,7 +434,8 @@ def test_fallback_is_set_and_cleared(api: Api, sent: dict[str, str], when_down: 
     assert stored(api, NEW).fallback_keys == ("192.0.2.9",)
 
     send(api, "/services/new.example.org/settings", kind="http", **sent)
-    assert (stored(api, NEW).when_down, stored(api, NEW).fallback) == (when_down, ())
+    assert stored(api, NEW).when_down == when_down
+    assert stored(api, NEW).fallback == ()
 
 
 def share_server_with_other_zone(api: Api, *scopes: str) -> dict[str, str]:
@@ -502,7 +504,8 @@ def test_operator_of_one_zone_undrains_only_there(api: Api, more_scopes: tuple[s
 
     form = fields(offer, action="undrain", endpoints="*/192.0.2.10")
     preview = api.call("POST", "/services", data=form, headers=headers).text
-    assert ("www.example.org/192.0.2.10" in preview, "other.example" in preview) == (True, False)
+    assert ("www.example.org/192.0.2.10" in preview) is True
+    assert ("other.example" in preview) is False
     api.call("POST", "/services", data=form | {"step": "commit"}, headers=headers)
     assert override_kinds(api, WWW, FOREIGN) == [[], ["drain"]]
 
@@ -511,7 +514,8 @@ def test_reader_is_not_offered_to_undrain(api: Api) -> None:
     headers = share_server_with_other_zone(api, "read")
     api.cluster.do(SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain"))
     page = api.get("/search?q=192.0.2.10", headers=headers).text
-    assert ("still drained in 1 service" in page, "Undrain" in page) == (True, False)
+    assert ("still drained in 1 service" in page) is True
+    assert ("Undrain" in page) is False
 
 
 def test_badge_counts_drained_endpoints_apart(api: Api) -> None:

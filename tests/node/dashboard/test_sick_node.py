@@ -130,4 +130,5 @@ def test_replica_names_neither_the_leader_nor_the_node_to_ask(cluster: FakeClust
     status.nodes.insert(0, structs.replace(status.nodes[1], name="edge", member_role="replica", **claims))
 
     mentions = [problem.text for problem in merge_problems(status) if "evil" in problem.text]
-    assert (reported_leader(status.nodes), mentions) == ("ns2", [])
+    assert reported_leader(status.nodes) == "ns2"
+    assert mentions == []

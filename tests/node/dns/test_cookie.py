@@ -154,7 +154,8 @@ def test_cookie_query_without_question() -> None:
         outcome = respond(message.to_wire(), CLIENT_UDP, view_, 0, NOW_S)
         assert isinstance(outcome, Send)
         answer = dns.message.from_wire(outcome.packet)
-        assert (answer.rcode(), answer.question) == (rcode, [])
+        assert answer.rcode() == rcode
+        assert answer.question == []
     parsed = parse(message.to_wire())
     assert parsed is not None
     assert parsed.fault is None

@@ -123,7 +123,8 @@ def test_explanation_ends_at_a_cname_to_another_zone() -> None:
     cluster.do(PutZone(other, SETTINGS))
     cluster.do(ChangeZone(other, (put_rrset("shop.example.net", CNAME, "www.example.org."),)))
     result = explain(cluster.state, from_text("shop.example.net"), A)
-    assert (result.records, result.endpoints) == (("shop.example.net. CNAME www.example.org.",), ())
+    assert result.records == ("shop.example.net. CNAME www.example.org.",)
+    assert result.endpoints == ()
     assert result.lines[-1].text.startswith("www.example.org is in another zone: the response ends here")
 
 

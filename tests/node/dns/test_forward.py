@@ -131,13 +131,11 @@ def test_client_options_are_not_forwarded() -> None:
     outcome = respond(packet, LOCAL, VIEW)
     assert isinstance(outcome, Forward)
     sent = dns.message.from_wire(outcome.packet)
-    assert (
-        sent.id,
-        sent.options,
-        sent.payload,
-        dns.flags.to_text(sent.flags),
-        sent.ednsflags,
-    ) == (0, (), 1168, "RD", dns.flags.DO)
+    assert sent.id == 0
+    assert sent.options == ()
+    assert sent.payload == 1168
+    assert dns.flags.to_text(sent.flags) == "RD"
+    assert sent.ednsflags == dns.flags.DO
 
 
 def test_upstream_options_are_not_relayed() -> None:
@@ -156,7 +154,8 @@ def test_query_of_other_network_is_refused() -> None:
     """No open resolver. The extended error names the list."""
     packet = query("www.elsewhere. A", use_edns=0)
     refused = exchange(packet, VIEW, REMOTE)
-    assert (refused.rcode(), flags(refused)) == (dns.rcode.REFUSED, "QR RD")
+    assert refused.rcode() == dns.rcode.REFUSED
+    assert flags(refused) == "QR RD"
     assert refused.options[0].text == "forward_for does not list the address 192.0.2.99"
     iterative = query("www.elsewhere. A", use_edns=0, flags=0)
     assert exchange(iterative, VIEW, LOCAL).rcode() == dns.rcode.REFUSED
@@ -217,7 +216,8 @@ def test_next_forwarder_is_tried_after_servfail() -> None:
 
     async def test(server: DnsServer, port: int, upstream: Upstream) -> None:
         answer = await ask(port)
-        assert (answer.rcode(), len(upstream.packets)) == (dns.rcode.SERVFAIL, 2)
+        assert answer.rcode() == dns.rcode.SERVFAIL
+        assert len(upstream.packets) == 2
 
     run_forwarder(test, servfail)
 
@@ -254,7 +254,9 @@ def test_pending_queries_are_limited() -> None:
         forwarder = Forwarder(ForwardSettings((address,), try_s=0.3, total_s=0.3, pending_max=3))
         packet = query("www.elsewhere. A")
         answers = await asyncio.gather(*(forwarder.ask(packet, is_stream=False) for _ in range(10)))
-        assert (answers, len(test_timeout.packets), forwarder.pending) == ([None] * 10, 3, 0)
+        assert answers == [None] * 10
+        assert len(test_timeout.packets) == 3
+        assert forwarder.pending == 0
         transport.close()
 
     run_virtually(run)

@@ -226,11 +226,9 @@ def test_too_long_dname_target_gets_yxdomain() -> None:
     target = ".".join(["t" * 60] * 3)
     zone_map = {from_text("d."): zone("d.", f"a DNAME {target}.d.\n")}
     result = lookup(zone_map, from_labels([b"q" * 63, b"q" * 10, b"a", b"d"]), A)
-    assert (
-        result.kind,
-        result.kind.rcode,
-        [line[:10] for line in lines(result.answer)],
-    ) == (AnswerKind.OVERFLOW, 6, ["a.d. DNAME"])
+    assert result.kind == AnswerKind.OVERFLOW
+    assert result.kind.rcode == 6
+    assert [line[:10] for line in lines(result.answer)] == ["a.d. DNAME"]
 
 
 def test_cname_chain_is_limited() -> None:

@@ -167,7 +167,8 @@ def names_with_equal_crc(suffix: bytes, count: int) -> list[Name]:
 def test_chosen_names_do_not_collide(library: ctypes.PyDLL) -> None:
     names = names_with_equal_crc(APEX, 2_000)
     zone = make_zone(Shape())
-    assert (len(set(names)), len(set(map(crc32, names)))) == (2_000, 1)
+    assert len(set(names)) == 2_000
+    assert len(set(map(crc32, names))) == 1
     rrsets = [make_rrset(name, A, 60, [bytes(4)]) for name in names]
     table = AnswerTable({APEX: new_zone(APEX, [*zone.iter_rrsets(), *rrsets], 1)})
     reader = CountingReader(library)

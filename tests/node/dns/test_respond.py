@@ -44,7 +44,8 @@ CORPUS = sorted((Path(__file__).parents[2] / "corpus" / "dns").glob("*.bin"))
 def test_header_flags() -> None:
     """RFC 1035 section 4.1.1."""
     answer = exchange(query("www.example. A"), VIEW)
-    assert (flags(answer), answer.rcode()) == ("QR AA RD", dns.rcode.NOERROR)
+    assert flags(answer) == "QR AA RD"
+    assert answer.rcode() == dns.rcode.NOERROR
 
 
 @pytest.mark.parametrize("opcode", range(1, 16))
@@ -148,7 +149,9 @@ class TestEdns:
         """Section 6.1.1."""
         assert exchange(query("www.example. A"), VIEW).edns == -1
         answer = exchange(query("www.example. A", use_edns=0), VIEW)
-        assert (answer.edns, answer.payload, answer.ednsflags) == (0, 1232, 0)
+        assert answer.edns == 0
+        assert answer.payload == 1232
+        assert answer.ednsflags == 0
 
     def test_do_flag_is_copied(self) -> None:
         """RFC 3225 section 3."""
@@ -157,13 +160,16 @@ class TestEdns:
     def test_other_version_gets_badvers(self) -> None:
         """Section 6.1.3."""
         answer = exchange(query("www.example. A", use_edns=1), VIEW)
-        assert (answer.rcode(), answer.edns, answer.answer) == (dns.rcode.BADVERS, 0, [])
+        assert answer.rcode() == dns.rcode.BADVERS
+        assert answer.edns == 0
+        assert answer.answer == []
 
     def test_unknown_options_are_ignored(self) -> None:
         """Section 6.1.2."""
         options = [dns.edns.GenericOption(65001, b"abc"), dns.edns.GenericOption(65002, b"")]
         answer = exchange(query("www.example. A", use_edns=0, options=options), VIEW)
-        assert (answer.rcode(), answer.options) == (dns.rcode.NOERROR, ())
+        assert answer.rcode() == dns.rcode.NOERROR
+        assert answer.options == ()
 
     @pytest.mark.parametrize("question", ["www.example. A", "www.elsewhere. A"])
     def test_nsid(self, question: str) -> None:
@@ -203,11 +209,13 @@ class TestSize:
         """RFC 2181 section 9."""
         answer = exchange(query("many.example. AAAA", **edns), VIEW)
         assert is_truncated == bool(answer.flags & dns.flags.TC)
-        assert (str(answer.question[0].name), answer.answer) == ("many.example.", [])
+        assert str(answer.question[0].name) == "many.example."
+        assert answer.answer == []
 
     def test_large_response_over_tcp(self) -> None:
         answer = exchange(query("big.example. TXT"), VIEW, TCP)
-        assert (answer.flags & dns.flags.TC, len(answer.answer[0])) == (0, 100)
+        assert answer.flags & dns.flags.TC == 0
+        assert len(answer.answer[0]) == 100
 
     def test_payload_size_of_client_is_used(self) -> None:
         """RFC 6891 section 6.2.3."""
@@ -217,14 +225,16 @@ class TestSize:
     def test_omitted_additional_records_set_no_tc(self) -> None:
         """RFC 2181 section 9."""
         answer = exchange(query("wide.example. MX"), VIEW)
-        assert (answer.flags & dns.flags.TC, len(answer.answer[0])) == (0, 14)
+        assert answer.flags & dns.flags.TC == 0
+        assert len(answer.answer[0]) == 14
         assert 0 < len(answer.additional) < 14
 
     def test_omitted_glue_sets_tc(self) -> None:
         """RFC 9471 section 3.1."""
         assert dns.flags.TC & exchange(query("x.heavy.example. A"), VIEW).flags
         whole = exchange(query("x.heavy.example. A", use_edns=0, payload=1232), VIEW)
-        assert (whole.flags & dns.flags.TC, len(whole.additional)) == (0, 13)
+        assert whole.flags & dns.flags.TC == 0
+        assert len(whole.additional) == 13
 
     @given(
         st.integers(12, 1300),

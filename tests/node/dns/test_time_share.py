@@ -150,5 +150,6 @@ def test_flood_from_many_workers_leaves_places_to_others(simulation: Simulation)
         for _ in range(200):
             replies.ask(link, 0, Sender(address, b"", GROUPS), b"other kind")
         simulation.run(1)
-    assert (answered.count(b"other zone"), answered.count(b"other kind")) == (1, 200)
+    assert answered.count(b"other zone") == 1
+    assert answered.count(b"other kind") == 200
     assert 20_000 - simulation.share.shed == answered.count(b"flood") < 3_000

@@ -73,7 +73,8 @@ def test_signed_query_gets_signed_response(algorithm: str) -> None:
         response_to(packet, key_), keyring=dnspython_key(key_), request_mac=message.mac
     )
     assert answer.had_tsig
-    assert (answer.rcode(), answer.answer[0][0].address) == (dns.rcode.NOERROR, "192.0.2.1")
+    assert answer.rcode() == dns.rcode.NOERROR
+    assert answer.answer[0][0].address == "192.0.2.1"
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
@@ -115,9 +116,11 @@ def test_wrong_key_gets_unsigned_notauth(other: SharedKey, error: int) -> None:
     packet, _ = signed(key())
     assert error == verify(packet, other).error
     answer = dns.message.from_wire(response_to(packet, other), keyring=False)
-    assert (answer.rcode(), answer.answer) == (dns.rcode.NOTAUTH, [])
+    assert answer.rcode() == dns.rcode.NOTAUTH
+    assert answer.answer == []
     assert answer.tsig is not None
-    assert (answer.tsig[0].error, answer.tsig[0].mac) == (error, b"")
+    assert answer.tsig[0].error == error
+    assert answer.tsig[0].mac == b""
 
 
 @pytest.mark.parametrize(("late_s", "error"), [(300, 0), (301, BADTIME), (-300, 0), (-301, BADTIME)])
@@ -203,7 +206,8 @@ def test_badtime_has_fudge_of_client_and_precedes_other_errors() -> None:
     query = dns.message.make_query("www.example.", "A", use_edns=1)
     query.use_tsig(dnspython_key(key()), fudge=7)
     answer = dns.message.from_wire(response_to(query.to_wire(), key(), now_s=1), keyring=False)
-    assert (answer.rcode(), answer.tsig[0].fudge) == (dns.rcode.NOTAUTH, 7)
+    assert answer.rcode() == dns.rcode.NOTAUTH
+    assert answer.tsig[0].fudge == 7
 
 
 def test_truncated_response_has_noerror() -> None:
@@ -211,7 +215,8 @@ def test_truncated_response_has_noerror() -> None:
     long_key = key(name=f"{'k' * 50}." * 3)
     packet, query = signed(long_key, f"{'n' * 50}." * 4 + "example.")
     answer = dns.message.from_wire(response_to(packet, long_key), dnspython_key(long_key), query.mac)
-    assert (answer.rcode(), answer.flags & dns.flags.TC) == (dns.rcode.NOERROR, dns.flags.TC)
+    assert answer.rcode() == dns.rcode.NOERROR
+    assert answer.flags & dns.flags.TC == dns.flags.TC
 
 
 def test_response_of_rate_limit_is_signed() -> None:

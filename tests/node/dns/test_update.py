@@ -356,7 +356,8 @@ def test_updates_leave_the_cluster_s_signatures_and_keys(
 def test_a_grant_for_keys_names_their_type() -> None:
     """Who adds a key can sign the zone, even after his TSIG key was removed."""
     refused = send_update(new_log(), add(DNSKEY, OTHER.dnskey))
-    assert (refused[0], refused[1][:45]) == (dns.rcode.REFUSED, "no grant of the key all names the type DNSKEY")
+    assert refused[0] == dns.rcode.REFUSED
+    assert refused[1][:45] == "no grant of the key all names the type DNSKEY"
 
 
 @pytest.mark.parametrize(
@@ -429,7 +430,8 @@ def test_update_without_quorum_gets_servfail() -> None:
     log = new_log()
     log.has_quorum = False
     rcode, text = send_update(log, lambda u: u.add("x", 60, "A", "192.0.2.9"))
-    assert (rcode, text) == (dns.rcode.SERVFAIL, "only 1 of 3 nodes is here")
+    assert rcode == dns.rcode.SERVFAIL
+    assert text == "only 1 of 3 nodes is here"
 
 
 def test_update_is_atomic() -> None:
@@ -553,7 +555,8 @@ def test_retransmitted_update_is_proposed_once() -> None:
         assert not isinstance(waiting, bytes)
         assert isinstance(await waiting, bytes)
         assert len(log.proposals) == 1
-        assert (log.proposals[0][1].removeprefix("tsig:"), 1) == ("all", A)
+        assert log.proposals[0][1].removeprefix("tsig:") == "all"
+        assert A == 1
 
     asyncio.run(run())
 

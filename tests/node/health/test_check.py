@@ -79,7 +79,8 @@ def test_any_text_is_parsed_or_rejected(text: str) -> None:
 def test_options_of_kinds() -> None:
     with pytest.raises(BadCheck) as caught:
         with_options(read_check("tcp://{}:1"), {"method": "HEAD"})
-    assert (caught.value.key, str(caught.value)) == ("method", "method has no meaning in a check of kind tcp")
+    assert caught.value.key == "method"
+    assert str(caught.value) == "method has no meaning in a check of kind tcp"
     assert with_options(read_check("http://{}"), {"method": "HEAD"}).method == "HEAD"
     assert all(hasattr(Check("tcp", 1), field) for fields in OPTIONS.values() for field in fields)
 

@@ -121,7 +121,8 @@ def test_limits():
     high = build(
         ttl=604_800, interval_ms=86_400_000, timeout_ms=60_000, rise=100, fall=100, fail_open=FailOpen(0)
     )
-    assert (service_problem(low), service_problem(high)) == (None, None)
+    assert service_problem(low) is None
+    assert service_problem(high) is None
     assert service_problem(build(endpoints=())) is None
 
 

@@ -13,7 +13,8 @@ def test_a_histogram_counts_up_to_its_bounds() -> None:
     for value in (0.05, 0.1, 0.5, 7.0):
         histogram.add(value)
     assert histogram.cumulative() == [("0.1", 2.0), ("1", 3.0), ("+Inf", 4.0)]
-    assert (histogram.count, histogram.sum) == (4, 7.65)
+    assert histogram.count == 4
+    assert histogram.sum == 7.65
 
 
 def test_probes_are_counted_by_service_as_far_as_there_is_room() -> None:
@@ -37,7 +38,8 @@ def test_what_the_log_decides_is_counted() -> None:
 
     votes = [event("vote.cast", node=node) for node in ("ns1", "ns2", "ns3")]
     tally.committed([event("verdict.changed", after="down"), event("zone.changed"), *votes])
-    assert (dict(tally.transitions), tally.votes_received) == ({"down": 1}, 2)
+    assert dict(tally.transitions) == {"down": 1}
+    assert tally.votes_received == 2
 
 
 def test_pushes_are_counted_by_target_and_result() -> None:

@@ -239,7 +239,8 @@ def test_zone_that_the_cluster_refuses_does_not_stop_the_others(
 def test_named_zone_that_is_skipped_is_an_error(run_commands: RunCommands) -> None:
     Path("named.conf").write_text("zone a.test { type secondary; };")
     whole, named = run_commands("import named.conf --yes", "import named.conf --zone a.test --yes")
-    assert (whole.code, named.code) == (0, 3)
+    assert whole.code == 0
+    assert named.code == 3
 
 
 def test_invalid_name_server(run_commands: RunCommands) -> None:
@@ -302,7 +303,8 @@ def test_name_servers_of_a_provider(
     kept, replaced = run_commands(
         *(f"import example.com.zone --yes {ns}" for ns in ("", "--ns ns.example.net"))
     )
-    assert (kept.code, replaced.code) == (0, 0)
+    assert kept.code == 0
+    assert replaced.code == 0
     assert ("provider's server" in kept.out) == has_note
     assert "provider's server" not in replaced.out
 
@@ -328,7 +330,8 @@ def test_serial_that_secondaries_may_ignore(
 
     import_serial(10)
     serial, output = import_serial(10 + step)
-    assert (10 if is_loss else 10 + step, is_loss) == (serial, "! refused" in output)
+    assert (10 if is_loss else 10 + step) == serial
+    assert is_loss == ("! refused" in output)
     if is_loss:
         assert f"first import the zone with the serial {10 + 2**30}" in output
         import_serial(10 + 2**30)

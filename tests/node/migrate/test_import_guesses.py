@@ -23,7 +23,8 @@ from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, write
 def test_doubt_is_a_loss(run_commands: RunCommands, files: dict[str, str], told: str) -> None:
     write({f"zones/{name}": text for name, text in files.items()})
     refused, accepted = run_commands("import zones --yes", "import zones --yes --accept-loss")
-    assert (refused.code, accepted.code) == (3, 0)
+    assert refused.code == 3
+    assert accepted.code == 0
     assert told in refused.out
 
 
@@ -57,7 +58,8 @@ def test_unsupported_format_is_refused_with_advice(run_commands: RunCommands, na
 def test_zone_import_does_not_guess(run_commands: RunCommands) -> None:
     write({"a.test.zone": f"{HEAD}@ TXT v=spf1 ~all\n", "a.test.copy": HEAD})
     unquoted, unnamed = run_commands("zone import a.test.zone --yes", "zone import a.test.copy --yes")
-    assert (unquoted.code, unnamed.code) == (3, 2)
+    assert unquoted.code == 3
+    assert unnamed.code == 2
 
 
 def test_notes_have_real_names(run_commands: RunCommands) -> None:

@@ -124,7 +124,8 @@ def test_refused_service_leaves_nothing(
 def test_operators_service_is_a_loss(source: Source, run_commands: RunCommands, cluster: FakeCluster) -> None:
     source("www A 192.0.2.1\n", name="example.org")
     refused, accepted = run_commands(IMPORT, f"{IMPORT} --accept-loss")
-    assert (refused.code, accepted.code) == (3, 0)
+    assert refused.code == 3
+    assert accepted.code == 0
     assert "zone, line 4: www.example.org A" in refused.out
     assert "1 zone imported" not in refused.out
     assert from_text("www.example.org") in cluster.state.services

@@ -27,7 +27,8 @@ def test_two_clusters_are_compared(created_ms: int, rrsets: int, advice: str) ->
         other_clusters={"ns2": ClusterSummary(created_ms, 7, 1, rrsets, "other")},
     )
     (problem,) = find_bootstrap_problems(SimpleNamespace(node="ns1", voting_peers=(), survey=survey))
-    assert (problem.code, problem.severity) == ("two_clusters", "critical")
+    assert problem.code == "two_clusters"
+    assert problem.severity == "critical"
     assert advice in problem.text
 
 

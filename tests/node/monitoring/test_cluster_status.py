@@ -23,7 +23,8 @@ def test_healthy(cluster: FakeCluster) -> None:
     """A cluster at peace has one row a node and no problems."""
     decided(cluster)
     status = read_status(cluster.context(), peers(cluster))
-    assert (status["health"], status["problems"]) == ("healthy", [])
+    assert status["health"] == "healthy"
+    assert status["problems"] == []
     assert [(row["name"], row["site"], row["role"], row["lag_entries"]) for row in status["nodes"]] == [
         ("ns1", "fra", "leader", 0),
         ("ns2", "ams", "follower", 0),
@@ -31,7 +32,8 @@ def test_healthy(cluster: FakeCluster) -> None:
     ]
     assert status["zones"] == [{"zone": "example.org", "serial": 2, "rrsets": 4, "is_served": True}]
     assert len(status["services"]) == 1
-    assert (status["pushes"][0]["name"], status["pushes"][0]["state"]) == ("knot", "behind")
+    assert status["pushes"][0]["name"] == "knot"
+    assert status["pushes"][0]["state"] == "behind"
 
 
 def test_unreachable_node(cluster: FakeCluster) -> None:
@@ -42,15 +44,14 @@ def test_unreachable_node(cluster: FakeCluster) -> None:
     answers = peers(cluster) | {"ns3": PeerAnswer(error="connection refused 127.0.0.3:7380")}
     status = read_status(cluster.context(), answers)
     row = status["nodes"][2]
-    assert ("unreachable", None, 2, cluster.state.index - 2) == (
-        row["state"],
-        row["role"],
-        row["commit_index"],
-        row["lag_entries"],
-    )
+    assert row["state"] == "unreachable"
+    assert row["role"] is None
+    assert row["commit_index"] == 2
+    assert cluster.state.index - 2 == row["lag_entries"]
     problem = status["problems"][0]
     assert problem["text"] == "ns3 has been unreachable since 22:11:10 UTC (connection refused 127.0.0.3:7380)"
-    assert (status["health"], problem["next"]) == ("degraded", ["qdns", "node", "show", "ns3"])
+    assert status["health"] == "degraded"
+    assert problem["next"] == ["qdns", "node", "show", "ns3"]
 
 
 def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
@@ -60,9 +61,12 @@ def test_raft_connection_decides_unreachable(cluster: FakeCluster) -> None:
     cluster.replica = replace(cluster.replica, peers=(Peer("ns2", tags=tags), cut_off))
     answers = peers(cluster) | {"ns2": PeerAnswer(error="127.0.0.2:7380: it asks for a token")}
     _, second, third = read_status(cluster.context(), answers)["nodes"]
-    assert (second["state"], second["version"], second["reads_format"]) == ("connected", "2.0", 7)
+    assert second["state"] == "connected"
+    assert second["version"] == "2.0"
+    assert second["reads_format"] == 7
     assert second["error"] == "its status is unknown: 127.0.0.2:7380: it asks for a token"
-    assert (third["state"], third["role"]) == ("unreachable", "follower")
+    assert third["state"] == "unreachable"
+    assert third["role"] == "follower"
     assert third["error"] == "it runs, but there is no Raft connection with 127.0.0.2:7300"
 
 
@@ -80,7 +84,8 @@ def test_differing_digests(cluster: FakeCluster) -> None:
     decided(cluster)
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster, state_digest="0000"))
-    assert (status["health"], codes(status)[0]) == ("critical", "digest_mismatch")
+    assert status["health"] == "critical"
+    assert codes(status)[0] == "digest_mismatch"
     assert "digest_mismatch" not in codes(
         read_status(cluster.context(), peers(cluster, state_digest="0000", applied_index=1))
     )
@@ -99,7 +104,8 @@ def test_without_a_leader(cluster: FakeCluster, fields: Any, code: str, sentence
     cluster.replica = replace(cluster.replica, peers=lonely, **fields)
     status = read_status(cluster.context(), {})
     problem = status["problems"][0]
-    assert (status["health"], problem["code"]) == ("critical", code)
+    assert status["health"] == "critical"
+    assert problem["code"] == code
     assert sentence in problem["text"]
     assert "DNS queries are still answered" in problem["text"]
 
@@ -115,7 +121,8 @@ def test_endpoints_down(cluster: FakeCluster) -> None:
     assert codes(read_status(cluster.context(), peers(cluster))) == ["endpoint_down", "endpoint_down"]
     cluster.vote("192.0.2.10", False)
     status = read_status(cluster.context(), peers(cluster))
-    assert (status["health"], codes(status)) == ("critical", ["service_down"])
+    assert status["health"] == "critical"
+    assert codes(status) == ["service_down"]
     published = "192.0.2.10, 192.0.2.11, 2001:db8::12 stay published"
     assert status["problems"][0]["text"] == f"www.example.org is down: every endpoint is down; {published}"
 
@@ -139,7 +146,8 @@ def test_frozen_failover(cluster: FakeCluster) -> None:
     decided(cluster)
     assert codes(withdraw("ns1")) == []
     status = withdraw("ns2")
-    assert (status["health"], codes(status)) == ("critical", ["failover_frozen"])
+    assert status["health"] == "critical"
+    assert codes(status) == ["failover_frozen"]
     assert "192.0.2.10, so the last verdict stays (ns1: cannot read" in status["problems"][0]["text"]
     assert codes(withdraw("ns3")) == ["failover_frozen"]
     cluster.vote("192.0.2.10", True, "ns1", "ns2")
@@ -162,7 +170,8 @@ def test_failing_receivers(cluster: FakeCluster) -> None:
     finally:
         faults.end("receiver_failing", "mail")
     (problem,) = status["problems"]
-    assert (status["health"], problem["code"]) == ("degraded", "receiver_failing")
+    assert status["health"] == "degraded"
+    assert problem["code"] == "receiver_failing"
     assert problem["text"] == (
         "notifications to mail are failing: 3 failed attempts, the last from ns2: HTTP 503"
     )
@@ -175,7 +184,8 @@ def test_failing_push(cluster: FakeCluster) -> None:
     cluster.do(ReportPush("knot", "ns2", 5, False, "NOTAUTH"))
     context = cluster.context(pusher__progress=lambda: [PushProgress("knot", 5)])
     (problem,) = read_status(context, peers(cluster))["problems"]
-    assert (problem["code"], problem["text"]) == ("push_failing", "push target knot is failing: NOTAUTH")
+    assert problem["code"] == "push_failing"
+    assert problem["text"] == "push target knot is failing: NOTAUTH"
     assert problem["next"] == ["qdns", "push", "show", "knot"]
 
 
@@ -235,7 +245,9 @@ def test_probe_problems(cluster: FakeCluster) -> None:
     behind = ProbeSummary(endpoints=3, late_percent=12.5, schedule_delay_ms=340, load_factor=1.25)
     (problem,) = read_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
     expected = "12.5% of the probes of ns1 start late, by up to 340 ms, because it has too many probes; its health votes are delayed"
-    assert (problem["code"], problem["severity"], problem["text"]) == ("probes_late", "warning", expected)
+    assert problem["code"] == "probes_late"
+    assert problem["severity"] == "warning"
+    assert problem["text"] == expected
     now_and_then = ProbeSummary(endpoints=3, late_percent=0.5, schedule_delay_ms=200, load_factor=0.1)
     assert codes(read_status(cluster.context(prober__summary=lambda: now_and_then), peers(cluster))) == []
     isolated = read_status(
@@ -245,21 +257,22 @@ def test_probe_problems(cluster: FakeCluster) -> None:
     barred = ProbeSummary(stale=3, why_stale="it may not ping")
     (stale,) = read_status(cluster.context(prober__summary=lambda: barred), peers(cluster))["problems"]
     expected = "ns1 does not vote on 3 endpoints that it cannot check: it may not ping"
-    assert (stale["code"], stale["text"]) == ("probes_stale", expected)
+    assert stale["code"] == "probes_stale"
+    assert stale["text"] == expected
 
 
 def test_over_http(api: Api) -> None:
     """The document comes over HTTP; scope=local is this node's own row only."""
     status = api.get("/v1/status").json()
-    assert (
-        status["cluster"],
-        status["leader"],
-        status["term"],
-        status["commit_index"],
-    ) == ("prod", "ns1", 3, 1)
+    assert status["cluster"] == "prod"
+    assert status["leader"] == "ns1"
+    assert status["term"] == 3
+    assert status["commit_index"] == 1
     assert [row["name"] for row in status["nodes"] if row["state"] == "connected"] == ["ns2", "ns3"]
     local = api.get("/v1/status?scope=local").json()
-    assert (local["name"], local["role"], local["dns"]) == ("ns1", "leader", ["127.0.0.1:9000"])
+    assert local["name"] == "ns1"
+    assert local["role"] == "leader"
+    assert local["dns"] == ["127.0.0.1:9000"]
     assert api.get("/v1/status?scope=galaxy").status_code == 400
 
 
@@ -280,17 +293,14 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
 
 def test_readiness(api: Api) -> None:
     """/readyz says part by part what is missing; DNS answers need no leader."""
-    assert (
-        api.get("/readyz").status_code,
-        api.get("/readyz").text,
-    ) == (200, "[+]node ok\n[+]leader ok\n[+]store ok\n")
+    assert api.get("/readyz").status_code == 200
+    assert api.get("/readyz").text == "[+]node ok\n[+]leader ok\n[+]store ok\n"
     api.cluster.replica = replace(api.cluster.replica, leader=None, has_quorum=False)
-    assert (
-        api.get("/readyz").status_code,
-        api.get("/readyz").text,
-    ) == (503, "[+]node ok\n[-]leader not ok: no leader is known\n[+]store ok\n")
+    assert api.get("/readyz").status_code == 503
+    assert api.get("/readyz").text == "[+]node ok\n[-]leader not ok: no leader is known\n[+]store ok\n"
     assert api.get("/readyz?noleader").status_code == 200
-    assert (api.get("/healthz").status_code, api.get("/healthz").text) == (200, "[+]raft ok\n[+]dns ok\n")
+    assert api.get("/healthz").status_code == 200
+    assert api.get("/healthz").text == "[+]raft ok\n[+]dns ok\n"
 
 
 @pytest.mark.parametrize(
@@ -312,12 +322,14 @@ def test_health_of_components(
     api = Api(cluster, liveness__check=liveness)
     for path, text in (("/healthz", worth_keeping), ("/readyz", ready)):
         reply = api.get(path)
-        assert (reply.status_code, reply.text) == (503 if "[-]" in text else 200, text)
+        assert reply.status_code == (503 if "[-]" in text else 200)
+        assert reply.text == text
     health = api.get("/health")
     assert well == health.status_code
     assert f"[-]{sick} not ok: why\n" in health.text
     as_json = api.get("/health", headers={"Accept": "application/json"})
-    assert (as_json.status_code, as_json.json()) == (well, {"health": "false", "reason": f"{sick}: why"})
+    assert as_json.status_code == well
+    assert as_json.json() == {"health": "false", "reason": f"{sick}: why"}
 
 
 @pytest.mark.parametrize(("problem", "status"), [("", 200), ("no answer from 192.0.2.1:53", 503)])
@@ -329,10 +341,8 @@ def test_only_answers_count_without_a_leader(cluster: FakeCluster, problem: str,
         return problem
 
     reply = Api(cluster, liveness__check=check, liveness__answer_problem=answer_problem).get("/readyz?noleader")
-    assert (
-        reply.status_code,
-        reply.text,
-    ) == (status, f"[-]dns not ok: {problem}\n" if problem else "[+]dns ok\n")
+    assert reply.status_code == status
+    assert reply.text == (f"[-]dns not ok: {problem}\n" if problem else "[+]dns ok\n")
 
 
 def test_node_is_not_ready_while_its_udp_workers_have_former_answers(cluster: FakeCluster) -> None:

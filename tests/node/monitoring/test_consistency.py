@@ -30,7 +30,8 @@ def test_diverged_node(api: Api, repair: RepairStatus, sentence: str) -> None:
     assert api.get("/readyz").status_code == 200
     cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
     status = read_status(cluster.context(), answers)
-    assert (status["health"], codes(status)[0]) == ("critical", "state_diverged")
+    assert status["health"] == "critical"
+    assert codes(status)[0] == "state_diverged"
     assert sentence in status["problems"][0]["text"]
     assert sentence in text(api.get("/").text)
     statuses = [api.get(path).status_code for path in ("/readyz", "/readyz?noleader", "/health", "/healthz")]
@@ -42,7 +43,8 @@ def test_versions_that_disagree(cluster: FakeCluster) -> None:
     repair = RepairStatus(is_other_program=True)
     cluster.replica = replace(cluster.replica, divergence=Divergence((("ns1", 7),)), repair=repair)
     status = read_status(cluster.context(), answers)
-    assert (status["health"], codes(status)) == ("critical", ["versions_disagree"])
+    assert status["health"] == "critical"
+    assert codes(status) == ["versions_disagree"]
     assert "go back to the old version" in status["problems"][0]["text"]
 
 
@@ -57,7 +59,8 @@ def test_no_majority_leaves_all_nodes_ready(api: Api) -> None:
     cluster = decided(api.cluster)
     cluster.replica = replace(cluster.replica, divergence=Divergence(sides=(("ns1",), ("ns2",))))
     status = read_status(cluster.context(), peers(cluster))
-    assert (status["health"], codes(status)) == ("critical", ["states_split"])
+    assert status["health"] == "critical"
+    assert codes(status) == ["states_split"]
     assert api.get("/readyz").status_code == 200
 
 
@@ -66,9 +69,11 @@ def test_repair_is_a_warning_then_a_note(cluster: FakeCluster, repaired_s: int, 
     answers = peers(decided(cluster))
     cluster.replica = replace(cluster.replica, repair=RepairStatus(repaired_s=repaired_s))
     status = read_status(cluster.context(), answers)
-    assert (status["health"], codes(status)) == (health, ["state_repaired"])
+    assert status["health"] == health
+    assert codes(status) == ["state_repaired"]
 
 
 def test_skipped_entry_is_a_warning(cluster: FakeCluster) -> None:
     status = read_status(decided(cluster).context(cluster__skipped_index=lambda: 5), peers(cluster))
-    assert (status["health"], codes(status)) == ("degraded", ["entry_skipped"])
+    assert status["health"] == "degraded"
+    assert codes(status) == ["entry_skipped"]

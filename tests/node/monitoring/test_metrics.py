@@ -89,7 +89,8 @@ def test_raft_metrics_equal_status(busy: Api) -> None:
         for each in ("has_quorum", "has_leader", "ready", "leader_last_contact_seconds")
     ) == (1, 1, 1, 0.25)
     assert tuple(at(found, "raft_peer_connected", peer=each) for each in ("ns2", "ns3")) == (1, 0)
-    assert (at(found, "raft_peers"), at(found, "raft_connected_peers")) == (2, 1)
+    assert at(found, "raft_peers") == 2
+    assert at(found, "raft_connected_peers") == 1
     assert at(found, "raft_peer_last_contact_seconds", peer="ns2") == 0.01
     assert row["commit_index"] - 3 == at(found, "raft_peer_lag_entries", peer="ns2")
     assert not [key for key in found if "_peer_last" in key[0] and ("peer", "ns3") in key[1]]
@@ -125,15 +126,15 @@ def test_state_metrics_equal_status(busy: Api) -> None:
             assert at(found, "endpoint_vote_probe_seconds", **one, node=vote["node"]) == 0.012
     assert len([name for name, _ in found if name == "qdns_endpoint_vote_up"]) == 5
     assert service["fail_open"] == at(found, "service_fail_open", service=service["fqdn"])
-    assert (push["state"], push["desired_index"], push["applied_index"]) == ("behind", 4, 2)
-    assert (
-        at(found, "push_desired_index", target="knot"),
-        at(found, "push_applied_index", target="knot"),
-        at(found, "push_behind_entries", target="knot"),
-        at(found, "push_state", target="knot", state="behind"),
-        at(found, "push_state", target="knot", state="synced"),
-        at(found, "push_last_success_timestamp_seconds", target="knot"),
-    ) == (4, 2, 2, 1, 0, NOW_MS / 1000)
+    assert push["state"] == "behind"
+    assert push["desired_index"] == 4
+    assert push["applied_index"] == 2
+    assert at(found, "push_desired_index", target="knot") == 4
+    assert at(found, "push_applied_index", target="knot") == 2
+    assert at(found, "push_behind_entries", target="knot") == 2
+    assert at(found, "push_state", target="knot", state="behind") == 1
+    assert at(found, "push_state", target="knot", state="synced") == 0
+    assert at(found, "push_last_success_timestamp_seconds", target="knot") == NOW_MS / 1000
 
 
 def test_dns_metrics_equal_status(busy: Api) -> None:
@@ -148,7 +149,8 @@ def test_dns_metrics_equal_status(busy: Api) -> None:
     ):
         assert row[key]
         assert row[key] == {dict(labels)[label]: v for (n, labels), v in found.items() if n == f"qdns_{name}"}
-    assert (at(found, "dns_internal_errors_total"), at(found, "dns_native_responses_total")) == (1, 0)
+    assert at(found, "dns_internal_errors_total") == 1
+    assert at(found, "dns_native_responses_total") == 0
 
 
 def test_requests_are_counted(busy: Api) -> None:
@@ -178,7 +180,8 @@ def test_limits(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     assert {
         dict(labels)["kind"]: value for (name, labels), value in found.items() if name == "qdns_metrics_omitted"
     } == {"zone": 2, "service": 1, "endpoint": 3, "target": 1}
-    assert (at(found, "zones"), at(found, "endpoints")) == (4, 3)
+    assert at(found, "zones") == 4
+    assert at(found, "endpoints") == 3
     assert not [name for name, _ in found if name.startswith(("qdns_endpoint_", "qdns_push_state"))]
 
 
@@ -208,11 +211,9 @@ def test_head_and_content_type(busy: Api) -> None:
     whole = busy.get("/metrics")
     head = busy.call("HEAD", "/metrics")
     assert whole.headers["content-type"] == "text/plain; version=0.0.4; charset=utf-8"
-    assert (200, b"", whole.headers["content-type"]) == (
-        head.status_code,
-        head.content,
-        head.headers["content-type"],
-    )
+    assert head.status_code == 200
+    assert head.content == b""
+    assert whole.headers["content-type"] == head.headers["content-type"]
     assert whole.text.endswith("\n")
 
 
@@ -226,11 +227,9 @@ def test_without_quorum(busy: Api) -> None:
     busy.cluster.replica = replace(busy.cluster.replica, has_quorum=False, leader=None, role="candidate")
     api = Api(busy.cluster, cluster__read_index=never)
     found = read(api.get("/metrics").text)
-    assert (
-        at(found, "raft_has_quorum"),
-        at(found, "raft_has_leader"),
-        at(found, "raft_role", role="candidate"),
-    ) == (0, 0, 1)
+    assert at(found, "raft_has_quorum") == 0
+    assert at(found, "raft_has_leader") == 0
+    assert at(found, "raft_role", role="candidate") == 1
     assert proposed == len(busy.cluster.entries)
 
 
@@ -244,4 +243,5 @@ def test_promtool(busy: Api) -> None:
         capture_output=True,
         timeout=60,
     )
-    assert (done.returncode, (done.stdout + done.stderr).decode()) == (0, "")
+    assert done.returncode == 0
+    assert (done.stdout + done.stderr).decode() == ""

@@ -109,7 +109,8 @@ def test_a_server_that_is_drained_in_15_services_is_one_note(cluster: FakeCluste
     # A drain with another end has its own note, and the advice of the first one must not end it.
     cluster.do(SetOverrides((EndpointKey(WWW, "192.0.2.10"),), "drain", cluster.now_ms + 60_000))
     shared, single = merge_problems(build_status(cluster.context(), peers(cluster)))
-    assert (shared.text, shared.next) == (note.text, ["qdns", "service", "list"])
+    assert shared.text == note.text
+    assert shared.next == ["qdns", "service", "list"]
     assert " until " in single.text
 
 
@@ -176,7 +177,8 @@ def test_a_server_behind_50_services_is_named_once(cluster: FakeCluster) -> None
 
     problems = merge_problems(build_status(cluster.context(), peers(cluster)))
     shared, single = (problem for problem in problems if problem.severity != "note")
-    assert (shared.severity, single.subject) == ("critical", "www.example.org")
+    assert shared.severity == "critical"
+    assert single.subject == "www.example.org"
     assert shared.text.partition(" is down ")[2] == (
         "(timeout). 2 services are down: s00.example.org, s01.example.org. 48 services now point to their other "
         "endpoints: s02.example.org, s03.example.org, s04.example.org and 45 more"

@@ -62,7 +62,8 @@ def test_one_warning_for_a_node_that_keeps_voting_down(voters: int, advises_prob
 
     cluster.now_ms += 1
     (warning,) = found(cluster, "node_votes_down")
-    assert (warning["subject"], warning["severity"]) == ("ns3", "warning")
+    assert warning["subject"] == "ns3"
+    assert warning["severity"] == "warning"
     assert f"www.example.org {FIRST} and 1 more, which other nodes reach (timed out)" in warning["text"]
     assert ("probe_from" in warning["text"]) == advises_probe_from
 
@@ -233,4 +234,5 @@ def test_note_if_no_voter_is_to_spare(setup: dict[str, Any], text: str | None) -
         assert notes == []
     else:
         (note,) = notes
-        assert (note["severity"], text in note["text"]) == ("note", True)
+        assert note["severity"] == "note"
+        assert (text in note["text"]) is True

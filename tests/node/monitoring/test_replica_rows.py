@@ -62,16 +62,17 @@ def test_replica_asks_another_only_with_shared_token(cluster: FakeCluster) -> No
     become_replica(with_replicas(cluster))
     assert "r7" not in cluster.context(node="r0").directory.urls_to_ask(["r7"])
     context = cluster.context(node="r0", shared_token="derived")
-    assert (
-        context.directory.urls_to_ask(["r7"])["r7"],
-        context.directory.tokens()["r7"],
-    ) == ("http://r7", "derived")
+    assert context.directory.urls_to_ask(["r7"])["r7"] == "http://r7"
+    assert context.directory.tokens()["r7"] == "derived"
 
 
 def test_healthy_without_asking(cluster: FakeCluster) -> None:
     status = read_status(with_replicas(cluster).context(), peers(cluster))
     row = row_of(status, "r7")
-    assert (row["state"], row["lag_entries"], row["version"], row["error"]) == ("connected", 2, "1.0.0", None)
+    assert row["state"] == "connected"
+    assert row["lag_entries"] == 2
+    assert row["version"] == "1.0.0"
+    assert row["error"] is None
     assert status["problems"] == []
     assert "3 of 3 nodes, 30 of 30 replicas running" in headline(decode(ClusterStatus, status))
 
@@ -88,7 +89,8 @@ def test_follower_and_replica_show_leaders_view(cluster: FakeCluster) -> None:
         assert codes(status) == ["node_unreachable", "node_halted", *more_codes]
         assert "(no Raft connection with ns1)" in status["problems"][0]["text"]
         assert status["problems"][1]["text"] == "r2 has halted and receives no more changes. Upgrade it."
-        assert (row_of(status, "r7")["state"], row_of(status, "r7")["lag_entries"]) == ("connected", 2)
+        assert row_of(status, "r7")["state"] == "connected"
+        assert row_of(status, "r7")["lag_entries"] == 2
 
 
 @pytest.mark.parametrize(("has_quorum", "code"), [(True, "replicas_unreached"), (False, "node_isolated")])
@@ -172,7 +174,8 @@ def test_replica_cannot_finish_an_upgrade_for_other_replicas(cluster: FakeCluste
     upgraded = NodeTags("2.0.0", reads_format=2).encode()
     become_replica(cluster, peers=tuple(Peer(name, tags=upgraded) for name in VOTER_URLS))
     answer = Api(cluster, node="r0", reads_format=2).call("POST", "/v1/upgrade/finish")
-    assert (answer.status_code, cluster.state.format) == (409, 1)
+    assert answer.status_code == 409
+    assert cluster.state.format == 1
     assert "on a voter" in answer.json()["hint"]
 
 

@@ -133,7 +133,9 @@ def test_page_and_api(cluster: FakeCluster) -> None:
     course.record(replace(LEADING, term=7), NOW_MS)
     api = Api(cluster, replication_history=course)
     row = api.get("/v1/replication-history").json()
-    assert (row["lag_entries"]["ns2"][-1], row["step_s"], row["name"]) == (40, STEP_S, "ns1")
+    assert row["lag_entries"]["ns2"][-1] == 40
+    assert row["step_s"] == STEP_S
+    assert row["name"] == "ns1"
     assert [each["term"] for each in row["leaders"]] == [6, 7]
     shown = text(api.get("/nodes").text)
     assert "ns2: now 40" in api.get("/nodes").text

@@ -111,7 +111,8 @@ def test_webhook() -> None:
         "2023-11-14T22:13:20.000+00:00",
     )
     assert DOWN.data == reply["data"]
-    assert (body, headers["idempotency-key"]) == (repeated, repeated_headers["idempotency-key"])
+    assert body == repeated
+    assert headers["idempotency-key"] == repeated_headers["idempotency-key"]
 
 
 @pytest.mark.parametrize(
@@ -124,7 +125,8 @@ def test_webhook_errors(status: int, is_permanent: bool) -> None:
     receiver = WebhookServer(status, {"Location": other_server.url}, b"because\x1b[31m of\nthis")
     with serving(other_server.server), serving(receiver.server), pytest.raises(NotificationError) as caught:
         asyncio.run(send_webhook(Webhook(receiver.url), NOTIFICATION, "ns1"))
-    assert (caught.value.is_permanent, other_server.requests) == (is_permanent, [])
+    assert caught.value.is_permanent == is_permanent
+    assert other_server.requests == []
     assert str(caught.value) == f"the receiver answered HTTP {status}: because [31m of this"
     assert "hidden" not in str(caught.value)
 
@@ -242,7 +244,8 @@ def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     expected = ("endpoint.down", "warning", "problem", "48190-2", "192.0.2.10")
     keys = ("QDNS_EVENT", "QDNS_SEVERITY", "QDNS_PHASE", "QDNS_ID", "QDNS_ENDPOINT")
     assert tuple(environment[key] for key in keys) == expected
-    assert (NOTIFICATION.body(), [str(out), "$(touch x); *"]) == (body, words)
+    assert NOTIFICATION.body() == body
+    assert [str(out), "$(touch x); *"] == words
 
 
 def test_script_errors() -> None:
@@ -331,11 +334,9 @@ def test_mail() -> None:
     message = email.message_from_bytes(first, policy=email.policy.default)
     assert message["Subject"] == "[prod] x Bcc: evil@test: a . b and 1 more"
     assert None is message["Bcc"]
-    assert (
-        message["From"],
-        message["To"],
-        message["Auto-Submitted"],
-    ) == ("dns@example.net", "ops@example.net, b@example.net", "auto-generated")
+    assert message["From"] == "dns@example.net"
+    assert message["To"] == "ops@example.net, b@example.net"
+    assert message["Auto-Submitted"] == "auto-generated"
     assert message.get_content().splitlines() == [
         "2023-11-14T22:13:20.000+00:00  notification.test",
         "",

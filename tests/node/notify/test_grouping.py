@@ -116,7 +116,8 @@ def test_another_node_sends_the_whole_message() -> None:
         await until(lambda: bool(world.messages), "told", limit_s=world.settings.gather_s)
 
     run(world, scenario)
-    assert (world.mails, {node for node, _ in world.accepted}) == ([10], {second})
+    assert world.mails == [10]
+    assert {node for node, _ in world.accepted} == {second}
 
 
 def test_failed_message_is_sent_again() -> None:

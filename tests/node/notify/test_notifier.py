@@ -48,7 +48,9 @@ def test_only_assigned_node_notifies() -> None:
     assert [(FIRST, key) for key in world.keys_of("verdict.changed")] == world.accepted
     assert [each.outcome for each in world.reports()] == ["started", "delivered", "delivered", "skipped"]
     progress = world.log.state.receivers["ops"]
-    assert (progress.delivered, progress.failures, progress.node) == (2, 0, FIRST)
+    assert progress.delivered == 2
+    assert progress.failures == 0
+    assert progress.node == FIRST
 
 
 def test_no_notification_for_old_events() -> None:
@@ -67,7 +69,8 @@ def test_no_notification_for_old_events() -> None:
 
     restarted = World(log=world.log)
     run_notifiers(restarted, nothing)
-    assert (len(world.accepted), len(restarted.accepted)) == (1, 0)
+    assert len(world.accepted) == 1
+    assert len(restarted.accepted) == 0
 
 
 @pytest.mark.parametrize(("is_known", "min_s", "max_s"), [(True, 0, 1), (False, 15, 25)])
@@ -294,7 +297,9 @@ def test_older_report_is_ignored() -> None:
     ):
         world.log.do(late)
     progress = world.log.state.receivers["ops"]
-    assert (progress.next, progress.failures, progress.delivered) == (end, 0, 1)
+    assert progress.next == end
+    assert progress.failures == 0
+    assert progress.delivered == 1
     world.log.do(ReportNotification("ops", "ns2", "skipped", end + 100))
     assert end == world.log.state.receivers["ops"].next
 
@@ -349,6 +354,7 @@ def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:
         await restarted.start()
         await asyncio.sleep(30)
         await restarted.stop()
-        assert (len(states), sent) == (2, [])
+        assert len(states) == 2
+        assert sent == []
 
     run_notifiers(world, scenario, *[node for node in NODES if node != FIRST])

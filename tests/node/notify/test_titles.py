@@ -36,7 +36,8 @@ def latest(log: Log, kind: str) -> Notification:
 )
 def test_title_of_a_problem_has_no_code(kind: str, subject: str, detail: str, title: str) -> None:
     notification = Notification("prod", local_event(kind, 1, 1, subject, "key", detail=detail))
-    assert (notification.title, notification.incident) == (title, f"prod problem.ended {subject}")
+    assert notification.title == title
+    assert notification.incident == f"prod problem.ended {subject}"
 
 
 def test_event_list_quotes_the_text_of_a_resolved_problem() -> None:

@@ -34,7 +34,8 @@ def vote_commands(world: World) -> int:
 def test_endpoint_without_heartbeat_is_down_after_lease() -> None:
     async def script(world: World) -> None:
         await asyncio.sleep(18)
-        assert (verdict(world), vote_commands(world)) == ("undecided", 0)
+        assert verdict(world) == "undecided"
+        assert vote_commands(world) == 0
         await asyncio.sleep(4)
         assert verdict(world) == "down"
 
@@ -44,7 +45,8 @@ def test_endpoint_without_heartbeat_is_down_after_lease() -> None:
 def test_heartbeats_write_no_log_entries() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 600, "ns2")
-        assert (verdict(world), vote_commands(world)) == ("up", 1)
+        assert verdict(world) == "up"
+        assert vote_commands(world) == 1
 
     run(script)
 
@@ -52,7 +54,8 @@ def test_heartbeats_write_no_log_entries() -> None:
 def test_heartbeats_to_all_nodes() -> None:
     async def script(world: World) -> None:
         await send_heartbeats(world, 600, *NODES)
-        assert (verdict(world), vote_commands(world)) == ("up", 3)
+        assert verdict(world) == "up"
+        assert vote_commands(world) == 3
 
     run(script)
 
@@ -114,7 +117,8 @@ def test_endpoint_that_changes_node_stays_up() -> None:
         await send_heartbeats(world, 60, "ns1")
         await send_heartbeats(world, 60, "ns2")
         assert verdict(world) == "up"
-        assert (world.votes("jobs", "ns1"), world.votes("jobs", "ns2")) == ({ADDRESS: False}, {ADDRESS: True})
+        assert world.votes("jobs", "ns1") == {ADDRESS: False}
+        assert world.votes("jobs", "ns2") == {ADDRESS: True}
         before = vote_commands(world)
         await send_heartbeats(world, 600, "ns2")
         assert before == vote_commands(world)
@@ -128,7 +132,8 @@ def test_heartbeats_missed_during_suspension_do_not_count() -> None:
         asyncio.get_running_loop()._now_s += 3600  # type: ignore[attr-defined]
         await asyncio.sleep(4)
         await send_heartbeats(world, 60, "ns1")
-        assert (verdict(world), vote_commands(world)) == ("up", 1)
+        assert verdict(world) == "up"
+        assert vote_commands(world) == 1
 
     run(script)
 

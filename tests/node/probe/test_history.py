@@ -225,7 +225,10 @@ def test_prober_records_results():
         return [prober.history.cells(WWW, address, "1h")[-2] for address in (FIRST, SECOND)]
 
     good, bad = run_probers(world, script)
-    assert (good.probes, 3, 3) == (good.good, good.mean_ms, good.longest_ms)
+    assert good.probes == good.good
+    assert good.mean_ms == 3
+    assert good.longest_ms == 3
     assert 29 <= good.probes <= 31
-    assert (bad.good, bad.mean_ms) == (0, 0)
+    assert bad.good == 0
+    assert bad.mean_ms == 0
     assert bad.probes >= 29

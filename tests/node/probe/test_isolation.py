@@ -51,7 +51,8 @@ def test_node_without_network_is_isolated():
     assert summary.is_isolated
     assert down_votes(world) == []
     assert [ClearVotes("ns1")] == clear_votes_commands(world)
-    assert (world.votes("a"), world.votes("b")) == ({}, {})
+    assert world.votes("a") == {}
+    assert world.votes("b") == {}
     assert set(world.votes("a", "ns2").values()) == {True}
 
 
@@ -65,7 +66,8 @@ def test_isolation_lasts_while_other_nodes_vote_up():
         return prober.summary()
 
     assert run_probers(world, script, "ns1", "ns2").is_isolated
-    assert (down_votes(world), len(clear_votes_commands(world))) == ([], 1)
+    assert down_votes(world) == []
+    assert len(clear_votes_commands(world)) == 1
 
 
 def test_results_during_isolation_do_not_count():
@@ -185,7 +187,8 @@ def test_outage_of_only_address_is_voted_down():
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert (world.votes("a"), world.votes("b")) == ({"192.0.2.1": False}, {"192.0.2.1": False})
+    assert world.votes("a") == {"192.0.2.1": False}
+    assert world.votes("b") == {"192.0.2.1": False}
 
 
 def test_refused_connections_do_not_isolate():
@@ -250,7 +253,8 @@ def test_lost_clear_votes_is_proposed_again():
 
     run_probers(world, script, "ns1")
     assert len(clear_votes_commands(world)) == 3
-    assert (world.votes("a"), world.votes("b")) == ({}, {})
+    assert world.votes("a") == {}
+    assert world.votes("b") == {}
 
 
 def test_local_addresses_do_not_count_for_isolation():
@@ -272,7 +276,8 @@ def test_local_addresses_do_not_count_for_isolation():
         await asyncio.sleep(10)
 
     run_probers(world, wait, is_local=lambda address: address.startswith("10."))
-    assert (world.votes("a"), world.votes("b")) == ({"10.0.0.1": False}, {"10.0.0.2": False})
+    assert world.votes("a") == {"10.0.0.1": False}
+    assert world.votes("b") == {"10.0.0.2": False}
 
 
 @needs_ipv6
@@ -400,7 +405,8 @@ def test_standby_is_not_published_when_the_uplink_returns(others, seconds):
     after = world.state.services[from_text("www", ZONE)]
     assert before.is_down is True
     assert after.is_down is False
-    assert ((ACTIVE,), before.published_index) == (after.published, after.published_index)
+    assert after.published == (ACTIVE,)
+    assert before.published_index == after.published_index
 
 
 def test_standby_takes_over_from_a_primary_that_died_without_uplink():

@@ -101,8 +101,10 @@ def test_votes_have_evidence():
 
     run_probers(world, script)
     by_address = {vote.address: vote for command in vote_commands(world) for vote in command.votes}
-    assert (by_address["192.0.2.1"].evidence, by_address["192.0.2.1"].latency_ms) == ("HTTP 200", 3)
-    assert (by_address["192.0.2.2"].evidence, by_address["192.0.2.2"].latency_ms) == ("connection refused", 0)
+    assert by_address["192.0.2.1"].evidence == "HTTP 200"
+    assert by_address["192.0.2.1"].latency_ms == 3
+    assert by_address["192.0.2.2"].evidence == "connection refused"
+    assert by_address["192.0.2.2"].latency_ms == 0
 
 
 def test_down_vote_follows_the_reason_but_not_each_probe():
@@ -233,9 +235,12 @@ def test_only_changed_votes_are_proposed():
         return start, changes, len(world.proposed) - proposals, prober.summary()
 
     start, changes, proposals, summary = run_probers(world, script)
-    assert (start, changes, proposals) == (200, 20, 20)
+    assert start == 200
+    assert changes == 20
+    assert proposals == 20
     assert summary.probes >= 6_000
-    assert (summary.started_late, summary.overdue) == (0, 0)
+    assert summary.started_late == 0
+    assert summary.overdue == 0
 
 
 def test_probes_are_distributed_over_interval():
@@ -365,7 +370,8 @@ def test_same_address_in_two_services():
         await asyncio.sleep(10)
 
     run_probers(world, script)
-    assert (world.votes("a"), world.votes("b")) == ({"192.0.2.1": True}, {"192.0.2.1": False})
+    assert world.votes("a") == {"192.0.2.1": True}
+    assert world.votes("b") == {"192.0.2.1": False}
 
 
 def test_non_member_neither_probes_nor_votes():
@@ -417,7 +423,8 @@ def test_exception_in_probe_is_untried():
     summary = run_virtually(main)
     (slot,) = world.slots()
     assert summary.failures == summary.probes > 3
-    assert (slot.last.evidence, slot.streak.vote) == ("internal error in the probe", None)
+    assert slot.last.evidence == "internal error in the probe"
+    assert slot.streak.vote is None
 
 
 def test_untried_probe_keeps_vote():

@@ -124,7 +124,8 @@ def test_timeout_may_be_longer_than_the_interval():
 
     summary = run_probers(world, script, *NODES)
     assert verdict(world) == "up"
-    assert (summary.started_late, summary.stale) == (0, 0)
+    assert summary.started_late == 0
+    assert summary.stale == 0
     assert len(world.proposed) == len(NODES)
 
 

@@ -87,7 +87,8 @@ def test_wait_after_failures(monkeypatch: pytest.MonkeyPatch, kind: Kind, ceilin
 def test_attempt_ends_at_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     watch_calls(monkeypatch, "read", delay_s=1000)
     (report,) = run_node(FIRST, with_target("192.0.2.1"), 61).reports()
-    assert (report.ok, report.detail) == (False, "the attempt took longer than 60 s")
+    assert report.ok is False
+    assert report.detail == "the attempt took longer than 60 s"
 
 
 def test_simultaneous_attempts_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -120,7 +121,9 @@ def test_nothing_is_sent_after_an_obstacle_during_the_reading(
         await asyncio.sleep(10)
 
     nodes = run_pushers(scenario)
-    assert (nodes.server.updates, nodes.reports(), nodes.attempts) == ([], [], [])
+    assert nodes.server.updates == []
+    assert nodes.reports() == []
+    assert nodes.attempts == []
 
 
 def test_synced_target_is_read_again_with_a_new_secret(monkeypatch: pytest.MonkeyPatch) -> None:

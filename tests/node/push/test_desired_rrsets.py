@@ -104,7 +104,8 @@ def test_kept_records_of_deleted_service_stay_on_target() -> None:
     log = with_target("192.0.2.1", "192.0.2.2")
     log.do(DeleteEndpoint(WWW, "192.0.2.2"), DeleteService(WWW, keep_records=True))
     desired = desired_of(log)[(WWW, A)]
-    assert ((), addresses("192.0.2.2")) == (desired.rdatas, desired.owned)
+    assert desired.rdatas == ()
+    assert addresses("192.0.2.2") == desired.owned
 
 
 @pytest.mark.parametrize("own", ["addresses", "name"])
@@ -157,7 +158,8 @@ def test_all_records_except_soa_and_apex_ns() -> None:
     log.do(ChangeZone(ZONE, (DeleteRRset(from_text("mail", ZONE), 15),)))
     assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
     gone = desired_of(log)[(from_text("mail", ZONE), 15)]
-    assert (gone.rdatas, len(gone.owned)) == ((), 1)
+    assert gone.rdatas == ()
+    assert len(gone.owned) == 1
     assert [each for each in desired_of(log, log.state.index - 1).values() if not each.rdatas] == [gone]
 
 

@@ -199,7 +199,9 @@ def test_retry_after(service: FakeService) -> None:
     service.fake.next_answers = [service.fake.limited()] * 2
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code, caught.value.retry_after_s) == ("retryable", "rate", 7.0)
+    assert caught.value.kind == "retryable"
+    assert caught.value.code == "rate"
+    assert caught.value.retry_after_s == 7.0
 
 
 def test_provider_errors_are_retryable(service: FakeService) -> None:
@@ -211,15 +213,18 @@ def test_provider_errors_are_retryable(service: FakeService) -> None:
     service.fake.next_answers = [(200, {}, b"<html>welcome</html>")]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code) == ("retryable", "garbage")
+    assert caught.value.kind == "retryable"
+    assert caught.value.code == "garbage"
     service.fake.next_answers = [(200, {}, {"unexpected": []})]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code) == ("retryable", "garbage")
+    assert caught.value.kind == "retryable"
+    assert caught.value.code == "garbage"
     service.fake.next_answers = [None, None]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code) == ("retryable", "unreachable")
+    assert caught.value.kind == "retryable"
+    assert caught.value.code == "unreachable"
     service.fake.next_answers.clear()
     service.push(desired("192.0.2.1"))
     assert service.texts() == ["192.0.2.1"]
@@ -229,7 +234,8 @@ def test_wrong_token_is_permanent(service: FakeService) -> None:
     """The error does not contain the token."""
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"), token="another-token")
-    assert (caught.value.kind, caught.value.code) == ("permanent", "token")
+    assert caught.value.kind == "permanent"
+    assert caught.value.code == "token"
     assert "another-token" not in str(caught.value)
 
 
@@ -246,7 +252,8 @@ def test_redirect_is_not_followed(service: FakeService) -> None:
     service.fake.next_answers = [(302, {"Location": "http://127.0.0.1:1/"}, None)]
     with pytest.raises(PushError) as caught:
         service.push(desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code) == ("permanent", "redirect")
+    assert caught.value.kind == "permanent"
+    assert caught.value.code == "redirect"
 
 
 def test_fence_is_not_supported(service: FakeService) -> None:
@@ -312,7 +319,8 @@ def test_total_timeout_of_request(monkeypatch: pytest.MonkeyPatch) -> None:
     fake = SlowFake()
     with fake.running() as url, pytest.raises(PushError) as caught:
         push(Target("far", "powerdns", url=url, token="far"), desired("192.0.2.1"))
-    assert (caught.value.kind, caught.value.code) == ("retryable", "silent")
+    assert caught.value.kind == "retryable"
+    assert caught.value.code == "silent"
 
 
 @pytest.mark.parametrize(

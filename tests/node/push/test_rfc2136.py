@@ -78,7 +78,8 @@ def truncated(wire: bytes) -> bytes:
 def test_invalid_responses(respond: Respond, kind: str, code: str) -> None:
     # A datagram with a wrong ID is ignored until the timeout; then the garbage comes over TCP.
     error, _ = push_error(respond, udp_timeout_s=0.2, tcp_timeout_s=0.2 if code == "silent" else 30.0)
-    assert (kind, code) == (error.kind, error.code)
+    assert kind == error.kind
+    assert code == error.code
     assert "127.0.0.1" in str(error)
 
 
@@ -97,7 +98,8 @@ def test_causes_with_different_remedies_have_different_codes() -> None:
 def test_update_without_effect_is_an_error() -> None:
     """After NOERROR, the server is read again."""
     error, _ = push_error(lambda wire, _: reply(wire))
-    assert (error.kind, error.code) == ("retryable", "not-applied")
+    assert error.kind == "retryable"
+    assert error.code == "not-applied"
 
 
 def test_malformed_record_fails_alone() -> None:
@@ -115,7 +117,8 @@ def test_malformed_record_fails_alone() -> None:
         return list(delivered.failed.values())
 
     [error] = asyncio.run(main())
-    assert (error.code, error.scope) == ("malformed-record", "records")
+    assert error.code == "malformed-record"
+    assert error.scope == "records"
 
 
 def test_repeated_conflicts_end() -> None:
@@ -129,7 +132,8 @@ def test_repeated_conflicts_end() -> None:
 def test_unsigned_response_to_signed_update() -> None:
     """RFC 8945 section 5.3."""
     error, _ = push_error(lambda wire, _: reply(wire), signed=True)
-    assert (error.kind, error.code) == ("retryable", "unsigned")
+    assert error.kind == "retryable"
+    assert error.code == "unsigned"
 
 
 def test_tcp_after_udp_timeout() -> None:

@@ -83,7 +83,8 @@ def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
     assert cluster.state.zones[ZONE].serial == applied.result.serial
     assert tuple(zone_usage(cluster.state, ZONE)[limit] for limit in ("services", "aliases")) == (1, 1)
     accept(cluster, change(PutRRset(rrset("shop", "ALIAS", "CDN.example.net.", ttl=30))))
-    assert (addresses(cluster), cluster.state.zones[ZONE].get(SHOP, A).ttl) == (["198.51.100.2"], 30)
+    assert addresses(cluster) == ["198.51.100.2"]
+    assert cluster.state.zones[ZONE].get(SHOP, A).ttl == 30
     accept(cluster, change(PutRRset(replace(TO_LB, disabled=True))))
     assert addresses(cluster) == []
     assert SHOP not in cluster.state.aliases
@@ -200,8 +201,10 @@ def test_import_in_parts(aliased: Cluster) -> None:
         StageImport("id", ZONE, 1, (PutRRset(STATIC), PutRRset(rrset("@", "ALIAS", "lb.example.net.")))),
         CommitImport(ZONE, "id", 2, first_addresses=FOUND),
     )
-    assert (addresses(aliased), addresses(aliased, ZONE)) == (["192.0.2.80"], ["198.51.100.1", "2001:db8::1"])
-    assert (set(aliased.state.services), set(aliased.state.aliases)) == ({WWW}, {ZONE})
+    assert addresses(aliased) == ["192.0.2.80"]
+    assert addresses(aliased, ZONE) == ["198.51.100.1", "2001:db8::1"]
+    assert set(aliased.state.services) == {WWW}
+    assert set(aliased.state.aliases) == {ZONE}
 
 
 def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Cluster) -> None:
@@ -292,7 +295,8 @@ def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:
         rrset("b", "A", "192.0.2.2"),
     )
     accept(cluster, PromoteZone(ZONE))
-    assert (addresses(cluster), addresses(cluster, from_text("a", ZONE))) == ([], ["192.0.2.2"])
+    assert addresses(cluster) == []
+    assert addresses(cluster, from_text("a", ZONE)) == ["192.0.2.2"]
 
 
 def test_the_quota_holds_for_a_primary(cluster: Cluster) -> None:

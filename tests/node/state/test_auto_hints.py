@@ -168,7 +168,8 @@ def test_remove_and_undo_after_a_failover() -> None:
     assert difference.change == "removed"
     server.do(ChangeZone(ZONE, (RemoveRdatas(rrset("www", "HTTPS", AUTO)),)))
     zone = cluster.state.zones[ZONE]
-    assert (zone.get(WWW, HTTPS), dict(zone.hint_followers)) == (None, {})
+    assert zone.get(WWW, HTTPS) is None
+    assert dict(zone.hint_followers) == {}
 
 
 def test_hints_follow_after_a_restart() -> None:
@@ -239,7 +240,8 @@ def test_alias_has_no_hints_while_classes_have_addresses_at_its_service() -> Non
     outer = put_alias(from_text("a", ZONE), ZONE, "b.example.org")
     server = Server(inner, outer, put("a", "HTTPS", AUTO), SIGN)
     server.do(for_class("office", "www", "A", "10.0.0.1"))
-    assert (server.data("a", OFFICE), answered(server, "a")) == ("10.0.0.1", NO_HINTS)
+    assert server.data("a", OFFICE) == "10.0.0.1"
+    assert answered(server, "a") == NO_HINTS
     server.do(for_class("office", "www", "A"))
     assert answered(server, "a") == ALL
 
@@ -284,7 +286,8 @@ def test_plan_has_no_difference(cluster: Cluster) -> None:
         plan = make_plan(cluster.state, DesiredState(zones, (cluster.state.services[WWW].service,)))
         return len(plan.differences)
 
-    assert (count_differences(AUTO), count_differences(ALL)) == (0, 1)
+    assert count_differences(AUTO) == 0
+    assert count_differences(ALL) == 1
 
 
 def test_lease_of_a_record_ends_after_a_failover() -> None:

@@ -27,7 +27,8 @@ def test_backup_round_trip(history: list) -> None:  # type: ignore[type-arg]
     zones = cluster.state.zones.set(ZONE, with_history(cluster.state.zones[ZONE], ()))
     assert snapshot.load(reader.pieces()) == replace(cluster.state, zones=zones)
     header = reader.header
-    assert (cluster.state.index, snapshot.digest(cluster.state)) == (header.index, header.digest)
+    assert cluster.state.index == header.index
+    assert snapshot.digest(cluster.state) == header.digest
     summary = BackupReader(io.BytesIO(backup_of(cluster.state))).survey()
     assert sum(zone.rrset_count for zone in cluster.state.zones.values()) == summary.rrsets == header.rrsets
     assert summary.records == sum(

@@ -72,7 +72,8 @@ def test_a_moved_zone_keeps_its_label(cluster: Cluster) -> None:
     label = members_of(cluster.state, ONE)[SHOP]
     rest = CATALOG.put(Catalog(ONE, ("*", "!shop.*")))
     accept(cluster, BatchCommand((CATALOG.put(Catalog(TWO, ("shop.*",))), rest)))
-    assert (members_of(cluster.state, TWO), new_owner(cluster.state.zones[ONE], label)) == ({SHOP: label}, TWO)
+    assert members_of(cluster.state, TWO) == {SHOP: label}
+    assert new_owner(cluster.state.zones[ONE], label) == TWO
     accept(cluster, rest)
     assert list(dict(iter_members(cluster.state.zones[ONE]))) == [ZONE]
 

@@ -54,7 +54,8 @@ def test_entry_has_format_of_its_command(monkeypatch: pytest.MonkeyPatch) -> Non
     pretend_new_commands(monkeypatch, ClearVotes)
     old = encode(ENTRY)
     new = encode(Entry(ClearVotes("ns1"), 0))
-    assert (old[0], new[0]) == (1, 2)
+    assert old[0] == 1
+    assert new[0] == 2
     assert ENTRY == decode(old, 1) == decode(old, 2)
     assert ClearVotes("ns1") == decode(new, 2).command
     with pytest.raises(

@@ -41,7 +41,8 @@ def test_repeated_request_gets_first_result(key: int | str) -> None:
     again = do(other.state, put("192.0.2.1"), request_id(key))
     third = do(again.state, put("192.0.2.1"), request_id(key, since=2))
     assert first.result == again.result == third.result
-    assert (Changed(), Changed()) == (again.changed, third.changed)
+    assert Changed() == again.changed
+    assert Changed() == third.changed
     assert with_index(other.state, third.state.index) == third.state
 
 
@@ -68,7 +69,8 @@ def test_reused_key_with_other_body_is_refused() -> None:
     first = do(seeded().state, put("192.0.2.1"), request_id("k"))
     other = do(first.state, put("192.0.2.2"), request_id("k", b"two"))
     assert isinstance(other.result, Refused)
-    assert (other.result.code, other.result.index) == ("key-reused", 3)
+    assert other.result.code == "key-reused"
+    assert other.result.index == 3
     assert first.result == do(other.state, put("192.0.2.1"), request_id("k")).result
 
 
@@ -83,12 +85,14 @@ def test_request_ids_are_per_node_and_type() -> None:
         applied = do(state, put("192.0.2.1"), request)
         assert applied.result.index == applied.state.index
         state = applied.state
-    assert (len(state.node_requests.rows), len(state.client_requests.rows)) == (2, 2)
+    assert len(state.node_requests.rows) == 2
+    assert len(state.client_requests.rows) == 2
 
 
 def test_no_result_is_stored_without_request_id() -> None:
     state = do(seeded().state, put("192.0.2.1"), None).state
-    assert (ResultCache(), ResultCache()) == (state.node_requests, state.client_requests)
+    assert ResultCache() == state.node_requests
+    assert ResultCache() == state.client_requests
 
 
 def test_evicted_request_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -96,11 +100,9 @@ def test_evicted_request_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
     state = seeded().state
     for number in range(1, 6):
         state = do(state, put(f"192.0.2.{number}"), request_id(number, since=state.index)).state
-    assert (
-        len(state.node_requests.rows),
-        state.node_requests.next,
-        state.node_requests.forgotten_index,
-    ) == (3, 5, 3)
+    assert len(state.node_requests.rows) == 3
+    assert state.node_requests.next == 5
+    assert state.node_requests.forgotten_index == 3
     assert set(state.node_requests.numbers) == {("ns1", 3), ("ns1", 4), ("ns1", 5)}
     late = do(state, put("192.0.2.1"), request_id(1, since=1))
     assert isinstance(late.result, Refused)

@@ -35,11 +35,16 @@ def test_details_of_withdrawal() -> None:
     assert cluster.vote("n1", ONE, up=False).records == ()
     details = cluster.vote("n3", ONE, up=False)
     vote, verdict, *_ = details.events
-    assert (vote.data["node"], vote.data["evidence"], verdict.data["after"]) == ("n3", "HTTP 503", "down")
+    assert vote.data["node"] == "n3"
+    assert vote.data["evidence"] == "HTTP 503"
+    assert verdict.data["after"] == "down"
     (records,) = details.records
-    assert (records.removed, records.added) == (("www.example.org. 5 A 192.0.2.1",), ())
+    assert records.removed == ("www.example.org. 5 A 192.0.2.1",)
+    assert records.added == ()
     assert records.serial_to - records.serial_from == 1
-    assert (details.actor, details.reason, details.at_ms) == ("alice", "work", 1_700_000_000_000)
+    assert details.actor == "alice"
+    assert details.reason == "work"
+    assert details.at_ms == 1_700_000_000_000
 
 
 def test_details_without_service() -> None:
@@ -50,7 +55,8 @@ def test_details_without_service() -> None:
     assert [event.kind for event in details.events] == ["node.votes_cleared"]
     changes = tuple(PutRRset(rrset(f"a{number}", "A", ONE)) for number in range(RECORDS_SHOWN_MAX + 7))
     (records,) = cluster.do_and_explain(ChangeZone(ZONE, changes)).records
-    assert (len(records.added), records.more) == (RECORDS_SHOWN_MAX, 7)
+    assert len(records.added) == RECORDS_SHOWN_MAX
+    assert records.more == 7
 
 
 def test_entry_without_events() -> None:
@@ -76,4 +82,5 @@ def test_details_of_old_entries(monkeypatch: pytest.MonkeyPatch) -> None:
         entry_details(cluster.state, created + 1)
     assert raised.value.is_old
     details = entry_details(cluster.state, cluster.state.index - 2)
-    assert (details.records, details.notes) == ((), ("the changed records of example.org are no longer kept",))
+    assert details.records == ()
+    assert details.notes == ("the changed records of example.org are no longer kept",)

@@ -85,7 +85,8 @@ def test_only_published_host_names_of_the_family_count() -> None:
     )
     assert ttl_of(cluster, SHOP) == 100
     cluster.vote(SHOP, "192.0.2.1", up=False)
-    assert (cluster.answer(SHOP), ttl_of(cluster, SHOP)) == ("192.0.2.2", 20)
+    assert cluster.answer(SHOP) == "192.0.2.2"
+    assert ttl_of(cluster, SHOP) == 20
 
 
 def test_cname_keeps_its_ttl_and_an_alias_to_it_does_not() -> None:
@@ -112,13 +113,15 @@ def test_foreign_ttl_moves_only_with_a_majority() -> None:
     serial = cluster.state.zones[ORG].serial
     for ttls in ({"ns1": 5}, {"ns2": 30}, {"ns1": 3600}, {"ns3": 30}, {"ns1": 5}):
         report(cluster, APEX, **ttls)
-        assert (ttl_of(cluster, APEX), cluster.state.zones[ORG].serial) == (30, serial)
+        assert ttl_of(cluster, APEX) == 30
+        assert cluster.state.zones[ORG].serial == serial
     report(cluster, APEX, ns2=10)
     assert ttl_of(cluster, APEX) == 10
     report(cluster, APEX, **dict.fromkeys(NODES, -1))
     assert ttl_of(cluster, APEX) == 5
     cluster.agree(APEX, "")
-    assert (cluster.answer(APEX), ttl_of(cluster, APEX)) == ("192.0.2.1", 5)
+    assert cluster.answer(APEX) == "192.0.2.1"
+    assert ttl_of(cluster, APEX) == 5
 
 
 def test_own_cname_to_a_foreign_name() -> None:
@@ -131,7 +134,8 @@ def test_own_cname_to_a_foreign_name() -> None:
     assert ttl_of(cluster, SHOP) == 60
     # The addresses of the former target stay for a moment, and must not be cached for long.
     cluster.do(record(APP, "CNAME", "other.cloud.example."))
-    assert (cluster.answer(SHOP), ttl_of(cluster, SHOP)) == ("192.0.2.1", 5)
+    assert cluster.answer(SHOP) == "192.0.2.1"
+    assert ttl_of(cluster, SHOP) == 5
 
 
 def with_service_ttl(server: Server, ttl: int) -> None:
@@ -184,7 +188,8 @@ def test_records_of_a_class_through_an_alias() -> None:
     for service_ttl, expected in ((7, 7), (900, 30)):
         with_service_ttl(server, service_ttl)
         (answer,) = server.ask(question("@"), OFFICE).answer
-        assert (str(answer[0]), answer.ttl) == ("10.0.0.80", expected)
+        assert str(answer[0]) == "10.0.0.80"
+        assert answer.ttl == expected
 
 
 @pytest.mark.parametrize(("type_", "text"), [("ALIAS", "www"), ("HTTPS", "1 www ipv4hint=auto")])

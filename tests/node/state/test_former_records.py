@@ -65,10 +65,12 @@ def cached_s(log: HostCluster, server: str = SERVER) -> float:
 def test_removed_address_is_cached_for_its_ttl(log: HostCluster) -> None:
     log.do(put("www", SERVER))
     log.do(put("www", SERVER, OTHER, ttl=90))
-    assert (published(log.state), len(log.state.former_records)) == ([f"{WWW} A"], 0)
+    assert published(log.state) == [f"{WWW} A"]
+    assert len(log.state.former_records) == 0
     log.do(put("www", OTHER, ttl=5))
     log.wait(20)
-    assert (cached_s(log), cached_s(log, "192.0.2.9")) == (70, 0)
+    assert cached_s(log) == 70
+    assert cached_s(log, "192.0.2.9") == 0
 
 
 def test_end_of_a_longer_ttl_never_moves_back(log: HostCluster) -> None:
@@ -124,7 +126,8 @@ def test_cname_target_by_weight_is_not_in_the_zone(log: HostCluster) -> None:
     command = pool(WWW, "a.example.net", "b.example.net", answer="cname", selection="weighted", ttl=30)
     endpoints = tuple(replace(endpoint, priority=1) for endpoint in command.service.endpoints)
     log.do(replace(command, service=replace(command.service, endpoints=endpoints)))
-    assert (log.answer(WWW), published(log.state, "b.example.net")) == ("a.example.net", [f"{WWW} CNAME"])
+    assert log.answer(WWW) == "a.example.net"
+    assert published(log.state, "b.example.net") == [f"{WWW} CNAME"]
     log.vote(WWW, "b.example.net", up=False)
     assert cached_s(log, "b.example.net") == 30
 
@@ -199,7 +202,8 @@ def test_records_of_classes() -> None:
     assert published(cluster.state, "10.0.0.25") == ["mail.example.org A"]
     cluster.do(for_class("office", "mail", "A"), at_ms=5_000)
     exposure = find_exposure(cluster.state, "10.0.0.25")
-    assert (exposure.published, exposure.former[0].until_ms) == ([], 65_000)
+    assert exposure.published == []
+    assert exposure.former[0].until_ms == 65_000
 
 
 def test_signing_lowers_the_ttl_of_records_of_classes() -> None:
@@ -230,7 +234,8 @@ def test_signing_covers_the_records_of_classes_that_an_alias_inherits() -> None:
 def test_deleted_zone_keeps_its_ends_and_a_new_owner_sees_no_names(log: HostCluster) -> None:
     log.do(put("secret", SERVER, ttl=100_000))
     log.do(DeleteZone(ORG))
-    assert (cached_s(log), cached_s(log, OTHER)) == (100_000, 0)
+    assert cached_s(log) == 100_000
+    assert cached_s(log, OTHER) == 0
     log.do(PutZone(ORG, SETTINGS))
     assert cached_s(log) == 100_000
     assert [(row.name, row.type) for row in log.state.former_records[ORG].rows] == [(ORG, ANY)]
@@ -244,7 +249,8 @@ def test_import_is_compared_or_folded(
     log.do(put("www", SERVER, ttl=100_000))
     log.do(StageImport("one", ORG, 0, (DeleteRRset(from_text(WWW), A),)))
     log.do(CommitImport(ORG, "one", 1))
-    assert (cached_s(log), cached_s(log, OTHER)) == (100_000, other_s)
+    assert cached_s(log) == 100_000
+    assert cached_s(log, OTHER) == other_s
     assert log.state.zones[ORG].longest_ttl < 100_000
 
 
@@ -273,7 +279,8 @@ def test_rows_that_do_not_fit_keep_their_ends(log: HostCluster) -> None:
     assert len(log.state.former_records[ORG].rows) <= ROWS_MAX + RECENT_ROWS_MAX + 1
     assert all(cached_until_ms(log.state, address) >= end for address, end in ends.items())
     loaded = snapshot.load(snapshot.dump(log.state, is_sorted=False))
-    assert (log.state.former_records, log.state.zones) == (loaded.former_records, loaded.zones)
+    assert log.state.former_records == loaded.former_records
+    assert log.state.zones == loaded.zones
 
 
 def test_digest_has_the_rows(log: HostCluster) -> None:
@@ -291,7 +298,8 @@ def test_entry_from_a_clock_that_is_ahead_drops_nothing(log: HostCluster) -> Non
     log.do(put("www", "192.0.2.9"))
     log.now_ms -= 400 * KEPT_MS
     log.do(ExpireFormerRecords(log.now_ms, (ORG,)))
-    assert (cached_s(log), cached_s(log, OTHER)) == (3600, 5)
+    assert cached_s(log) == 3600
+    assert cached_s(log, OTHER) == 5
 
 
 def test_entry_from_a_clock_that_is_behind_ends_no_earlier(log: HostCluster) -> None:

@@ -118,11 +118,14 @@ def many(count: int, network: int = 0) -> list[str]:
 def test_a_name_is_up_while_one_address_is_and_only_that_one_is_published():
     cluster = site([ONE, TWO], [THREE], mode="active-standby")
     cluster.votes(ONE, up=False)
-    assert (cluster.www, cluster.verdict(FRA)) == ([TWO], "up")
+    assert cluster.www == [TWO]
+    assert cluster.verdict(FRA) == "up"
     cluster.votes(TWO, up=False)
-    assert (cluster.www, cluster.verdict(FRA)) == ([THREE], "down")
+    assert cluster.www == [THREE]
+    assert cluster.verdict(FRA) == "down"
     cluster.votes(ONE, up=True)
-    assert (cluster.www, cluster.verdict(FRA)) == ([ONE], "up")
+    assert cluster.www == [ONE]
+    assert cluster.verdict(FRA) == "up"
 
 
 def test_votes_on_the_name_itself_are_ignored():
@@ -136,7 +139,8 @@ def test_addresses_inherit_the_settings_of_their_name():
     endpoint = Endpoint(HostName(FRA), priority=2, site="fra", tags=("k8s",), probe_from=("ns1",))
     cluster.do(with_endpoints(endpoint))
     _, (address, state) = iter_endpoints(cluster.stored)
-    assert (replace(endpoint, address=ONE), ["ns1"]) == (address, [node for node, _ in state.votes])
+    assert replace(endpoint, address=ONE) == address
+    assert [node for node, _ in state.votes] == ["ns1"]
 
 
 def test_a_probe_address_gives_all_addresses_one_verdict():
@@ -191,7 +195,8 @@ def test_manual_failback_also_holds_a_name_that_returns_with_another_address(ret
     cluster.votes(ONE, up=False)
     cluster.register(FRA, returning)
     cluster.votes(returning, up=True)
-    assert (cluster.www, cluster.reason(FRA)) == ([THREE], "waiting")
+    assert cluster.www == [THREE]
+    assert cluster.reason(FRA) == "waiting"
     cluster.do(EndHolds(keys(FRA)))
     assert cluster.www == [returning]
 
@@ -219,7 +224,8 @@ def test_alert_ends_when_a_flapping_address_starts_to_wait_for_the_failback(reco
 def test_a_new_address_waits_until_it_is_up():
     cluster = site([ONE])
     cluster.register(FRA, ONE, TWO, THREE)
-    assert (cluster.www, cluster.reason(TWO)) == ([ONE], "new")
+    assert cluster.www == [ONE]
+    assert cluster.reason(TWO) == "new"
     cluster.votes(TWO, THREE, up=False)
     assert cluster.www == [ONE]
     cluster.votes(TWO, up=True)
@@ -421,7 +427,8 @@ def test_registration_changes_neither_the_definition_nor_the_audit_log_of_the_se
     cluster.do(SetOverrides(keys(TWO), "up"))
     before = cluster.stored
     applied = cluster.do(record(FRA, "A", ONE, THREE))
-    assert (before.service, before.index) == (cluster.stored.service, cluster.stored.index)
+    assert before.service == cluster.stored.service
+    assert before.index == cluster.stored.index
     assert not read_changes(find_entry(cluster.state.audit, applied.result.index)).objects
     assert not make_plan(cluster.state, DesiredState((), (before.service,))).steps
     assert cluster.www == [ONE]
@@ -449,7 +456,8 @@ def test_overrides_of_absent_addresses_displace_only_the_oldest_of_them():
     cluster.register(NYC, FOUR)
     assert cluster.www == [ONE, THREE]
     cluster.votes(FOUR, up=True)
-    assert (len(cluster.stored.overrides), cluster.reason(TWO)) == (ENDPOINTS_MAX, "drained")
+    assert len(cluster.stored.overrides) == ENDPOINTS_MAX
+    assert cluster.reason(TWO) == "drained"
 
 
 def test_a_drained_name_drains_later_addresses_too():
@@ -458,9 +466,11 @@ def test_a_drained_name_drains_later_addresses_too():
     cluster.register(FRA, ONE, TWO)
     cluster.votes(TWO, up=True)
     cluster.do(SetOverrides(keys(ONE), "up"))
-    assert (cluster.www, cluster.reason(TWO)) == ([THREE], "drained")
+    assert cluster.www == [THREE]
+    assert cluster.reason(TWO) == "drained"
     cluster.do(ClearOverrides(keys(FRA)))
-    assert (cluster.www, cluster.reason(TWO)) == ([ONE, THREE], "new")
+    assert cluster.www == [ONE, THREE]
+    assert cluster.reason(TWO) == "new"
     cluster.votes(TWO, up=True)
     assert cluster.www == [ONE, TWO, THREE]
 
@@ -544,13 +554,15 @@ def test_names_that_share_a_full_pool_keep_their_shares():
 
 def test_a_large_pool_leaves_room_for_its_standby_and_the_rest_is_a_problem():
     cluster = site(many(300), [THREE], mode="active-standby")
-    assert (len(cluster.www), cluster.verdict(THREE)) == (ENDPOINTS_MAX - 1, "up")
+    assert len(cluster.www) == ENDPOINTS_MAX - 1
+    assert cluster.verdict(THREE) == "up"
     assert zone_usage(cluster.state, ORG)["endpoints"] == ENDPOINTS_MAX
     assert cluster.problems() == [
         f"{WWW} leaves out 45 addresses of its host names: a service can have at most 256 endpoints"
     ]
     cluster.register(FRA, *many(100))
-    assert (len(cluster.www), cluster.problems()) == (100, [])
+    assert len(cluster.www) == 100
+    assert cluster.problems() == []
 
 
 def test_addresses_count_in_the_quota_of_the_zone():
@@ -559,9 +571,11 @@ def test_addresses_count_in_the_quota_of_the_zone():
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 3),))))
     cluster.register(FRA, ONE, TWO, THREE)
     assert zone_usage(cluster.state, ORG)["endpoints"] == 3
-    assert (cluster.www, sum("quota" in text for text in cluster.problems())) == ([THREE], 2)
+    assert cluster.www == [THREE]
+    assert sum("quota" in text for text in cluster.problems()) == 2
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("endpoints", 6),))))
-    assert (zone_usage(cluster.state, ORG)["endpoints"], cluster.problems()) == (6, [])
+    assert zone_usage(cluster.state, ORG)["endpoints"] == 6
+    assert cluster.problems() == []
     cluster.do(DeleteService(FQDN))
     assert zone_usage(cluster.state, ORG)["endpoints"] == 3
 
@@ -574,7 +588,8 @@ def test_omitted_addresses_get_the_room_that_another_service_frees():
     assert cluster.www == [ONE]
     cluster.do(DeleteService(from_text("shop.example.org")))
     cluster.wait(1)
-    assert (cluster.www, cluster.problems()) == ([ONE, TWO, THREE], [])
+    assert cluster.www == [ONE, TWO, THREE]
+    assert cluster.problems() == []
     assert not cluster.state.stale_publishers
 
 
@@ -594,13 +609,15 @@ def test_snapshots_and_backups_have_the_addresses():
     cluster.do(SetOverrides(keys(TWO), "drain"))
     cluster.register(FRA, FOUR)
     loaded = snapshot.load(snapshot.dump(cluster.state))
-    assert (cluster.state.services, cluster.state.usage) == (loaded.services, loaded.usage)
+    assert cluster.state.services == loaded.services
+    assert cluster.state.usage == loaded.usage
     pieces = tuple(backup.pieces_for_log(snapshot.dump(cluster.state)))
     members = cluster.state.members
     cluster.state = State()
     cluster.do(StartRestore("sum", members, 1, 100))
     cluster.do(RestorePieces("sum", 0, pieces))
-    assert (cluster.www, cluster.reason(TWO)) == ([ONE, THREE], "drained")
+    assert cluster.www == [ONE, THREE]
+    assert cluster.reason(TWO) == "drained"
     cluster.votes(FOUR, up=True)
     assert cluster.www == [THREE, FOUR]
 
@@ -658,7 +675,8 @@ def test_drained_name_is_needed_while_a_standby_has_its_address():
         return why_needed(cluster.stored, find_exposure(cluster.state, LB).services[FQDN])
 
     cluster.do(SetOverrides(keys(LB), "drain"))
-    assert (cluster.www, reason()) == ([TWO], "it is not drained, so it can return to DNS at any time")
+    assert cluster.www == [TWO]
+    assert reason() == "it is not drained, so it can return to DNS at any time"
 
     cluster.do(SetOverrides(keys(ONE), "drain"))
     assert reason() == ""

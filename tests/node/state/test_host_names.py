@@ -346,7 +346,8 @@ def test_pushes_remove_all_former_addresses(aliased):
 def test_records_of_our_zones_are_followed_in_the_same_entry(cluster):
     cluster.do(record(ORIGIN, "A", ONE))
     cluster.do(alias(APEX, ORIGIN))
-    assert (cluster.answer(APEX), cluster.host(APEX, ORIGIN).lookup) == (ONE, "")
+    assert cluster.answer(APEX) == ONE
+    assert cluster.host(APEX, ORIGIN).lookup == ""
     cluster.do(record(ORIGIN, "AAAA", "2001:db8::1"))
     assert cluster.answer(APEX) == f"{ONE} 2001:db8::1"
     cluster.do(StageImport("id", COM, 0, record(ORIGIN, "A", TWO).changes))
@@ -367,7 +368,8 @@ def test_an_expired_lease_makes_a_name_unresolved(cluster):
     index = cluster.do(replace(record(ORIGIN, "A", ONE), leases=(LeaseRequest(key, 30),))).result.index
     cluster.do(alias(APEX, ORIGIN))
     cluster.do(ExpireLeases((LeasePeriod(key, index),)))
-    assert (cluster.answer(APEX), cluster.kinds[-1]) == (ONE, "endpoint.unresolved")
+    assert cluster.answer(APEX) == ONE
+    assert cluster.kinds[-1] == "endpoint.unresolved"
 
 
 def test_a_secondary_zone_is_followed_once_it_is_loaded(cluster):
@@ -390,7 +392,8 @@ def test_a_cname_of_ours_says_which_name_to_look_up(cluster):
     cluster.do(alias(APEX, ORIGIN))
     cluster.agree(APEX, ONE)
     cluster.do(record(ORIGIN, "CNAME", f"{CDN_A}."))
-    assert (cluster.answer(APEX), cluster.host(APEX, ORIGIN).reports) == (ONE, ())
+    assert cluster.answer(APEX) == ONE
+    assert cluster.host(APEX, ORIGIN).reports == ()
     cluster.agree(APEX, TWO, CDN_A)
     assert cluster.answer(APEX) == TWO
 
@@ -444,9 +447,11 @@ def test_a_service_is_down_as_an_endpoint_when_all_its_endpoints_are(cluster):
     cluster.do(unchecked(WWW, APEX, THREE, mode="active-standby"))
     assert answering_publisher(cluster.state, cluster.state.aliases[ORG]).definition.fqdn == from_text(ORIGIN)
     cluster.vote(ORIGIN, ONE, up=False)
-    assert (cluster.answer(APEX), cluster.answer(WWW)) == (TWO, TWO)
+    assert cluster.answer(APEX) == TWO
+    assert cluster.answer(WWW) == TWO
     cluster.vote(ORIGIN, TWO, up=False)
-    assert (cluster.answer(APEX), cluster.answer(WWW)) == (f"{ONE} {TWO}", THREE)
+    assert cluster.answer(APEX) == f"{ONE} {TWO}"
+    assert cluster.answer(WWW) == THREE
     cluster.vote(ORIGIN, ONE, up=True)
     assert cluster.answer(WWW) == ONE
 
@@ -478,10 +483,12 @@ def test_a_loop_that_a_record_closes_is_reported_and_ends_with_it(cluster):
     cluster.do(alias(WWW, APEX))
     cluster.do(record(ORIGIN, "CNAME", f"{WWW}."))
     assert "loop" in describe_host_problem(cluster.host(APEX, ORIGIN).problem)
-    assert (cluster.answer(APEX), cluster.kinds.count("endpoint.unresolved")) == (ONE, 2)
+    assert cluster.answer(APEX) == ONE
+    assert cluster.kinds.count("endpoint.unresolved") == 2
     assert not cluster.state.stale_publishers
     cluster.do(BatchCommand((record(ORIGIN, "CNAME"), record(ORIGIN, "A", TWO))))
-    assert (cluster.answer(WWW), cluster.kinds.count("endpoint.resolved")) == (TWO, 2)
+    assert cluster.answer(WWW) == TWO
+    assert cluster.kinds.count("endpoint.resolved") == 2
 
 
 # --- answer = "cname" -----------------------------------------------------------------------------
@@ -661,7 +668,8 @@ def test_a_restored_cluster_keeps_addresses_and_follows_its_zones(aliased):
     aliased.state = State()
     aliased.do(StartRestore("sum", members, 1, 100))
     aliased.do(RestorePieces("sum", 0, pieces))
-    assert (aliased.answer(APEX), aliased.host(APEX).reports) == (ONE, ())
+    assert aliased.answer(APEX) == ONE
+    assert aliased.host(APEX).reports == ()
     aliased.do(record(ORIGIN, "A", THREE))
     assert aliased.answer(WWW) == THREE
 

@@ -271,6 +271,7 @@ def test_records_equal_an_evaluation_from_scratch(history):
         assert_host_names_equal_the_model(cluster.state)
         assert_records_equal_the_model(cluster)
     loaded = snapshot.load(snapshot.dump(cluster.state))
-    assert (loaded.services, loaded.watchers) == (cluster.state.services, cluster.state.watchers)
+    assert loaded.services == cluster.state.services
+    assert loaded.watchers == cluster.state.watchers
     assert loaded.aliases == cluster.state.aliases
     assert loaded.publisher_ancestors == cluster.state.publisher_ancestors

@@ -85,7 +85,8 @@ def test_service_is_down_for_ipv4(fields: dict[str, object], effect: str) -> Non
     cluster.cast(ONE, False)
 
     problem = problems(cluster)["service_down"]
-    assert (problem.severity, problem.text) == ("critical", f"www.example.org is {DOWN_FOR_IPV4}; {effect}")
+    assert problem.severity == "critical"
+    assert problem.text == f"www.example.org is {DOWN_FOR_IPV4}; {effect}"
     assert outage_titles(cluster) == [DOWN_FOR_IPV4]
     assert f"the service is {DOWN_FOR_IPV4}, and IPv6 is no substitute" in explanation(cluster, ONE)
 
@@ -98,7 +99,8 @@ def test_explanation_says_why_a_priority_is_passed_over() -> None:
     assert cluster.published == (TWO, TWO_V6)
     headline = explanation(cluster, ONE_V6)[0]
     assert headline.endswith("priority 1 is passed over, because it has no IPv4 endpoint that is ready")
-    assert (list(problems(cluster)), outage_titles(cluster)) == (["endpoint_down"], [])
+    assert list(problems(cluster)) == ["endpoint_down"]
+    assert outage_titles(cluster) == []
 
 
 def test_unchecked_address_is_said_to_count_as_down() -> None:

@@ -97,7 +97,9 @@ def test_create_list_change_delete(kind: Kind[Any]) -> None:
         ] == [(kind, key, old, new)]
         if new is not None:
             row = kind.rows(after)[key]
-            assert (after.index, 1_000, "alice") == (row.index, row.at_ms, row.actor)
+            assert after.index == row.index
+            assert row.at_ms == 1_000
+            assert row.actor == "alice"
             assert Accepted(after.index + 1, changed=False) == attempt(after, put(kind, new)).result
 
 
@@ -140,7 +142,8 @@ def test_snapshot_backup_and_restore(kind: Kind[Any]) -> None:
         State(format=FORMAT), StartRestore("sum", MEMBERS, FORMAT, 1_000), RestorePieces("sum", 0, pieces)
     )
     if kind.name == "join-token":  # one that was used after the backup would work again
-        assert (len(kind.rows(state)), len(kind.rows(restored))) == (1, 0)
+        assert len(kind.rows(state)) == 1
+        assert len(kind.rows(restored)) == 0
         return
     assert specs(kind, state) == specs(kind, restored)
     assert {restored.index} == {row.index for row in kind.rows(restored).values()}
@@ -153,7 +156,8 @@ def test_comparison_of_backups(kind: Kind[Any]) -> None:
         summaries = [snapshot.summarize(snapshot.dump(state)).state for state in states]
         differences = compare(*summaries, *map(snapshot.dump, states))
         [own] = [difference for difference in differences if difference.kind == kind.name]
-        assert (word, name) == (own.change, own.name)
+        assert word == own.change
+        assert name == own.name
         assert own.before != own.after
 
 

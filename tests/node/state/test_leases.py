@@ -50,10 +50,8 @@ def test_expiry_deletes_records(cluster: Cluster) -> None:
     assert serial + 1 == cluster.state.zones[ZONE].serial
     assert cluster.state.zones[ZONE].history[-1].expired == (KEY,)
     assert [event.kind for event in applied.changed.events] == ["lease.expired", "zone.changed"]
-    assert (
-        applied.changed.leases,
-        tuple(sorted(applied.changed.names)),
-    ) == ((KEY,), ((ZONE, HOST), (ZONE, ZONE)))
+    assert applied.changed.leases == (KEY,)
+    assert tuple(sorted(applied.changed.names)) == ((ZONE, HOST), (ZONE, ZONE))
     assert len(cluster.state.leases) == 0
 
 
@@ -66,7 +64,8 @@ def test_renewal_cancels_expiry(cluster: Cluster) -> None:
     renewed = cluster.do(put_with_lease(30))
     assert Accepted(3, True, zone.serial) == renewed.result
     assert Lease(30, 3, 2) == cluster.state.leases[KEY]
-    assert (zone, events) == (cluster.state.zones[ZONE], cluster.state.events_next)
+    assert zone == cluster.state.zones[ZONE]
+    assert events == cluster.state.events_next
     assert Accepted(4, False) == cluster.do(late).result
     assert cluster.addresses(A, HOST) == (b"\xc0\x00\x02\x07",)
 
@@ -149,7 +148,8 @@ def test_lease_of_subtree(cluster: Cluster) -> None:
     assert set(cluster.state.leases) == {top, longer}
     applied = cluster.do(expiry_of(cluster, top))
     zone = cluster.state.zones[ZONE]
-    assert (zone.node(HOST), zone.node(from_text("a.host.example.org"))) == (None, None)
+    assert zone.node(HOST) is None
+    assert zone.node(from_text("a.host.example.org")) is None
     assert zone.node(from_text("ghost.example.org")) is not None
     assert set(applied.changed.leases) == {top, longer}
     assert len(cluster.state.leases) == 0
@@ -189,7 +189,8 @@ def test_directory_lists_its_rrsets(cluster: Cluster) -> None:
         ChangeZone(ZONE, (PutRRset(HOST_A), PutRRset(rrset("a.host", "TXT", "x")), DeleteRRset(inner, A)))
     )
     cluster.do(lease_subtree(60))
-    assert (listed(), listed(inner)) == ({(HOST, A), (inner, TXT)}, {(inner, TXT)})
+    assert listed() == {(HOST, A), (inner, TXT)}
+    assert listed(inner) == {(inner, TXT)}
     assert zone_usage(cluster.state, ZONE)["leases"] == 5
     cluster.do(lease_subtree(0))
     assert set() == listed()
@@ -219,7 +220,8 @@ def test_leases_expire_together(cluster: Cluster) -> None:
     cluster.do(put_with_lease(30, rrset("host", "AAAA", "2001:db8::1"), key=other))
     serial = cluster.state.zones[ZONE].serial
     cluster.do(expiry_of(cluster, KEY, other))
-    assert (cluster.state.zones[ZONE].serial, cluster.state.zones[ZONE].node(HOST)) == (serial + 1, None)
+    assert cluster.state.zones[ZONE].serial == serial + 1
+    assert cluster.state.zones[ZONE].node(HOST) is None
 
 
 def test_directory_prerequisites(cluster: Cluster) -> None:
@@ -265,7 +267,8 @@ def test_invalid_leases(cluster: Cluster, command: ChangeZone, code: str, fragme
     assert isinstance(refused, Refused)
     assert refused.code == code
     assert fragment in refused.detail
-    assert (before.zones, before.leases) == (cluster.state.zones, cluster.state.leases)
+    assert before.zones == cluster.state.zones
+    assert before.leases == cluster.state.leases
 
 
 def test_lease_of_a_directory_names_no_record(cluster: Cluster) -> None:

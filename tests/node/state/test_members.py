@@ -69,11 +69,13 @@ def test_many_services_get_new_verdicts_in_parts(monkeypatch: pytest.MonkeyPatch
     for name in ("n1", "n2"):
         state = do(state, CastVotes(name, (HealthVote(other, ADDRESSES[0], up=False),)))
     state = with_members(state, *membership("n1", "n2", "n3"))
-    assert (max(WWW, other), verdict(state)) == (WWW, "undecided")
+    assert max(WWW, other) == WWW
+    assert verdict(state) == "undecided"
     state = load(list(dump(state)))
     assert state.evaluate_from == WWW
     state = do(state, ApplySchedule(0))
-    assert (state.evaluate_from, verdict(state)) == (None, "down")
+    assert state.evaluate_from is None
+    assert verdict(state) == "down"
 
 
 def test_verdict_changes_with_smaller_majority() -> None:

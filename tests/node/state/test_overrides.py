@@ -28,7 +28,9 @@ def test_drain() -> None:
     cluster.do(SetOverrides(endpoint_keys(ONE), "drain"))
     assert cluster.published == (TWO, THREE)
     ((_, override),) = cluster.state.services[WWW].overrides
-    assert (override.author, override.reason, override.kind) == ("alice", "work", "drain")
+    assert override.author == "alice"
+    assert override.reason == "work"
+    assert override.kind == "drain"
     assert "endpoint.drained" in cluster.kinds
     cluster.do(ClearOverrides(endpoint_keys(ONE)))
     assert cluster.published == ADDRESSES

@@ -61,7 +61,8 @@ def refuse(cluster: Cluster, command: Command) -> Refused:
     before = snapshot.digest(cluster.state)
     result = cluster.do(command).result
     assert isinstance(result, Refused)
-    assert (result.code, snapshot.digest(cluster.state)) == ("forbidden", before)
+    assert result.code == "forbidden"
+    assert snapshot.digest(cluster.state) == before
     return result
 
 
@@ -114,7 +115,8 @@ def test_default_and_quota_outlive_the_zone(cluster: Cluster) -> None:
     one, two = (rrset(f"{name}.shop.example.", "TXT", "a") for name in "ab")
     accept(cluster, PutZone(SHOP, SETTINGS, (one,)), DeleteZone(SHOP))
     refuse(cluster, PutZone(SHOP, SETTINGS, (one, two)))
-    assert (zone_limits(cluster.state, SHOP)["records"], zone_limits(cluster.state, SHOP)["leases"]) == (3, 7)
+    assert zone_limits(cluster.state, SHOP)["records"] == 3
+    assert zone_limits(cluster.state, SHOP)["leases"] == 7
     accept(cluster, quota(plain(SHOP)))
     refuse(cluster, PutZone(SHOP, SETTINGS, (one,)))
 

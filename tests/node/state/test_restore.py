@@ -65,12 +65,10 @@ def test_restored_state(history: list[Command], size: int) -> None:
     assert list(TARGET.changes(before.state, after)) == []
     for fqdn, service_ in before.state.services.items():
         restored = after.services[fqdn]
-        assert (service_.service, service_.published, service_.fail_open, service_.retired) == (
-            restored.service,
-            restored.published,
-            restored.fail_open,
-            restored.retired,
-        )
+        assert service_.service == restored.service
+        assert service_.published == restored.published
+        assert service_.fail_open == restored.fail_open
+        assert service_.retired == restored.retired
         assert [each.verdict for _, each in service_.endpoints] == [
             each.verdict for _, each in restored.endpoints
         ]

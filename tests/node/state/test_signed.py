@@ -120,4 +120,5 @@ def test_leases_end_when_a_signed_version_comes(is_large: bool) -> None:
     cluster.do(ChangeZone(ZONE, (PutRRset(MAIL),), leases=(LeaseRequest(LeaseKey(ZONE, ZONE, MX), 30),)))
     changes = tuple(PutRRset(each) for each in version(90))
     bring(cluster, changes, 90, is_large=is_large)
-    assert (cluster.state.zones[ZONE].serial, len(cluster.state.leases)) == (90, 0)
+    assert cluster.state.zones[ZONE].serial == 90
+    assert len(cluster.state.leases) == 0

@@ -71,7 +71,8 @@ def test_the_ds_waits_until_resolvers_have_forgotten_unsigned_answers(nsec3: boo
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7", ttl=ttl)),)))
     cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3))
     end_s = TIME_S + min(ttl, DAY_S)
-    assert (cluster.step, cluster.state.signing[ZONE].next_s) == ("signed", end_s)
+    assert cluster.step == "signed"
+    assert cluster.state.signing[ZONE].next_s == end_s
     cluster.keep(end_s - 1)
     assert findings(cluster.zone) == []
     assert cluster.zone.get(ZONE, CDS) is None

@@ -117,11 +117,13 @@ def test_the_algorithm_changes_in_the_order_of_rfc_6781(names: int) -> None:
         cluster.keep(now_s - 1)
         assert cluster.step == former
         cluster.keep(now_s)
-        assert (cluster.step, findings(cluster.zone, now_s)) == (step, [])
+        assert cluster.step == step
+        assert findings(cluster.zone, now_s) == []
         return now_s
 
     cluster.keep(TIME_S)
-    assert (cluster.step, algorithms(cluster)) == ("spread-signatures", (old, old | new))
+    assert cluster.step == "spread-signatures"
+    assert algorithms(cluster) == (old, old | new)
     assert wait_for("publish") == TIME_S + KEY_TTL + SLACK_S
     assert algorithms(cluster) == (old | new, old | new)
     now_s = wait_for("replace-ds")
@@ -132,7 +134,8 @@ def test_the_algorithm_changes_in_the_order_of_rfc_6781(names: int) -> None:
     assert wait_for("withdraw-key") == now_s + DAY_S
     assert algorithms(cluster) == (new, old | new)
     cluster.keep(wait_for("resign"))
-    assert (cluster.step, algorithms(cluster)) == ("signed", (new, new))
+    assert cluster.step == "signed"
+    assert algorithms(cluster) == (new, new)
     assert cluster.state.signing[ZONE].keys == (KEY,)
 
 
@@ -146,7 +149,8 @@ def test_the_old_algorithm_returns_with_its_ds(new_tags: tuple[int, ...]) -> Non
     cluster.keep(TIME_S + 3 * DAY_S)
     assert algorithms(cluster)[0] == {P256}
     cluster.do(NoteDs(ZONE, TIME_S + 3 * DAY_S, (rsa_pair()[0].tag, *new_tags), 60))
-    assert (cluster.step, algorithms(cluster)[0]) == ("replace-ds", {RSASHA256, P256})
+    assert cluster.step == "replace-ds"
+    assert algorithms(cluster)[0] == {RSASHA256, P256}
 
 
 def test_an_emergency_interrupts_a_change_of_the_algorithm() -> None:
@@ -155,7 +159,9 @@ def test_an_emergency_interrupts_a_change_of_the_algorithm() -> None:
     cluster.do(RollKey(ZONE, NEW_KEY, TIME_S, emergency=True))
     for _ in range(2):
         cluster.keep(TIME_S)
-    assert (cluster.step, algorithms(cluster), findings(cluster.zone)) == ("signed", ({P256}, {P256}), [])
+    assert cluster.step == "signed"
+    assert algorithms(cluster) == ({P256}, {P256})
+    assert findings(cluster.zone) == []
 
 
 def test_one_key_replaces_a_ksk_and_a_zsk() -> None:
@@ -179,7 +185,9 @@ def test_a_restore_goes_on_with_a_change_of_the_algorithm() -> None:
     restored = restore(cluster.state, keyring=KEYRING).state
     before = cluster.state.signing[ZONE]
     after = restored.signing[ZONE]
-    assert (after.step, after.ksks, after.active_keys) == ("spread-signatures", before.ksks, before.active_keys)
+    assert after.step == "spread-signatures"
+    assert after.ksks == before.ksks
+    assert after.active_keys == before.active_keys
     assert findings(restored.zones[ZONE]) == []
 
 
@@ -287,7 +295,8 @@ def test_a_roll_over_waits_for_the_dnskey_ttl_of_the_old_server() -> None:
     cluster.state = replace(cluster.state, zones=cluster.state.zones.set(ZONE, zone))
     cluster.do(SignZone(ZONE, KEY, TIME_S))
     cluster.do(RollKey(ZONE, NEW_KEY, TIME_S))
-    assert (cluster.step, cluster.state.signing[ZONE].next_s) == ("publish", TIME_S + DAY_S + SLACK_S)
+    assert cluster.step == "publish"
+    assert cluster.state.signing[ZONE].next_s == TIME_S + DAY_S + SLACK_S
 
 
 def test_a_schedule_signs_fewer_services_with_slow_keys() -> None:

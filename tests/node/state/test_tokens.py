@@ -79,7 +79,8 @@ def test_number_of_tokens_is_limited() -> None:
             state, TOKEN.put(ApiToken(f"t{number}", number.to_bytes(32), ("read",)), force=True)
         )
     state, result = apply_command(state, TOKEN.put(ApiToken("more", b"\xff" * 32, ("read",)), force=True))
-    assert (len(state.tokens), getattr(result, "code", None)) == (TOKENS_MAX, "conflict")
+    assert len(state.tokens) == TOKENS_MAX
+    assert getattr(result, "code", None) == "conflict"
     state, result = apply_command(state, TOKEN.put(ApiToken("t1", (1).to_bytes(32), ("write",)), force=True))
     assert isinstance(result, Accepted)
     state, result = apply_command(state, TOKEN.delete("t1"))
@@ -144,7 +145,8 @@ def test_last_admin_token_cannot_be_removed(
     after, result = apply_command(before, command)
     assert is_accepted == isinstance(result, Accepted)
     if isinstance(result, Refused):
-        assert ("conflict", before.tokens) == (result.code, after.tokens)
+        assert result.code == "conflict"
+        assert before.tokens == after.tokens
         assert "qdns token create" in result.hint
     _, other = apply_command(before, msgspec.structs.replace(command, force=True))
     assert isinstance(other, Accepted)
@@ -160,10 +162,12 @@ def test_concurrent_revocations_leave_one_admin() -> None:
 def test_concurrent_revocation_and_creation() -> None:
     state, _ = apply_command(state_with(a=ADMIN), demote("b"))
     state, result = apply_command(state, revoke("a"))
-    assert (type(result), len(state.tokens)) == (Refused, 2)
+    assert type(result) is Refused
+    assert len(state.tokens) == 2
     state, _ = apply_command(state_with(a=ADMIN), revoke("a"))
     state, result = apply_command(state, demote("b"))
-    assert (type(result), len(state.tokens)) == (Refused, 0)
+    assert type(result) is Refused
+    assert len(state.tokens) == 0
 
 
 def test_day_of_last_use() -> None:

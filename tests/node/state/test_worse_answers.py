@@ -249,7 +249,9 @@ def test_replaced_endpoints_stay_until_a_new_one_is_up() -> None:
     assert cluster.published == (ONE,)
     cluster.cast(THREE, True)
     stored = cluster.state.services[WWW]
-    assert (stored.published, list(dict(stored.endpoints)), stored.replaced) == ((THREE,), [TWO, THREE], ())
+    assert stored.published == (THREE,)
+    assert list(dict(stored.endpoints)) == [TWO, THREE]
+    assert stored.replaced == ()
     assert ONE in stored.retired
 
 
@@ -295,7 +297,8 @@ def test_replacement_can_be_taken_back_or_corrected() -> None:
         cluster.do(redefined(cluster, endpoints=endpoints(address)))
         assert cluster.published == (ONE,)
     ((_, row),) = cluster.state.services[WWW].endpoints
-    assert (row.verdict, row.presence) == ("up", "current")
+    assert row.verdict == "up"
+    assert row.presence == "current"
 
 
 def test_replaced_endpoint_is_protected_like_others() -> None:

@@ -119,7 +119,8 @@ def test_the_wait_for_the_old_ds_begins_again() -> None:
     cluster.keep(now_s + YEAR_S)
     set_back(cluster, now_s)
     cluster.do(NoteDs(ZONE, now_s, (NEW_KEY.tag,), HOUR_S))
-    assert (cluster.step, cluster.state.signing[ZONE].next_s) == ("replace-ds", now_s + HOUR_S)
+    assert cluster.step == "replace-ds"
+    assert cluster.state.signing[ZONE].next_s == now_s + HOUR_S
 
 
 def run_schedule(cluster: ServiceCluster, now_ms: int) -> None:

@@ -58,8 +58,10 @@ def test_import_is_visible_after_commit(cluster: Cluster) -> None:
     applied = cluster.do(CommitImport(ZONE, "i", 4))
     after = cluster.state.zones[ZONE]
     assert Accepted(cluster.state.index, True, zone.serial + 1) == applied.result
-    assert (zone.serial + 1, before.rrset_count + 15) == (after.serial, after.rrset_count)
-    assert (after.serial, after.serial) == (after.history[0].serial_from, after.history[0].serial_to)
+    assert zone.serial + 1 == after.serial
+    assert before.rrset_count + 15 == after.rrset_count
+    assert after.serial == after.history[0].serial_from
+    assert after.serial == after.history[0].serial_to
     assert applied.changed.zones == (ZONE,)
     assert len(cluster.state.imports) == 0
     soa = after.get(ZONE, SOA)
@@ -151,7 +153,8 @@ def test_import_creates_zone(cluster: Cluster) -> None:
     cluster.do(first)
     assert OTHER not in cluster.state.zones
     assert Accepted(3, True, 2026) == cluster.do(CommitImport(OTHER, "i", 1, serial=2026)).result
-    assert (cluster.state.zones[OTHER].serial, cluster.state.zones[OTHER].rrset_count) == (2026, 3)
+    assert cluster.state.zones[OTHER].serial == 2026
+    assert cluster.state.zones[OTHER].rrset_count == 3
     assert zone_settings(cluster.state.zones[OTHER]) == SETTINGS
 
 
@@ -234,7 +237,8 @@ def test_serial_policies(policy: str, serial: int | None, expected: int) -> None
     change = ChangeZone(ZONE, (PutRRset(rrset("b", "A", "192.0.2.1")),), serial=serial)
     before = cluster.state.zones[ZONE].serial
     cluster.do(change, at_ms=1_700_000_000_000)
-    assert (before, cluster.state.zones[ZONE].serial) == (1, expected)
+    assert before == 1
+    assert cluster.state.zones[ZONE].serial == expected
     again = cluster.do(ChangeZone(ZONE, (PutRRset(rrset("c", "A", "192.0.2.1")),)), at_ms=1_700_000_000_000)
     assert Accepted(3, True, expected + 1) == again.result
 

@@ -118,7 +118,8 @@ def test_add_and_remove_rdatas(cluster: Cluster) -> None:
     cluster.do(ChangeZone(ZONE, (AddRdatas(rrset("m", "A", "192.0.2.2", ttl=77)),)))
     rrset_ = cluster.state.zones[ZONE].get(name, A)
     assert rrset_ is not None
-    assert (rrset_.ttl, rrset_.rdatas) == (77, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"))
+    assert rrset_.ttl == 77
+    assert rrset_.rdatas == (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02")
     cluster.do(ChangeZone(ZONE, (RemoveRdatas(rrset("m", "A", "192.0.2.1", "192.0.2.2")),)))
     assert cluster.state.zones[ZONE].node(name) is None
 

@@ -106,7 +106,8 @@ def test_query_is_recorded(answerer: Answerer, name: str, type_: int, zone: str,
     assert Sample(sample.time_s, name, type_, rcode, zone, "", "192.0.2.0/24", "udp", 1) == sample
     assert before_s - 0.001 <= sample.time_s <= time.time()
     assert take_counts(answerer.memory) == {(zone, rcode): 1}
-    assert (answerer.samples(), take_counts(answerer.memory)) == ([], {})
+    assert answerer.samples() == []
+    assert take_counts(answerer.memory) == {}
 
 
 @pytest.mark.parametrize(
@@ -171,7 +172,8 @@ def test_full_ring_drops_and_counts(answerer: Answerer) -> None:
     assert answerer.memory.dnstap_dropped() == 1
     ring.clear()
     answerer.ask(WWW)
-    assert (answerer.memory.dnstap_dropped(), len(ring.peek(10**6)[0])) == (1, 1)
+    assert answerer.memory.dnstap_dropped() == 1
+    assert len(ring.peek(10**6)[0]) == 1
 
 
 def record_at(recorder: Recorder, name: Name, time_s: int) -> None:

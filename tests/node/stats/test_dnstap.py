@@ -70,4 +70,6 @@ def test_records_wait_for_the_successor_of_a_stalled_receiver(scene: Scene) -> N
         while len(received) < len(expected):
             scene.sender.proceed(dnstap.RETRY_S)
             received += receiver.recv(2**20)
-        assert (received, scene.sender.error, scene.ring.peek(2**23)[0]) == (expected, "", [])
+        assert received == expected
+        assert scene.sender.error == ""
+        assert scene.ring.peek(2**23)[0] == []

@@ -43,7 +43,8 @@ def test_pause_leaves_no_gap_and_no_peak(tmp_path: Path) -> None:
         store.flush(question.now_s)
         after = read_report(tmp_path, "ns1", question)
     for report in (during, after):
-        assert (report.error, [report.seconds[start_s] for start_s in MINUTES_S]) == ("", [60] * 4)
+        assert report.error == ""
+        assert [report.seconds[start_s] for start_s in MINUTES_S] == [60] * 4
     assert {"NOERROR": dict.fromkeys(MINUTES_S, 1), "FORMERR": {question.now_s: 1}} == after.counts
 
 

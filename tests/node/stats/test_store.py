@@ -32,7 +32,8 @@ def test_history_survives_restarts_and_expires(tmp_path: Path, span_s: int) -> N
         store.close()
     for zones in (None, ("big.example",)):
         report = read(tmp_path, NOW_S + 600, span_s, zones=zones)
-        assert (report.tops, sum(report.counts["NOERROR"].values())) == ([{"www": 15}], 15)
+        assert report.tops == [{"www": 15}]
+        assert sum(report.counts["NOERROR"].values()) == 15
     for now_s in (NOW_S + 700, NOW_S + 2 * span_s):
         store.flush(now_s)
     store.close()
@@ -69,7 +70,8 @@ def test_key_that_gets_popular_late_enters_a_full_table() -> None:
     for _ in range(100):
         table.add("late", 1)
         table.trim(10)
-    assert (len(table.counts), table.counts["late"]) == (10, 80)
+    assert len(table.counts) == 10
+    assert table.counts["late"] == 80
 
 
 def test_small_tables_leave_their_share_to_large_ones() -> None:

@@ -9,4 +9,5 @@ def test_free_gradually() -> None:
         expected = -(-len(container) // STEP)
         pauses = []
         free_gradually(container, lambda found=pauses: found.append(1))  # type: ignore[misc]
-        assert (len(container), len(pauses)) == (0, expected)
+        assert len(container) == 0
+        assert len(pauses) == expected

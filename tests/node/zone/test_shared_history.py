@@ -20,7 +20,8 @@ def test_equals_tuple() -> None:
         history = history.with_appended(number, removed)
         former = expected
         expected = (*expected[removed:], number)
-        assert (before, history) == (former, expected)
+        assert before == former
+        assert history == expected
         assert (len(history), list(reversed(history))) == (len(expected), list(reversed(expected)))
         assert [history[index] for index in range(-len(expected), len(expected))] == [*expected, *expected]
         begin = rng.randrange(len(expected))

@@ -44,11 +44,9 @@ def test_digest_depends_on_contents_only(changes: list[tuple[Name, int, str]]) -
     restored = builder.finish()
     assert zone == restored
     assert zone.digest == at_once.digest
-    assert (zone.serial, zone.rrset_count, zone.history_rrsets) == (
-        restored.serial,
-        restored.rrset_count,
-        restored.history_rrsets,
-    )
+    assert zone.serial == restored.serial
+    assert zone.rrset_count == restored.rrset_count
+    assert zone.history_rrsets == restored.history_rrsets
     assert {name: node.is_visible for name, node in zone.nodes.items()} == {
         name: node.is_visible for name, node in restored.nodes.items()
     }
@@ -66,7 +64,8 @@ def test_change_increments_serial_in_soa() -> None:
     zone = with_changes(zone, [Replacement(NAMES[1], A, rrset_for(NAMES[1], A, "put"))], 2)
     soa = zone.get(APEX, SOA)
     assert soa is not None
-    assert (0, bytes(4)) == (zone.serial, soa.rdatas[0][2:6])
+    assert zone.serial == 0
+    assert bytes(4) == soa.rdatas[0][2:6]
 
 
 @given(CHANGES)
@@ -101,7 +100,8 @@ def test_history_is_limited() -> None:
     zone = with_changes(
         zone, [Replacement(name, TXT, make_rrset(name, TXT, 5, [b"\x00"])) for name in many], 10
     )
-    assert (zone.history, zone.history_rrsets) == ((), 0)
+    assert zone.history == ()
+    assert zone.history_rrsets == 0
 
 
 def test_records_are_in_canonical_order() -> None:

@@ -84,7 +84,8 @@ def test_entries_of_a_nonvoter_are_refused(clock: Clock) -> None:
     message = {"type": "append_entries", "term": 9, "commit_index": 1, "prevLogIdx": 1, "prevLogTerm": 0}
     harness.transport._onMessageReceived(Node("guest"), message | {"entries": [(b"\0x", 2, 9)], "round": 1})
     harness.tick()
-    assert (harness.core.engine.last_index, harness.core.engine.term) == (1, 0)
+    assert harness.core.engine.last_index == 1
+    assert harness.core.engine.term == 0
 
 
 def test_vote_is_refused_to_a_nonvoter_and_while_a_leader_is_heard(clock: Clock) -> None:

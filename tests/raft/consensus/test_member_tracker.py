@@ -226,7 +226,8 @@ def test_replica_applies_entries_but_does_not_count_for_the_quorum(cluster: Raft
     assert isinstance(cluster.propose("n1", "x"), Committed)
     wait_until(lambda: cluster.state_machines["n4"].commands == [b"x"], "the entry on the replica")
     status = cluster.nodes["n4"].status()
-    assert (status.role, status.voters) == ("learner", ("n1",))
+    assert status.role == "learner"
+    assert status.voters == ("n1",)
     assert status.stale_s is not None
     assert isinstance(cluster.nodes["n4"].read_index().result(60), Committed)
     assert isinstance(cluster.nodes["n4"].propose(b"y", 1.0).result(60), NotCommitted)

@@ -97,8 +97,10 @@ def test_newest_membership_of_the_log_is_in_force() -> None:
     assert membership_log.is_bootstrapping
     membership_log.append(2, BOTH)
     membership_log.append(7, TRIO)
-    assert (membership_log.current, membership_log.index) == (TRIO, 7)
-    assert (membership_log.at(6), membership_log.index_at(6)) == (BOTH, 2)
+    assert membership_log.current == TRIO
+    assert membership_log.index == 7
+    assert membership_log.at(6) == BOTH
+    assert membership_log.index_at(6) == 2
     assert not membership_log.truncate(8)
     assert membership_log.truncate(7)
     assert BOTH is membership_log.current
@@ -112,8 +114,11 @@ def test_compaction_keeps_one_older_membership() -> None:
         membership_log.append(index, BOTH)
     membership_log.append(9, TRIO)
     membership_log.compact(7)
-    assert (membership_log.index_at(8), membership_log.at(5), membership_log.at(7)) == (6, None, BOTH)
-    assert (membership_log.current, membership_log.index) == (TRIO, 9)
+    assert membership_log.index_at(8) == 6
+    assert membership_log.at(5) is None
+    assert membership_log.at(7) == BOTH
+    assert membership_log.current == TRIO
+    assert membership_log.index == 9
 
 
 def test_snapshot_replaces_the_membership() -> None:
@@ -121,6 +126,8 @@ def test_snapshot_replaces_the_membership() -> None:
     membership_log.append(2, BOTH)
     membership_log.append(9, TRIO)
     membership_log.reset(5, BOTH, keep_later=True)
-    assert (membership_log.current, membership_log.at(5)) == (TRIO, BOTH)
+    assert membership_log.current == TRIO
+    assert membership_log.at(5) == BOTH
     membership_log.reset(7, BOTH, keep_later=False)
-    assert (membership_log.current, membership_log.index) == (BOTH, 7)
+    assert membership_log.current == BOTH
+    assert membership_log.index == 7

@@ -263,7 +263,8 @@ def test_new_leader_does_not_visit_the_entries_of_earlier_terms(clock: Clock) ->
     engine = harness.core.engine
     harness.journal.reads = 0
     harness.acknowledge("n2", engine.last_index - 1)
-    assert (engine.commit_index, engine.applied_index) == (1, 1)
+    assert engine.commit_index == 1
+    assert engine.applied_index == 1
     harness.acknowledge("n2", engine.last_index)
     assert engine.last_index == engine.commit_index
     assert harness.journal.reads < 500
@@ -274,7 +275,8 @@ def test_leader_that_steps_down_has_not_committed_earlier_terms(clock: Clock) ->
     harness.win_election()
     for _ in range(10):
         harness.tick(0.1)
-    assert (harness.core.engine.leader, harness.core.engine.commit_index) == (None, 1)
+    assert harness.core.engine.leader is None
+    assert harness.core.engine.commit_index == 1
 
 
 def commit_one(harness: CoreHarness) -> list[tuple[str, dict[str, Any]]]:

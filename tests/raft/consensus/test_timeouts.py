@@ -14,10 +14,8 @@ def _follow(harness: CoreHarness) -> None:
 def test_timeouts_of_a_new_node_are_the_shortest(clock: Clock) -> None:
     harness = CoreHarness(clock)
     _follow(harness)
-    assert (
-        harness.core.election.timeout_s(harness.core.engine.leader),
-        harness.core.timeouts.heartbeat_s,
-    ) == (ELECTION_TIMEOUT_S, HEARTBEAT_S)
+    assert harness.core.election.timeout_s(harness.core.engine.leader) == ELECTION_TIMEOUT_S
+    assert harness.core.timeouts.heartbeat_s == HEARTBEAT_S
 
 
 def test_a_few_late_replies_change_nothing(clock: Clock) -> None:

@@ -59,7 +59,8 @@ def test_failed_dial_leaves_nothing_behind() -> None:
         async with closing(a):
             with pytest.raises(ConnectionRefusedError):
                 await a.transport._connections.dial("b", "127.0.0.1", 1)
-            assert (a.transport._connections.pending, a.refusals) == ({}, [])
+            assert a.transport._connections.pending == {}
+            assert a.refusals == []
 
     asyncio.run(run())
 

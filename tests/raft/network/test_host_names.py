@@ -219,7 +219,8 @@ def test_hanging_resolver_blocks_neither_the_executor_nor_the_exit() -> None:
     result = subprocess.run(
         command, capture_output=True, text=True, timeout=60, check=True, cwd=Path(__file__).parents[3]
     )
-    assert (result.stdout, result.stderr) == ("the executor is free\n", "")
+    assert result.stdout == "the executor is free\n"
+    assert result.stderr == ""
 
 
 @pytest.mark.parametrize("content", [b"", b"[1]", b'{"a.test": ["\xff"]}'])

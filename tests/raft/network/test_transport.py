@@ -206,7 +206,8 @@ def test_replica_connects_as_readonly_node() -> None:
             a.add_peer(r)
             r.add_peer(a)
             await until(lambda: a.events and r.events)
-            assert (a.events, r.events) == ([("replica", "r")], [("connected", "a")])
+            assert a.events == [("replica", "r")]
+            assert r.events == [("connected", "a")]
 
     asyncio.run(run())
 

@@ -28,7 +28,8 @@ def test_only_an_intact_file_of_this_data_directory_counts(tmp_path: Path) -> No
     path = tmp_path / "commit"
     assert CommitFile(path, "ours").read() is None
     write(path, "ours", 7, 2)
-    assert (CommitFile(path, "ours").read(), CommitFile(path, "other").read()) == ((7, 2), None)
+    assert CommitFile(path, "ours").read() == (7, 2)
+    assert CommitFile(path, "other").read() is None
     whole = path.read_bytes()
     for damaged in (b"", whole[:-1], b"\xff" + whole[1:]):
         path.write_bytes(damaged)
@@ -72,7 +73,8 @@ def test_node_without_a_leader_applies_committed_entries_only(
     try:
         wait_until(lambda: node.status().applied_index > 1, "the entries are applied")
         status = node.status()
-        assert (applied_index, applied_index) == (status.stored_commit_index, status.commit_index)
+        assert applied_index == status.stored_commit_index
+        assert applied_index == status.commit_index
         wait_until(lambda: node.status().applied_index == applied_index, "all of them are applied")
     finally:
         node.stop()
@@ -93,7 +95,8 @@ def test_file_is_synced_after_a_thread_has_failed_to_start(
     with monkeypatch.context() as patch:
         patch.setattr(commit_file, "_thread", Mock(start_new_thread=start))
         file.write(7, 2)
-    assert (start.call_count, file.read()) == (1, (7, 2))
+    assert start.call_count == 1
+    assert file.read() == (7, 2)
     assert not file.repair()
     wait_until(lambda: synced.called, "the file is synced")
     file.close()

@@ -511,7 +511,8 @@ def test_failed_compaction_loses_nothing(tmp_path: Path, what: str) -> None:
     assert caught.value.exit_code == 70
     journal.close()
     found, term, vote = read_journal(tmp_path)
-    assert (term, vote) == (4, "ns2")
+    assert term == 4
+    assert vote == "ns2"
     assert found in (entries, entries[5:])
 
 
@@ -545,11 +546,9 @@ def test_journal_of_format_1_is_read(tmp_path: Path) -> None:
     shutil.copy(GOLDEN, tmp_path / "journal")
     journal = open_journal(tmp_path)
     assert journal[:] == [(b"", 40, 2), (b"kept", 41, 2), (b"\x00\xff" * 300, 42, 5), (b"last", 43, 5)]
-    assert (
-        journal.getCurrentTerm(),
-        journal.getVotedForNodeId(),
-        journal.getRaftCommitIndex(),
-    ) == (5, "ns3", 42)
+    assert journal.getCurrentTerm() == 5
+    assert journal.getVotedForNodeId() == "ns3"
+    assert journal.getRaftCommitIndex() == 42
     journal.close()
 
 

@@ -49,7 +49,8 @@ def test_emptying_keeps_the_directory_its_lock_and_earlier_copies(tmp_path: Path
     assert contents(second) == FILES
     assert (second / "history").is_dir()
     assert sorted(os.listdir(tmp_path)) == ["journal.lock", "lost+found", "set-aside"]  # noqa: PTH208
-    assert (data_names(tmp_path), tmp_path.stat().st_ino) == ([], inode)
+    assert data_names(tmp_path) == []
+    assert tmp_path.stat().st_ino == inode
     assert set_aside(tmp_path, "manual", empty=True) is None
 
 

@@ -35,7 +35,8 @@ def test_written_snapshot_is_read(tmp_path: Path) -> None:
     written(tmp_path)
     found = store(tmp_path).read()
     assert found is not None
-    assert (found[0], list(found[1])) == (META, [b"one", b"two" * 1000, b"three"])
+    assert found[0] == META
+    assert list(found[1]) == [b"one", b"two" * 1000, b"three"]
 
 
 def test_damaged_snapshot_is_refused(tmp_path: Path) -> None:
@@ -132,7 +133,8 @@ def test_received_snapshot_replaces_the_old_one_when_complete(tmp_path: Path) ->
     assert [False] * (len(results) - 1) + [True] == results
     assert not (tmp_path / "b" / "snapshot").exists()
     meta, pieces = target.received()
-    assert (meta, list(pieces)) == (META, [b"one", b"two" * 1000, b"three"])
+    assert meta == META
+    assert list(pieces) == [b"one", b"two" * 1000, b"three"]
     target.promote()
     assert (tmp_path / "a" / "snapshot").read_bytes() == (tmp_path / "b" / "snapshot").read_bytes()
     assert list(chunks(source)) == list(chunks(target))
@@ -197,4 +199,5 @@ def test_snapshot_of_format_1_is_read(tmp_path: Path) -> None:
     (tmp_path / "snapshot").write_bytes(GOLDEN.read_bytes())
     found = store(tmp_path).read()
     assert found is not None
-    assert (found[0], list(found[1])) == (META, [b"one", b"two" * 1000, b"three"])
+    assert found[0] == META
+    assert list(found[1]) == [b"one", b"two" * 1000, b"three"]

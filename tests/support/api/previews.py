@@ -11,7 +11,8 @@ def commit(api: Api, path: str, *shown: str, **given: str) -> httpx.Response:
     """Send a form, look at its preview, and commit it."""
     before = api.cluster.state
     preview = send(api, path, **given)
-    assert (preview.status_code, api.cluster.state) == (200, before)
+    assert preview.status_code == 200
+    assert api.cluster.state == before
     for each in shown:
         assert each in text(preview.text)
     done = api.call("POST", path, data=hidden(preview))

@@ -168,7 +168,8 @@ class History:
         """Unpack the journal into a folder, and return its committed entries."""
         journal = WalJournal(self._unpack("journal", folder), CLUSTER, NODE)
         try:
-            assert (journal.getCurrentTerm(), journal.getVotedForNodeId()) == (TERM, NODE)
+            assert journal.getCurrentTerm() == TERM
+            assert journal.getVotedForNodeId() == NODE
             return [record for record, index, _ in journal[:] if index <= journal.getRaftCommitIndex()]
         finally:
             journal.close()

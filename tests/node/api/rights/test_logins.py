@@ -214,7 +214,8 @@ def test_rights_end_while_the_body_is_held_back(api: Api, client: str, command: 
 )
 def test_wrong_login_starts_no_session(api: Api, form: dict[str, str]) -> None:
     refused = api.call("POST", "/login", data=form)
-    assert (refused.status_code, refused.headers.get("set-cookie")) == (401, None)
+    assert refused.status_code == 401
+    assert refused.headers.get("set-cookie") is None
 
 
 def test_wrong_passwords_are_limited(api: Api) -> None:
@@ -269,7 +270,8 @@ def add_second_factor(api: Api) -> None:
 
 def ticket_of(api: Api) -> str:
     asked = log_in(api)
-    assert (asked.status_code, asked.headers.get("set-cookie")) == (401, None)
+    assert asked.status_code == 401
+    assert asked.headers.get("set-cookie") is None
     return hidden(asked)["ticket"]
 
 
@@ -343,4 +345,5 @@ def test_confirmation_needs_the_right_code(api: Api) -> None:
 )
 def test_session_adds_no_node_without_a_confirmation(api: Api, method: str, path: str, body: object) -> None:
     refused = api.call(method, path, json=body, headers=bearer(secret_of("root")))
-    assert (refused.status_code, "needs confirmation" in refused.text) == (403, True)
+    assert refused.status_code == 403
+    assert ("needs confirmation" in refused.text) is True

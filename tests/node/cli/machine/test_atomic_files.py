@@ -75,4 +75,5 @@ def test_error_keeps_old_file(tmp_path: Path) -> None:
 
     with pytest.raises(OSError, match="broke"):
         fail()
-    assert (path.read_bytes(), list(tmp_path.iterdir())) == (b"old", [path])
+    assert path.read_bytes() == b"old"
+    assert list(tmp_path.iterdir()) == [path]

@@ -63,7 +63,8 @@ def pids(cluster: LocalCluster) -> list[int | None]:
 
 def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     up = qdns("cluster", "up", "--detach")
-    assert (up.code, up.err) == (0, "")
+    assert up.code == 0
+    assert up.err == ""
     assert "leader ns1 after " in up.out
     assert cluster.members[0].api in up.out
     assert None not in pids(cluster)
@@ -92,7 +93,8 @@ def test_up_status_kill_restart_down(qdns: Qdns, cluster: LocalCluster) -> None:
     assert back.code == 0
     assert back.out.startswith("ns2 is ready after ")
     down = qdns("cluster", "down")
-    assert (down.code, down.out) == (0, "stopped ns1, ns2\n")
+    assert down.code == 0
+    assert down.out == "stopped ns1, ns2\n"
     assert pids(cluster) == [None, None]
     assert qdns("cluster", "down").out == "no node was running\n"
 
@@ -393,14 +395,16 @@ def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
     with monkeypatch.context() as patch:
         replace_sleep(patch, grow)
         result = qdns("cluster", "logs", "ns1", "-n", "0", "--follow")
-    assert (result.code, result.out) == (130, "ns1  half a line\n")
+    assert result.code == 130
+    assert result.out == "ns1  half a line\n"
 
 
 def test_unknown_node(qdns: Qdns) -> None:
     result = qdns("cluster", "kill", "ns9")
-    assert (result.code, result.err) == (
-        6,
-        'error: no node "ns9" on this machine\nhint: name one of: ns1, ns2; or run the command on the machine of that node\n',
+    assert result.code == 6
+    assert (
+        result.err
+        == 'error: no node "ns9" on this machine\nhint: name one of: ns1, ns2; or run the command on the machine of that node\n'
     )
 
 

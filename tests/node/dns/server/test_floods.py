@@ -212,14 +212,16 @@ def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: 
                 await until(lambda: node.share.waiting + node.shed_count() > total)
 
             await ping_and_ask()
-            assert (node.share.waiting, node.shed_count()) == (PLACES // 2, 2)
+            assert node.share.waiting == PLACES // 2
+            assert node.shed_count() == 2
             with monkeypatch.context() as losing:
                 losing.setattr(process, "_reply", lambda *_: None)
                 node.has_time = True
                 await until(lambda: not node.share.waiting)
             node.has_time = False
             await ping_and_ask()
-            assert (node.share.waiting, node.shed_count()) == (1, 2)
+            assert node.share.waiting == 1
+            assert node.shed_count() == 2
 
     asyncio.run(run())
 

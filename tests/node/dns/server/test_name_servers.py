@@ -53,7 +53,8 @@ def test_private_name_server_is_only_for_zones_of_administrators(writable: str, 
     egress = EgressPolicy()
     egress.is_writable = lambda name: name == from_text(writable)
     found = name_servers.find_name_servers(state, GOOD, (), egress, ())
-    assert (len(found.targets), "private" in found.left_out) == (count, not count)
+    assert len(found.targets) == count
+    assert ("private" in found.left_out) == (not count)
 
 
 def test_private_glue_of_another_zone_gets_no_notify() -> None:

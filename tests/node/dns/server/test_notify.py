@@ -115,7 +115,8 @@ def test_notify_contains_soa() -> None:
         notifier.zones_changed([EXAMPLE])
         await until(is_done(notifier))
         (message,) = secondary.received
-        assert (message.opcode(), message.flags & dns.flags.AA) == (dns.opcode.NOTIFY, dns.flags.AA)
+        assert message.opcode() == dns.opcode.NOTIFY
+        assert message.flags & dns.flags.AA == dns.flags.AA
         assert str(message.question[0].name) == "example."
         assert ZONES[EXAMPLE].serial == message.answer[0][0].serial
 
@@ -336,7 +337,8 @@ def test_monitor_tells_an_unsigned_response_from_silence(monkeypatch: pytest.Mon
         async with asyncio.timeout(30):  # on a busy machine, a response can come too late
             while (lag := (await monitor.survey([EXAMPLE]))[EXAMPLE][0]).state == "unreachable":
                 pass
-        assert (lag.state, lag.serial) == ("unsigned", None)
+        assert lag.state == "unsigned"
+        assert lag.serial is None
         assert "without a valid TSIG signature" in lag.warning
 
     monkeypatch.setattr("node.dns.server.secondary_monitor.ANSWER_S", 0.02)

@@ -63,7 +63,8 @@ def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None
     assert pair.is_equal() is True
     assert pair.types == ["IXFR"]
     assert pair.ours.state.index == index + 1
-    assert (pair.ours.state.zones[SHOP].history[-1].serial_from, pair.ours.state.zones[SHOP].serial) == (1, 3)
+    assert pair.ours.state.zones[SHOP].history[-1].serial_from == 1
+    assert pair.ours.state.zones[SHOP].serial == 3
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{each}") for each in range(1_100))))
     pair.refresh()
     assert pair.is_equal() is True
@@ -98,7 +99,8 @@ def test_timers(pair: Pair) -> None:
     assert 1000 * (1 + SETTINGS.refresh_s) == pair.refresh().due_ms
     assert [pair.refresh(is_up=False).due_ms // 1000 - 1 for _ in range(6)] == [2, 8, 32, 128, 512, 600]
     last = pair.refresh(now_s=SETTINGS.expire_s, is_up=False)
-    assert ("loaded", 1000 * (1 + SETTINGS.expire_s)) == (last.status, last.due_ms)
+    assert last.status == "loaded"
+    assert 1000 * (1 + SETTINGS.expire_s) == last.due_ms
     assert pair.refresh(now_s=1 + SETTINGS.expire_s, is_up=False).status == "expired"
     transfer = dns.message.make_query("shop.example", "AXFR").to_wire()
     assert (
@@ -143,10 +145,8 @@ def test_only_transfers_write_until_the_zone_is_promoted(pair: Pair) -> None:
 def test_plan_backup_and_undo(pair: Pair) -> None:
     state = pair.ours.state
     for copy in (restored(state), snapshot.load(snapshot.dump(state))):
-        assert (state.zones[SHOP].digest, pair.source) == (
-            copy.zones[SHOP].digest,
-            copy.secondary_zones[SHOP].spec,
-        )
+        assert state.zones[SHOP].digest == copy.zones[SHOP].digest
+        assert pair.source == copy.secondary_zones[SHOP].spec
     desired = decode(encode(DesiredState(objects=(SECONDARY_ZONE.put(pair.source),)))).desired
     accept(pair.ours, DeleteZone(SHOP))
     assert (SECONDARY_ZONE.put(pair.source, 0),) == make_plan(pair.ours.state, desired).steps

@@ -41,7 +41,8 @@ def serve(pair: Pair, zone: Zone) -> None:
 def test_serial_alone_changes_and_wraps(pair: Pair) -> None:
     for serial in (2**31, 2**32 - 1, 0, 5):
         serve(pair, with_serial(pair.primary.state.zones[SHOP], serial, ()))
-        assert (pair.refresh().problem, pair.ours.state.zones[SHOP].serial) == ("", serial)
+        assert pair.refresh().problem == ""
+        assert pair.ours.state.zones[SHOP].serial == serial
 
 
 def test_failed_transfer_leaves_no_copy(pair: Pair) -> None:

@@ -70,7 +70,8 @@ def test_refreshes_without_news_share_an_entry(pair: Pair) -> None:
             await leader.refresh(now_s)
         assert index == pair.ours.state.index
         await leader.refresher.write_timers(time.monotonic() + CONFIRMATIONS_S)
-        assert (pair.ours.state.index, pair.ours.state.secondary_zones[SHOP].refreshed_ms) == (index + 1, 9_000)
+        assert pair.ours.state.index == index + 1
+        assert pair.ours.state.secondary_zones[SHOP].refreshed_ms == 9_000
         accept(pair.ours, RequestRefresh((SHOP,)))
         await leader.refresh(10)
         assert not pair.ours.state.secondary_zones[SHOP].requested
@@ -83,7 +84,9 @@ def test_zone_expires_counted_from_a_refresh_that_the_log_lacks(pair: Pair) -> N
     leader.run(lambda: leader.refresh(100))
     asyncio.run(leader.refresh(99 + SETTINGS.expire_s))
     secondary = pair.ours.state.secondary_zones[SHOP]
-    assert (secondary.status, secondary.failures, secondary.refreshed_ms) == ("loaded", 1, 100_000)
+    assert secondary.status == "loaded"
+    assert secondary.failures == 1
+    assert secondary.refreshed_ms == 100_000
 
 
 def test_zone_expires_while_its_transfer_runs(pair: Pair) -> None:

@@ -50,14 +50,16 @@ def settings_of(
 )
 def test_allow_update(lines: str, keys: set[bytes] | None, networks: tuple[object, ...] | None) -> None:
     access = settings_of(lines).respond.access
-    assert (keys, networks) == (access.update_keys, access.update_networks)
+    assert keys == access.update_keys
+    assert networks == access.update_networks
     assert list(access.updates) == [CERTBOT]
 
 
 def test_allow_transfer() -> None:
     assert settings_of("").respond.access.transfer_networks == LOOPBACK
     access = settings_of('allow_transfer = ["key:xfr"]').respond.access
-    assert (frozenset({XFR}), ()) == (access.transfer_keys, access.transfer_networks)
+    assert frozenset({XFR}) == access.transfer_keys
+    assert access.transfer_networks == ()
 
 
 def test_also_notify() -> None:
@@ -76,9 +78,11 @@ def test_nodes_share_cookie_secret() -> None:
     assert masters[0] == masters[1]
     assert masters[0] != settings_of("", cluster.replace("one", "two") + NODES, node="ns1").cookie_master
     read = settings_of('cookie_secret = "env:C"', NODES, node="ns1")
-    assert (read.respond.cookie_secrets, read.cookie_master) == ((b"\x0a" * 16,), None)
+    assert read.respond.cookie_secrets == (b"\x0a" * 16,)
+    assert read.cookie_master is None
     off = settings_of('cookies = false\ncookie_secret = "env:C"', NODES, node="ns1")
-    assert (off.respond.cookie_secrets, off.cookie_master) == ((), None)
+    assert off.respond.cookie_secrets == ()
+    assert off.cookie_master is None
     assert masters[0].hex() not in repr(settings_of("", cluster + NODES, node="ns1"))
 
 
@@ -87,9 +91,11 @@ def test_unreadable_tsig_key_is_omitted() -> None:
 
 
 def test_forward() -> None:
-    assert (settings_of("").respond.forward_for, component._make_forwarder(settings_of("").table)) == ((), None)
+    assert settings_of("").respond.forward_for == ()
+    assert component._make_forwarder(settings_of("").table) is None
     settings = settings_of('forward = "192.0.2.1"\nforward_for = "10.0.0.0/8"')
-    assert (len(settings.policy.forward_for), settings.table.forward) == (1, ["192.0.2.1:53"])
+    assert len(settings.policy.forward_for) == 1
+    assert settings.table.forward == ["192.0.2.1:53"]
 
 
 def test_missing_cookie_secret() -> None:
@@ -102,7 +108,8 @@ def test_relative_path_of_certificate(tmp_path: Path) -> None:
     text = '[dns]\ntls_listen = "127.0.0.1:853"\ntls = { cert = "cert.pem", key = "file:key.pem" }\n'
     settings = node_settings(loads(text, {}, base=tmp_path), {}).secrets.tables.dns
     assert settings.tls is not None
-    assert (settings.tls.cert, settings.tls.key) == (tmp_path / "cert.pem", tmp_path / "key.pem")
+    assert settings.tls.cert == tmp_path / "cert.pem"
+    assert settings.tls.key == tmp_path / "key.pem"
 
 
 @pytest.mark.parametrize(

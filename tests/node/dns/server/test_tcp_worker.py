@@ -55,7 +55,9 @@ def test_cookies_and_padding_need_no_main_process(tmp_path: Path) -> None:
             query, HOST, 20, served.tls_port, ssl_context=context, server_hostname="ns.example"
         )
         cookie, idle, padding = response.options
-        assert (len(cookie.to_wire()), idle.to_wire(), padding.otype) == (24, b"\0\x64", 12)
+        assert len(cookie.to_wire()) == 24
+        assert idle.to_wire() == b"\0\x64"
+        assert padding.otype == 12
         assert len(response.wire) == 468
 
     serve(tmp_path, test)
@@ -81,7 +83,8 @@ def test_relayed_messages_keep_their_client_and_arrive_whole_after_it_stopped_se
             writer.write((framed(bytes(9000)) + framed(WWW.to_wire())) * 500)
             writer.write_eof()
             responses = [await read_frame(reader) for _ in range(1000)]
-            assert (responses.count(b"127.0.0.7 tcp" * 2000), len(set(responses))) == (500, 2)
+            assert responses.count(b"127.0.0.7 tcp" * 2000) == 500
+            assert len(set(responses)) == 2
             assert await reader.read() == b""
 
     serve(tmp_path, test, lambda _, address, over: f"{address} {over}".encode() * 2000)
@@ -125,7 +128,8 @@ def test_main_process_answers_if_no_worker_can_start(tmp_path: Path, monkeypatch
     monkeypatch.setattr(ipc, "version", lambda: "before an upgrade")
 
     async def test(served: Served) -> None:
-        assert (await served.address(), served.tcp.process) == ("192.0.2.1", None)
+        assert await served.address() == "192.0.2.1"
+        assert served.tcp.process is None
 
     serve(tmp_path, test)
 

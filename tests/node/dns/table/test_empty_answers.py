@@ -40,7 +40,8 @@ def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) 
         query = packet(asked, type_, edns=1232, dnssec=True)
         assert "*" in fqdn or table.answer(query) is not None
         response = dns.message.from_wire(table.expected(query)[0])
-        assert (response.rcode(), response.answer) == (0, [])
+        assert response.rcode() == 0
+        assert response.answer == []
         if denial is not None:
             keys = dns.message.from_wire(table.expected(packet(ZONE, DNSKEY, edns=1232))[0]).answer[0]
             validate(

@@ -97,7 +97,8 @@ def test_internal_error(functions: list[tuple[object, str]], is_new: bool) -> No
             assert_fails_alone(table)
         assert names - len(table.zones[BAD].nodes) == table.writer.nodes
     put(table, address(9))
-    assert (failed_zones(), table.writer.nodes) == ([], names)
+    assert failed_zones() == []
+    assert table.writer.nodes == names
     assert is_answered(table, "www.bad.good.", A)
 
 

@@ -100,7 +100,8 @@ def test_zone_has_limited_memory_for_variants(monkeypatch: pytest.MonkeyPatch) -
     server.table.writer.render_deferred()
     server.forwarded = 0
     assert len({server.data(label, OTHER) for label in ("www", "cname", ALIASES[0])}) == 1
-    assert (full_zones(), server.forwarded) == ([], 0)
+    assert full_zones() == []
+    assert server.forwarded == 0
 
 
 def with_cnames(monkeypatch: pytest.MonkeyPatch, service: PutService, labels: list[str]) -> Server:
@@ -144,7 +145,8 @@ def test_refused_cnames_are_prepared_when_their_target_stops_varying(monkeypatch
     assert server.table.writer.has_deferred
     render_all(server)
     assert all(NYC in server.data(label, EU) for label in labels)
-    assert (full_zones(), server.forwarded) == ([], 0)
+    assert full_zones() == []
+    assert server.forwarded == 0
 
 
 def test_warning_about_cnames_ends_with_their_zone(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -103,7 +103,9 @@ def test_flood_is_truncated_and_leaves_places_to_all_others(worker: Worker) -> N
     assert worker.table.words[stats.SHED] == PLACES // 2
     response = dns.message.from_wire(shed_response(FLOOD))
     assert dns.message.from_wire(FLOOD).is_response(response)
-    assert (response.flags & dns.flags.TC, response.edns, response.ednsflags) == (dns.flags.TC, 0, dns.flags.DO)
+    assert response.flags & dns.flags.TC == dns.flags.TC
+    assert response.edns == 0
+    assert response.ednsflags == dns.flags.DO
     for other in (*list(MESSAGES)[1:], query("two.")):
         assert [worker.ask(other) for _ in range(20)] == [None] * 20
     assert None is worker.ask(FLOOD, "127.0.0.2")

@@ -46,17 +46,16 @@ def try_actions(folder: Path, *arguments: str) -> tuple[dict[str, Any], str]:
 def test_actions_succeed_without_the_sandbox(tmp_path: Path) -> None:
     """Except those that the read-only descriptor prevents."""
     report, last = try_actions(tmp_path, "none")
-    assert (
-        report["refused"],
-        last,
-    ) == (["map the table writable", "mprotect the table", "punch a hole"], "executed")
+    assert report["refused"] == ["map the table writable", "mprotect the table", "punch a hole"]
+    assert last == "executed"
 
 
 @pytest.mark.parametrize("kind", ["udp", "tcp"])
 @pytest.mark.parametrize("options", [(), ("without-landlock",)])
 def test_actions_fail_in_the_sandbox(tmp_path: Path, kind: str, options: tuple[str, ...]) -> None:
     report, last = try_actions(tmp_path, kind, *options)
-    assert (report["succeeded"], last) == ([], "not executed")
+    assert report["succeeded"] == []
+    assert last == "not executed"
     if options:
         assert report["missing"] == {"landlock": "too old"}
 
@@ -67,7 +66,8 @@ def check_process(pid: int) -> None:
         line.partition(b"=")[0] for line in (process / "environ").read_bytes().split(b"\0")
     }
     status = dict(re.findall(r"(\w+):\s*(.*)\n", (process / "status").read_text()))
-    assert (status["NoNewPrivs"], status["Seccomp"]) == ("1", "2")
+    assert status["NoNewPrivs"] == "1"
+    assert status["Seccomp"] == "2"
     assert [int(status[key], 16) for key in ("CapInh", "CapPrm", "CapEff", "CapAmb")] == [0] * 4
     assert set(re.findall(r" (\S{4}) .*quorumdns-table", (process / "maps").read_text())) == {"r--s"}
 

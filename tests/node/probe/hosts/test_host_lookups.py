@@ -95,7 +95,8 @@ def test_name_is_looked_up_once_for_all_services_and_reported_once():
     run_for(590, world, resolver)
     assert resolver.queries == {(LB, A): 10, (LB, AAAA): 10}
     assert [len(command.reports) for command in report_commands(world)] == [2]
-    assert (addresses(world), world.probed) == (("192.0.2.1",), [])
+    assert addresses(world) == ("192.0.2.1",)
+    assert world.probed == []
     run_for(60, world, resolver)  # a restart
     assert len(report_commands(world)) == 1
 
@@ -140,7 +141,8 @@ def test_interval_has_limits_and_ignores_a_missing_family():
     resolver.put("long.test", "192.0.2.1", ttl_s=86_400)
     resolver.answers["long.test", AAAA] = AddressAnswer(ttl_s=0)
     run_for(595, world, resolver)
-    assert (resolver.queries["short.test", A], resolver.queries["long.test", AAAA]) == (60, 2)
+    assert resolver.queries["short.test", A] == 60
+    assert resolver.queries["long.test", AAAA] == 2
 
 
 def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
@@ -201,7 +203,8 @@ def test_failing_resolver_changes_no_address_and_is_a_problem():
         assert LB in failed_lookups()[0]
         assert prober.summary().host_names_failing == 1
         await asyncio.sleep(200)
-        assert (reports(world), addresses(world)) == ([("192.0.2.1",), None], ("192.0.2.1",))
+        assert reports(world) == [("192.0.2.1",), None]
+        assert addresses(world) == ("192.0.2.1",)
         resolver.put(LB, "192.0.2.2")
         await until(lambda: addresses(world) == ("192.0.2.2",) and not failed_lookups(), limit_s=12)
 
@@ -363,7 +366,8 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
         )
 
     assert visible("a", "db.corp.test") == visible("b", "no.corp.test")
-    assert (addresses(world), addresses(world, "admin", "db.corp.test")) == (("192.0.2.1",), ("10.0.0.2",))
+    assert addresses(world) == ("192.0.2.1",)
+    assert addresses(world, "admin", "db.corp.test") == ("10.0.0.2",)
     assert {address for *_, address in world.probed} == {"192.0.2.1"}
 
 
@@ -390,7 +394,8 @@ def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
 
     run_probers(world, script, resolver=resolver)
     host = world.state.services[WWW].hosts[LB]
-    assert (host.addresses, host.unresolved_ms) == (("192.0.2.1",), 0)
+    assert host.addresses == ("192.0.2.1",)
+    assert host.unresolved_ms == 0
 
 
 def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an_internal_name():
@@ -549,7 +554,8 @@ def test_forbidden_address_stays_so_while_a_cname_keeps_it():
     world.do(record(INNER, "A"))
     world.do(record(INNER, "CNAME", f"{LB}."))
     run_for(30, world, resolver)
-    assert (addresses(world, target=INNER), world.probed) == (("169.254.169.254",), [])
+    assert addresses(world, target=INNER) == ("169.254.169.254",)
+    assert world.probed == []
 
 
 def test_writer_of_a_name_cannot_raise_the_rate_of_probes_at_will():
@@ -745,7 +751,8 @@ def test_redirect_does_not_lead_from_a_registered_address_to_a_port_of_a_node():
             await prober.stop()
         return world.votes("www")
 
-    assert (asyncio.run(main()), requests) == ({"127.0.0.1": False}, [])
+    assert asyncio.run(main()) == {"127.0.0.1": False}
+    assert requests == []
 
 
 def test_placeholder_as_host_is_replaced_in_parts():
@@ -761,10 +768,12 @@ def test_only_a_real_change_of_the_ttl_is_reported():
     for counted_down_s in (17, 3, 59):
         resolver.put(LB, "192.0.2.1", ttl_s=counted_down_s)
         run_for(3, world, resolver)  # a restart
-    assert (len(report_commands(world)), world.state.services[WWW].ttl) == (1, 60)
+    assert len(report_commands(world)) == 1
+    assert world.state.services[WWW].ttl == 60
     resolver.put(LB, "192.0.2.1", ttl_s=20)
     run_for(70, world, resolver)
-    assert (len(report_commands(world)), world.state.services[WWW].ttl) == (2, 20)
+    assert len(report_commands(world)) == 2
+    assert world.state.services[WWW].ttl == 20
 
 
 def test_family_that_becomes_link_local_loses_its_addresses_while_the_other_has_some():

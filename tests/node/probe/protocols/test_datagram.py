@@ -66,7 +66,8 @@ UDP = {
 def test_udp(name):
     answers, options, up, evidence = UDP[name]
     result = probe("udp", answers, faulty_servers.timeout_for(evidence), **options)
-    assert (up, evidence) == (result.up, result.evidence)
+    assert up == result.up
+    assert evidence == result.evidence
 
 
 def test_silence_after_a_backslash_escape_gets_advice():
@@ -160,7 +161,8 @@ DNS = {
 def test_dns(name):
     answers, options, up, evidence = DNS[name]
     result = probe("dns", answers, faulty_servers.timeout_for(evidence), **options)
-    assert (up, evidence) == (result.up, result.evidence)
+    assert up == result.up
+    assert evidence == result.evidence
 
 
 def test_dns_query_name_and_type():

@@ -103,7 +103,8 @@ def test_combined_check_needs_the_connections_of_the_parts_that_count(observe_on
 )
 def test_status_429_passes_unless_a_status_is_given(options, up, evidence):
     result = probe(responds_and_stays_open(TOO_MANY), **options)
-    assert (result.up, result.evidence) == (up, evidence)
+    assert result.up == up
+    assert result.evidence == evidence
 
 
 def probe_site(authority, locations, path="/"):

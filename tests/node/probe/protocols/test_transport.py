@@ -82,7 +82,8 @@ def test_large_write_is_complete(connector):
             return protocol
 
     protocol = asyncio.run(main())
-    assert (bytes(protocol.received), protocol.callbacks) == (b"same", ["made", "eof", "NoneType"])
+    assert bytes(protocol.received) == b"same"
+    assert protocol.callbacks == ["made", "eof", "NoneType"]
 
 
 def test_reset_is_reported_once(connector):

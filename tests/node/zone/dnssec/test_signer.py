@@ -82,8 +82,10 @@ def test_changed_zone_equals_zone_signed_from_scratch(
         scratch = unsigned(zone)
         scratch = signer.with_changes(scratch, [], 2, serial=zone.serial, renewed=list(scratch.nodes))
         assert list(zone.iter_rrsets()) == list(scratch.iter_rrsets())
-        assert (zone.digest, zone.rrset_count) == (scratch.digest, scratch.rrset_count)
-        assert (zone.nsec_owners, zone.nsec3_owners) == (scratch.nsec_owners, scratch.nsec3_owners)
+        assert zone.digest == scratch.digest
+        assert zone.rrset_count == scratch.rrset_count
+        assert zone.nsec_owners == scratch.nsec_owners
+        assert zone.nsec3_owners == scratch.nsec3_owners
     assert findings(zone) == []
 
 

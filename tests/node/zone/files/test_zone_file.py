@@ -209,7 +209,8 @@ def test_encodings():
     latin, utf8 = (
         parse(open_text(text.encode(each)), ORIGIN, 5).rrsets[0].rdatas for each in ("latin-1", "utf-8")
     )
-    assert (latin, utf8) == ((b"\6Z\xfcrich",), (b"\7Z\xc3\xbcrich",))
+    assert latin == (b"\6Z\xfcrich",)
+    assert utf8 == (b"\7Z\xc3\xbcrich",)
     for encoding in ("utf-8-sig", "utf-16"):
         assert text == open_text(text.encode(encoding)).read()
 

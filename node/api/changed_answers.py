@@ -7,11 +7,11 @@ of services and ALIAS records, also for each client class and site, and records 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from node.api_types.plans import AnswerChange
 from node.dns.lookup import lookup
 from node.dns.selection import Candidate, SelectionRule, make_rule
 from node.health.selection import SERVICE_TYPES, address_rrsets
 from node.health.service import HostName
-from node.responses.plans import AnswerChange
 from node.state.endpoints import iter_shared_addresses
 from node.state.state import (
     Changed,

@@ -10,7 +10,7 @@ from node.api.receiver_warnings import iter_receiver_warnings
 from node.api.security_warnings import iter_security_warnings
 from node.api.v1.bulk import check_outcome, entry_change_rows, try_commands
 from node.api.write_warnings import iter_drill_warnings, iter_service_warnings
-from node.responses.plans import DryRun, ExpectedEvent
+from node.api_types.plans import DryRun, ExpectedEvent
 from node.state.changes.audit import is_undoable
 from node.state.changes.audit_log import find_entry
 from node.state.state import State, ZoneView

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from node.api.context import ApiContext
 from node.api.http.http_types import Identity
 from node.api.http.problem_details import Problem
+from node.api_types.writes import MissingAddresses
 from node.health.service import Alias, Service, host_names
 from node.probe.hosts.host_lookups import NO_PERMITTED_ADDRESS, HostLookup, HostResult
-from node.responses.writes import MissingAddresses
 from node.state.apply.aliases import LIMITED_ALIASES_MAX, iter_written_aliases, read_alias
 from node.state.host_targets import find_target, names_to_look_up
 from node.state.model.command import BatchCommand, Command, PutEndpoint, PutService, RecordsCommand

@@ -10,7 +10,7 @@ import msgspec
 
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
-from node.responses.stats import MissingNode
+from node.api_types.stats import MissingNode
 from node.state.state import State, ZoneView, zone_lifetime
 from node.stats.reader import Report, TrafficQuestion, read_report
 from node.stats.samples import DAY_S

@@ -4,8 +4,8 @@ import asyncio
 
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem
+from node.api_types.tsig import TsigTestResult
 from node.certificates.client import client_context
-from node.responses.tsig import TsigTestResult
 from node.state.state import State, iter_publishers
 from node.zone.name import ROOT, Name
 

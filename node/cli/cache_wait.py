@@ -3,14 +3,14 @@
 import time
 from collections.abc import Mapping, Sequence
 
+from node.api_types.caches import CacheWait, ServedRecord, ServerUse
+from node.api_types.confirmations import Confirmation
 from node.cli.client import CHECK_TIMEOUT_S
 from node.cli.confirmation import confirm_changes
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, unconfirmed_hint
 from node.cli.session import Session
 from node.cli.times import clock
-from node.responses.caches import CacheWait, ServedRecord, ServerUse
-from node.responses.confirmations import Confirmation
 from node.util.text import format_wait, pluralize
 
 _RECORDS_SHOWN_MAX = 3

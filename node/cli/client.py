@@ -24,6 +24,7 @@ from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.connectionpool import HTTPConnectionPool
 from urllib3.exceptions import NewConnectionError
 
+from node.api_types.pages import Page
 from node.cli import api_errors
 from node.cli.api_address import UNIX_SCHEME, OwnNode
 from node.cli.api_errors import WRITE_METHODS, RetryLater, value_of
@@ -32,7 +33,6 @@ from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, Precon
 from node.cli.output import Json
 from node.cli.stored_login import Login
 from node.cli.write_state import Writes
-from node.responses.pages import Page
 from node.util.text import format_seconds
 
 T = TypeVar("T")
@@ -274,7 +274,7 @@ class Client:
         return self.request("GET", path, params=_query(params)).value
 
     def read(self, shape: type[T], path: str, /, **params: object) -> T:
-        """Return the response at a path as a struct of ``node.responses``. Raises ``Failure``."""
+        """Return the response at a path as a struct of ``node.api_types``. Raises ``Failure``."""
         return decode(shape, self.get(path, **params))
 
     def read_optional(self, shape: type[T], path: str) -> T | None:
@@ -283,7 +283,7 @@ class Client:
         return None if value is None else decode(shape, value)
 
     def read_items(self, shape: type[T], path: str, /, **params: object) -> Iterator[T]:
-        """Yield all items of a list as structs of ``node.responses``. Raises ``Failure``."""
+        """Yield all items of a list as structs of ``node.api_types``. Raises ``Failure``."""
         return (decode(shape, item) for item in self.items(path, **params))
 
     def get_slow(self, path: str, **params: object) -> Any:

@@ -2,9 +2,9 @@
 
 from collections.abc import Collection
 
+from node.api_types.confirmations import Confirmation
 from node.cli.client import WAIT_ALL_S
 from node.cli.session import Session
-from node.responses.confirmations import Confirmation
 
 ZONES_CHARACTERS_MAX = 2_000
 """Maximum length of the list of zones in a URL. If the list is longer, all zones are confirmed."""

@@ -1,4 +1,4 @@
-"""Decodes the JSON of a node as the structs of ``node.responses``.
+"""Decodes the JSON of a node as the structs of ``node.api_types``.
 
 During an upgrade the node may be newer than ``qdns``. So unknown fields are ignored, and a field with a ``Literal`` may
 hold any text: look it up with ``get``. Each struct keeps its JSON, which ``--output json`` prints.

@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from node.api_types.services import ServiceRow
+from node.api_types.status import ClusterStatus
 from node.cli.api_address import DEFAULT_URL
 from node.cli.errors import ExitCode, Failure
 from node.cli.machine.local_cluster import POLL_S, NodeProcess, unavailable_addresses
 from node.daemon.demo import ADDRESSES, PORT, SERVICE, ZONE, Demo
-from node.responses.services import ServiceRow
-from node.responses.status import ClusterStatus
 from node.util.fields import to_data
 from node.util.text import format_seconds
 

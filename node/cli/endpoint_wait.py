@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterable
 
+from node.api_types.services import EndpointRow, ServiceKeys, ServiceRow
 from node.cli import times
 from node.cli.api_address import segment
 from node.cli.confirmation import confirm_changes
@@ -12,7 +13,6 @@ from node.cli.session import Session
 from node.health.check import read_check
 from node.health.endpoint_texts import shown_state, words_of
 from node.health.service import AUTO_TIMEOUT_S
-from node.responses.services import EndpointRow, ServiceKeys, ServiceRow
 
 SPARE_S = 10.0
 """Extra seconds to wait for lookups, votes and an election, on top of the probes for the first verdict."""

@@ -1,11 +1,11 @@
 """Runs a new or changed health check once, so that the operator sees a wrong check at once."""
 
+from node.api_types.probes import ServiceTestRow
 from node.cli.api_address import segment
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
 from node.health.terms import PUBLISHED_UNCHECKED
-from node.responses.probes import ServiceTestRow
 from node.util.progress import show_progress
 
 RESULTS = {"up": "● up", "down": "✕ down", "untested": "◌ untested"}

@@ -3,10 +3,10 @@
 from collections.abc import Collection
 from functools import cache
 
+from node.api_types.status import ClusterStatus
+from node.api_types.zones import ListedZone
 from node.cli.api_address import segment
 from node.cli.client import Client
-from node.responses.status import ClusterStatus
-from node.responses.zones import ListedZone
 from node.util.addresses import host_of
 from node.util.text import pluralize
 

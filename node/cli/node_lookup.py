@@ -3,11 +3,11 @@
 import socket
 from urllib.parse import urlsplit
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.status import ClusterStatus
 from node.cli.api_address import configured_node
 from node.cli.errors import ExitCode, Failure
 from node.cli.session import Session
-from node.responses.node_status import NodeStatus
-from node.responses.status import ClusterStatus
 from node.util.addresses import host_of, join, port_of
 from node.util.egress import is_own_address
 

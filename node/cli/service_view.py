@@ -5,6 +5,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from node.api_types.events import EventRow
+from node.api_types.node_status import NodeStatus
+from node.api_types.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged
+from node.api_types.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
+from node.api_types.status import ClusterStatus
 from node.cli import status_view
 from node.cli.decoding import as_sent, decode
 from node.cli.output import Column, Json, Printer, age_column, field_column
@@ -23,11 +28,6 @@ from node.health.endpoint_texts import (
 )
 from node.health.terms import RATE_LIMITED, is_rate_limited
 from node.health.verdict import is_verdict_kept, read_rule
-from node.responses.events import EventRow
-from node.responses.node_status import NodeStatus
-from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged
-from node.responses.services import EndpointRow, HoldRow, MaintenanceRow, OverrideRow, ServiceKeys, ServiceRow
-from node.responses.status import ClusterStatus
 from node.util.text import format_duration, format_wait, pluralize
 from node.zone.name import fold_name
 

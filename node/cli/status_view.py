@@ -5,12 +5,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
-from node.cli.decoding import decode
-from node.cli.output import Column, Printer, age_column, field_column, or_dash, state_column
-from node.cli.times import age_s, grouped
-from node.health.endpoint_texts import STATES, shown_state, words_of
-from node.responses.node_status import NodeStatus
-from node.responses.problem_summary import (
+from node.api_types.node_status import NodeStatus
+from node.api_types.problem_summary import (
     cluster_health,
     count_running,
     describe_services,
@@ -18,10 +14,14 @@ from node.responses.problem_summary import (
     merge_problems,
     reported_leader,
 )
-from node.responses.problems import StatusProblem
-from node.responses.push import TargetRow
-from node.responses.services import ServiceSummary
-from node.responses.status import ClusterStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.push import TargetRow
+from node.api_types.services import ServiceSummary
+from node.api_types.status import ClusterStatus
+from node.cli.decoding import decode
+from node.cli.output import Column, Printer, age_column, field_column, or_dash, state_column
+from node.cli.times import age_s, grouped
+from node.health.endpoint_texts import STATES, shown_state, words_of
 from node.util.text import format_duration, pluralize
 
 NODE_STATES: dict[str, str] = {

@@ -25,7 +25,7 @@ class Writes:
     has_written: bool = False
     """Whether a node has waited for all servers after a write."""
     cache_waits: list[Any] = field(default_factory=list)
-    """What the nodes said about caches; see ``node.responses.caches.CacheWait``."""
+    """What the nodes said about caches; see ``node.api_types.caches.CacheWait``."""
     undo_indexes: list[int] = field(default_factory=list)
     is_irreversible: bool = False
     """Whether ``qdns undo`` cannot reverse one of the writes."""

@@ -19,7 +19,7 @@ from node.cli.output import Json, Printer
 from node.cli.session import Session
 
 if TYPE_CHECKING:
-    from node.responses.plans import AnswerChange, DryRun, PlanChange
+    from node.api_types.plans import AnswerChange, DryRun, PlanChange
 
 
 CHANGES_SHOWN_MAX = 60
@@ -72,8 +72,8 @@ def _as_write(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def _report_dry_run(session: Session, reply: Json) -> ExitCode:
     # Imported here, because --help does not need msgspec.
+    from node.api_types.plans import DryRun
     from node.cli.decoding import decode
-    from node.responses.plans import DryRun
 
     dry_run = decode(DryRun, reply)
     session.out.show(dry_run, _show_dry_run)
@@ -82,8 +82,8 @@ def _report_dry_run(session: Session, reply: Json) -> ExitCode:
 
 def show_refused(out: Printer, problem: Json) -> None:
     """Print the answers of a dry run that was refused; for programs also the refusals."""
+    from node.api_types.plans import AnswerChange
     from node.cli.decoding import decode
-    from node.responses.plans import AnswerChange
 
     if out.is_for_people:
         show_answers(out, [decode(AnswerChange, answer) for answer in problem["answers"]])

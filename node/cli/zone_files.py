@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from node.api_types.imports import ImportReport
 from node.cli.api_address import segment
 from node.cli.decoding import decode, decode_result
 from node.cli.errors import ExitCode, Failure, os_reason, usage
 from node.cli.output import Json, report, write_stderr
 from node.cli.session import Session
 from node.cli.writes import show_answers
-from node.responses.imports import ImportReport
 from node.util.progress import show_progress
 from node.util.text import pluralize
 from node.zone.name import try_encode_labels

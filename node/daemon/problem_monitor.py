@@ -14,6 +14,7 @@ from pathlib import Path
 
 import structlog
 
+from node.api_types.problems import StatusProblem
 from node.cluster.peers import PeerAnswer, Peers
 from node.daemon.absent_nodes import ANSWERS_OUTDATED, check_absent_nodes, find_absent_nodes
 from node.monitoring.cluster_status import find_own_problems
@@ -23,7 +24,6 @@ from node.notify import alarm_file
 from node.notify.alarms import Alarms, ClusterView, Send
 from node.notify.problems import ROUND_S, ProblemTracker, SeenProblem
 from node.push.pusher import desired_index
-from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode, ReportProblem
 from node.state.state import has_publisher

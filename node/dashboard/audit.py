@@ -20,11 +20,11 @@ from node.api.v1.audit import (
     read_entry_filter,
 )
 from node.api.v1.bulk import change_row, try_plan
+from node.api_types.field_types import Row
+from node.api_types.times import format_time
 from node.dashboard.layout import form, page, redirect_with_message, render_page
 from node.dashboard.login import OWN_PAGE
 from node.dashboard.sentences import event_summaries
-from node.responses.field_types import Row
-from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.undo import find_differences
 from node.state.state import AuditEntry, AuditLog, State

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Sequence
 
 from node.api.http.names import read_name
+from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks
 from node.monitoring.delegations import delegation_status
-from node.responses.zones import DelegationState, DelegationStatus, DsState
 from node.state.endpoints import counted_states, dead_published, drained_keys
 from node.state.state import ServiceState, State, is_catalog, record_values
 from node.zone.zone import Zone

@@ -14,16 +14,16 @@ from node.api.http.http_types import Reply, Request
 from node.api.record_index import natural_key
 from node.api.traffic import RANGES_S, ask_nodes
 from node.api.v1.status import compute_with_status
+from node.api_types.field_types import Row
+from node.api_types.problem_summary import SERVICE_FAILURES, count_running, merge_problems
+from node.api_types.problems import StatusProblem
+from node.api_types.services import EndpointRow, ServiceSummary
+from node.api_types.status import ClusterStatus
 from node.dashboard.badges import Badge, frozen_badge, health_badge
 from node.dashboard.layout import as_sentence, find_names, page, render_page, url_part
 from node.dashboard.sentences import activity_lines
 from node.dashboard.traffic import read_range, summarize
 from node.probe.history import uptime_percent
-from node.responses.field_types import Row
-from node.responses.problem_summary import SERVICE_FAILURES, count_running, merge_problems
-from node.responses.problems import StatusProblem
-from node.responses.services import EndpointRow, ServiceSummary
-from node.responses.status import ClusterStatus
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import ZoneView
 from node.stats.reader import TrafficQuestion

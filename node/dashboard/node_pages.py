@@ -12,6 +12,8 @@ from node.api.v1.bulk import get_backup
 from node.api.v1.join import join_info
 from node.api.v1.join_tokens import put_join_token
 from node.api.v1.nodes import REPLICATION_HISTORY_PATH, change_nodes, leader_row, merge_histories
+from node.api_types.node_status import NodeStatus
+from node.api_types.problem_summary import reported_leader
 from node.cluster.peers import PeerAnswer
 from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page, redirect_with_message, render_page
@@ -19,8 +21,6 @@ from node.dashboard.preview import call_api, show_after
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.replication_history import STEP_S, STEPS, Lags, merge_lags
 from node.monitoring.upgrade_status import upgrade_status
-from node.responses.node_status import NodeStatus
-from node.responses.problem_summary import reported_leader
 from node.state.name_servers import node_addresses
 from node.util.join_token import join_command, new_join_token
 

@@ -5,8 +5,8 @@ from typing import Any
 
 from node.api.http.http_types import Request
 from node.api.http.problem_details import Problem, invalid_body
+from node.api_types.field_types import Row
 from node.dashboard.preview import read_fields
-from node.responses.field_types import Row
 from node.util.fields import Field, Spec, fields_of_type, keys_of
 
 _ACTIONS = ("add", "change", "delete")

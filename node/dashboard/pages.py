@@ -11,11 +11,11 @@ from node.api.http.query_params import read_limit
 from node.api.v1.events import explanation_row
 from node.api.v1.search import find_rows
 from node.api.waiting.caches import confirm_unused, find_use, find_withdrawn_use
+from node.api_types.caches import ServerUse
+from node.api_types.records import SearchMatch
 from node.dashboard.drain_everywhere import find_undrain_offer
 from node.dashboard.layout import page, render_page, settings_tabs
 from node.health.service import endpoint_key
-from node.responses.caches import ServerUse
-from node.responses.records import SearchMatch
 from node.util.field_types import write_seconds
 
 TYPES = ("A", "AAAA", "CNAME", "MX", "NS", "SOA", "SRV", "TXT", "CAA", "PTR", "HTTPS")

@@ -18,9 +18,9 @@ from node.api.http.problem_details import invalid_body
 from node.api.v1.bulk import entry_change_rows, find_losses, state_after
 from node.api.v1.event_rows import event_rows
 from node.api.write_warnings import iter_check_warnings
+from node.api_types.events import EventRow
+from node.api_types.plans import PlanChange
 from node.dashboard.layout import fields_to_repeat, redirect_after, render_page
-from node.responses.events import EventRow
-from node.responses.plans import PlanChange
 from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.state import iter_events_after

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from node.responses.times import format_time
+from node.api_types.times import format_time
 from node.state.changes.audit_log import find_entry
 from node.state.endpoints import endpoint_names
 from node.state.state import AuditEntry, Event, State

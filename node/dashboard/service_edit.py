@@ -15,14 +15,14 @@ from node.api.http.names import closest_zone, read_name
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.v1 import services
 from node.api.v1.service_tests import plan_trial, run_trial
+from node.api_types.builders.services import full_row
+from node.api_types.probes import ServiceTestRow
 from node.dashboard import check_form
 from node.dashboard.layout import form, page, redirect_after, render_page
 from node.dashboard.preview import call_api, read_fields
 from node.dashboard.service_pages import propose_override, render_service_page, run_test, service_path
 from node.health.check import CHECK_TYPES, Check
 from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, find_endpoint, probe_fields
-from node.responses.builders.services import full_row
-from node.responses.probes import ServiceTestRow
 from node.state.preference import describe_missing_sites
 from node.state.state import ServiceState, State, current_ttl
 from node.util.fields import form_fields, keys_of, to_data

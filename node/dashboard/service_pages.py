@@ -22,6 +22,11 @@ from node.api.v1 import overrides
 from node.api.v1.service_tests import plan_trial, run_trial
 from node.api.v1.services import ProbeHistoryRow, find_service, probe_history_row, read_address
 from node.api.waiting.caches import measure_endpoint
+from node.api_types.builders.push import iter_target_statuses
+from node.api_types.builders.services import service_row
+from node.api_types.field_types import Row
+from node.api_types.probes import ServiceTestRow
+from node.api_types.services import EndpointRow, ServiceSummary
 from node.cluster.peers import PeerAnswer
 from node.dashboard.drain_everywhere import (
     find_drain_offer,
@@ -44,11 +49,6 @@ from node.health.endpoint_texts import endpoint_label, label_with_address
 from node.health.service import Endpoint, IpAddress, Service
 from node.health.verdict import quorum
 from node.probe.history import LATENCY_SPANS, Bar
-from node.responses.builders.push import iter_target_statuses
-from node.responses.builders.services import service_row
-from node.responses.field_types import Row
-from node.responses.probes import ServiceTestRow
-from node.responses.services import EndpointRow, ServiceSummary
 from node.state.changes.older_events import iter_kept_events
 from node.state.endpoints import (
     dead_published,

@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from math import floor
 from typing import NamedTuple
 
+from node.api_types.services import EndpointRow, ServiceSummary
 from node.health.check import describe_check, describe_hosts, write_check
 from node.health.endpoint_texts import STATES, describe_addresses, describe_author, shown_state, words_of
 from node.health.service import Service
 from node.health.terms import RATE_LIMITED, is_rate_limited
 from node.probe.history import Bar, Cell, uptime_percent
-from node.responses.services import EndpointRow, ServiceSummary
 from node.util.text import format_seconds, pluralize
 
 _PRESENCE_NOTES = {

@@ -19,12 +19,12 @@ from node.api.v1.tokens import (
     iter_token_statuses,
     put_token,
 )
+from node.api_types.times import DAY_MS
 from node.dashboard.layout import form, page, render_page
 from node.dashboard.login import count_attempt
 from node.dashboard.paging import read_page
 from node.dashboard.preview import call_api, propose_or_preview, read_numbers, show_after
 from node.dashboard.roles import read_scopes, role_of, role_picker
-from node.responses.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken
 from node.state.state import TokenState

@@ -13,8 +13,8 @@ from node.api.http.query_params import read_name_pattern
 from node.api.traffic import RANGES_S, Traffic, ask_nodes, visible_zones
 from node.api.v1.services import find_service
 from node.api.v1.stats import query_rows, top_rows
+from node.api_types.stats import TopRow
 from node.dashboard.layout import page, render_page
-from node.responses.stats import TopRow
 from node.stats.database import Topic
 from node.stats.reader import TrafficQuestion
 from node.zone.name import Name, plain

@@ -11,12 +11,12 @@ from node.api.http.http_types import Handler, Proposal, Reply, Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem
 from node.api.v1 import dnssec
+from node.api_types.builders.dnssec import replica_warnings, signing_row
+from node.api_types.dnssec import SignedZone
 from node.dashboard.dnssec_steps import dnssec_steps
 from node.dashboard.layout import form, page, url_part
 from node.dashboard.preview import call_api, propose_or_preview, read_numbers
 from node.dashboard.zones import render_zone_page
-from node.responses.builders.dnssec import replica_warnings, signing_row
-from node.responses.dnssec import SignedZone
 from node.state.apply.signing import zone_for_ds
 from node.state.model.token_scopes import Need, allows
 from node.state.state import is_automatic

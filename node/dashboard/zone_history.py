@@ -11,11 +11,11 @@ from node.api.http.http_types import Identity, Request
 from node.api.http.names import named_zone
 from node.api.http.query_params import read_count
 from node.api.record_index import record_text, records_of
+from node.api_types.field_types import Row
+from node.api_types.times import format_time
 from node.dashboard.layout import page
 from node.dashboard.sentences import event_summaries
 from node.dashboard.zones import AUDIT_ENTRIES_READ, may_read_entry, render_zone_page, zones_of_entry
-from node.responses.field_types import Row
-from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan_difference import Definition, PlanDifference
 from node.state.changes.undo import find_differences

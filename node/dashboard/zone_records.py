@@ -19,6 +19,7 @@ from node.api.record_index import IndexedRecord, record_text
 from node.api.v1.classes import rrset_rows
 from node.api.v1.responses import write_response
 from node.api.v1.rrsets import alias_addresses
+from node.api_types.field_types import Row
 from node.dashboard import record_fields
 from node.dashboard.badges import Badge
 from node.dashboard.layout import form, page, redirect_after
@@ -34,7 +35,6 @@ from node.dashboard.record_fields import (
 )
 from node.dashboard.zones import recheck_delegation, render_zone_page, zone_path
 from node.monitoring.delegations import drop_needless_findings
-from node.responses.field_types import Row
 from node.state.apply.classes import iter_class_rrsets
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import State, current_ttl, is_read_only, is_served, why_read_only

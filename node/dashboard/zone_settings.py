@@ -12,12 +12,12 @@ from node.api.http.problem_details import Problem
 from node.api.record_index import count_records
 from node.api.v1 import zone_files
 from node.api.v1.zones import delete_zone, put_zone
+from node.api_types.builders.zones import zone_row
 from node.dashboard.layout import form, page, redirect_after
 from node.dashboard.preview import call_api, propose_or_preview
 from node.dashboard.record_fields import read_seconds
 from node.dashboard.zone_import import import_file
 from node.dashboard.zones import render_zone_page, zone_path
-from node.responses.builders.zones import zone_row
 from node.state.apply.quotas import zone_usage
 from node.state.quota_limits import zone_limits
 from node.state.state import is_read_only

@@ -11,13 +11,13 @@ from node.api.http.http_types import Request
 from node.api.http.names import named_zone
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import count_records, natural_key
+from node.api_types.builders.zones import zone_row
+from node.api_types.field_types import Row
+from node.api_types.times import format_time
 from node.dashboard.badges import parent_badges, signing_badges, source_badges
 from node.dashboard.layout import page, render_page, url_part
 from node.dashboard.paging import read_page
 from node.monitoring.delegations import delegation_status
-from node.responses.builders.zones import zone_row
-from node.responses.field_types import Row
-from node.responses.times import format_time
 from node.state.changes.audit_log import iter_newest
 from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import AuditEntry, State, is_read_only

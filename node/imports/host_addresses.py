@@ -1,6 +1,6 @@
 """Finds the host names of imported zones that still lack addresses."""
 
-from node.responses.writes import MissingAddresses
+from node.api_types.writes import MissingAddresses
 from node.state.host_explanation import describe_host, host_status
 from node.state.state import State, find_publisher, iter_publishers
 from node.zone.name import Name, plain

@@ -10,13 +10,13 @@ from uuid import uuid4
 
 import msgspec
 
+from node.api_types.imports import ImportReport
+from node.api_types.plans import AnswerChange
 from node.health.selection import SERVICE_TYPES
 from node.imports.conflicts import MARK
 from node.imports.errors import ImportRefused
 from node.imports.keys import without_signatures
 from node.imports.name_servers import with_nameservers
-from node.responses.imports import ImportReport
-from node.responses.plans import AnswerChange
 from node.state.apply.quotas import find_excess, zone_size
 from node.state.apply.signing import find_own_rrset, is_kept
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes

@@ -8,11 +8,11 @@ from uuid import uuid4
 import msgspec
 from msgspec import Meta
 
+from node.api_types.imports import ImportReport
 from node.imports.conflicts import ClassConflicts, iter_serial_conflicts, iter_service_conflicts
 from node.imports.errors import ImportRefused
 from node.imports.services import ServicePlan, ServicePlanner, iter_steps
 from node.imports.zone_file import GeneratedRecords, ImportPlan, describe_shadowed, plan_file
-from node.responses.imports import ImportReport
 from node.state import kinds
 from node.state.apply.classes import CLASS
 from node.state.changes.plan_difference import MayChange

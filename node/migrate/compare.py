@@ -18,6 +18,9 @@ import dns.rcode
 import dns.rdatatype
 import dns.tsig
 
+from node.api_types.services import ServiceKeys, ServiceRow
+from node.api_types.status import ClusterStatus
+from node.api_types.zones import ZoneRow
 from node.cli.api_address import segment
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
@@ -32,9 +35,6 @@ from node.cli.times import grouped
 from node.cli.zone_files import ZONE_FILE_TYPE
 from node.dns_client import BadResponse, build_query, exchange_udp, rcode_to_text, read_response
 from node.migrate.sources.transfer import Address, iter_transfer, read_address, transfer_error
-from node.responses.services import ServiceKeys, ServiceRow
-from node.responses.status import ClusterStatus
-from node.responses.zones import ZoneRow
 from node.util.progress import show_progress
 from node.util.text import and_more, pluralize
 from node.zone.files.zone_file import open_text, parse

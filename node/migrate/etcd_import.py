@@ -9,11 +9,11 @@ from urllib.parse import quote
 
 import click
 
+from node.api_types.zones import ZoneRow
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.session import Session
 from node.cli.zone_files import ZONE_FILE_TYPE, import_text, read_text
-from node.responses.zones import ZoneRow
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.text import format_seconds
 from node.zone.files.helix import BadKeyOrValue, EtcdKey, key_text, parse_key, parse_value, srv_order_problem

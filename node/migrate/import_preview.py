@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
+from node.api_types.imports import ImportReport
 from node.cli.errors import usage
 from node.cli.output import Json
 from node.cli.zone_files import FILE_BYTES_MAX
@@ -10,7 +11,6 @@ from node.health.service import Service, service_problem
 from node.imports.name_servers import with_nameservers
 from node.migrate.sources.providers import is_private_soa, is_provider_server
 from node.migrate.sources.source import RESTRICTED, SIGNED, Loss, Skipped, SourceZone
-from node.responses.imports import ImportReport
 from node.util import validation
 from node.util.text import pluralize
 from node.zone.files.zone_file import (

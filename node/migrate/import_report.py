@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from dataclasses import asdict
 
+from node.api_types.imports import ImportReport
 from node.cli.output import Column, Json, field_column
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.cli.writes import show_answers
 from node.cli.zone_files import DIFF_SHOWN_MAX, describe_counts
 from node.migrate.import_preview import Preview
-from node.responses.imports import ImportReport
 from node.util.text import and_more, pluralize
 
 ZONES_SHOWN_MAX = 20

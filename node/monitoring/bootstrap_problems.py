@@ -3,10 +3,10 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from node.api_types.problems import StatusProblem
+from node.api_types.times import format_time
 from node.cluster.startup import describe_empty_majority
 from node.monitoring.problem_rows import problem_row
-from node.responses.problems import StatusProblem
-from node.responses.times import format_time
 from node.util.text import pluralize
 from raft.cluster_summary import ClusterSummary
 from raft.status import RaftStatus

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from node.api_types.problems import StatusProblem
 from node.monitoring.problem_rows import problem_row
-from node.responses.problems import StatusProblem
 from node.state.state import State
 from node.util.cancellation import until_cancelled
 from node.util.text import and_more

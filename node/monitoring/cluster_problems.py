@@ -12,6 +12,12 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from node.api_types.builders.services import service_row
+from node.api_types.field_types import Row
+from node.api_types.node_status import NodeStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.services import ServiceSummary
+from node.api_types.times import format_time
 from node.cluster.peers import PeerAnswer
 from node.monitoring.bootstrap_problems import explained_nodes, find_bootstrap_problems
 from node.monitoring.class_problems import find_class_problems
@@ -56,12 +62,6 @@ from node.monitoring.signing_problems import find_signing_problems
 from node.monitoring.trust_problems import find_expiring_tokens, find_token_problems, find_trust_problems
 from node.monitoring.upgrade_status import find_upgrade_problems
 from node.monitoring.zone_problems import find_record_faults
-from node.responses.builders.services import service_row
-from node.responses.field_types import Row
-from node.responses.node_status import NodeStatus
-from node.responses.problems import StatusProblem
-from node.responses.services import ServiceSummary
-from node.responses.times import format_time
 from node.state.state import State, ZoneView
 from node.util.text import DIVERGED_TEXT
 from node.zone.name import Name

@@ -5,16 +5,10 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import UNSET
 
-from node.cluster.peers import PeerAnswer, announced_url
-from node.metrics.counters import ProbeSummary
-from node.monitoring.cluster_problems import find_problems
-from node.monitoring.context import NodeContext
-from node.monitoring.replica_rows import best_reports, report_replicas
-from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
-from node.responses.builders.push import target_rows
-from node.responses.builders.services import service_row
-from node.responses.field_types import Row
-from node.responses.node_status import (
+from node.api_types.builders.push import target_rows
+from node.api_types.builders.services import service_row
+from node.api_types.field_types import Row
+from node.api_types.node_status import (
     CertificateRow,
     Consistency,
     NatMapping,
@@ -23,11 +17,17 @@ from node.responses.node_status import (
     ProberStatus,
     ReplicaReport,
 )
-from node.responses.problem_summary import health_of
-from node.responses.problems import StatusProblem
-from node.responses.status import ClusterStatus, LogFormats
-from node.responses.times import DAY_MS, format_time
-from node.responses.zones import ZoneSummary
+from node.api_types.problem_summary import health_of
+from node.api_types.problems import StatusProblem
+from node.api_types.status import ClusterStatus, LogFormats
+from node.api_types.times import DAY_MS, format_time
+from node.api_types.zones import ZoneSummary
+from node.cluster.peers import PeerAnswer, announced_url
+from node.metrics.counters import ProbeSummary
+from node.monitoring.cluster_problems import find_problems
+from node.monitoring.context import NodeContext
+from node.monitoring.replica_rows import best_reports, report_replicas
+from node.monitoring.upgrade_status import newest_read, nodes_blocking_upgrade
 from node.state.model.command import Member
 from node.state.node_tags import decode
 from node.state.state import State, ZoneView, count_rrsets, is_served

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import urlsplit
 
+from node.api_types.node_status import NatMapping
+from node.api_types.problems import StatusProblem
 from node.certificates.renewer import RenewalSettings
 from node.cluster.cluster import Cluster
 from node.cluster.cluster_tables import ClusterTables, TsigKey
@@ -28,8 +30,6 @@ from node.notify.notifier import Notifier
 from node.notify.settings import ReceiverStatus
 from node.probe.prober import Prober
 from node.push.pusher import Pusher
-from node.responses.node_status import NatMapping
-from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import PushProgress
 from node.state.state import State
 from raft.formats import FORMAT

@@ -6,11 +6,11 @@ from ipaddress import ip_address
 from itertools import chain, islice
 from typing import NamedTuple
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.zones import DelegationState, DelegationStatus, DsState
 from node.cluster.delegation_checks import DelegationChecks, ParentView, why_internal
 from node.monitoring.problem_rows import problem_row
-from node.responses.node_status import NodeStatus
-from node.responses.problems import StatusProblem
-from node.responses.zones import DelegationState, DelegationStatus, DsState
 from node.state.name_servers import (
     addresses_in,
     find_tenant_name,

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
+from node.api_types.field_types import Row
+from node.api_types.node_status import NodeStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.times import format_time
 from node.monitoring.context import NodeContext
 from node.monitoring.problem_rows import problem_row
-from node.responses.field_types import Row
-from node.responses.node_status import NodeStatus
-from node.responses.problems import StatusProblem
-from node.responses.times import format_time
 from node.state.event_values import format_some
 from node.state.exposure import server_bytes
 from node.state.former_records import has_server

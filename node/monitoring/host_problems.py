@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from node.api_types.problems import StatusProblem
+from node.api_types.times import format_time
 from node.health.hosts import FAMILY_ADDRESSES_MAX, HostState
 from node.health.service import ENDPOINTS_MAX
 from node.monitoring.problem_rows import problem_row
-from node.responses.problems import StatusProblem
-from node.responses.times import format_time
 from node.state.endpoints import count_endpoints, split_by_family
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import Publisher, ServiceState, State, entry_time_ms, iter_publishers, published_addresses

@@ -11,14 +11,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import nsmallest
 from typing import TYPE_CHECKING, Any, get_args
 
+from node.api_types.builders.push import target_rows
+from node.api_types.builders.services import service_row
+from node.api_types.field_types import Row
+from node.api_types.services import ServiceSummary
 from node.health.terms import HostStatus
 from node.metrics.counters import Histogram
 from node.monitoring.context import NodeContext
 from node.monitoring.host_problems import iter_hosts
-from node.responses.builders.push import target_rows
-from node.responses.builders.services import service_row
-from node.responses.field_types import Row
-from node.responses.services import ServiceSummary
 from node.state.host_explanation import host_status, is_outvoted
 from node.state.state import ServiceState, State
 from node.util.log_output import log_queue

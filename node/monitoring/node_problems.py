@@ -5,10 +5,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from node.api_types.node_status import NodeStatus, ProberStatus
+from node.api_types.problems import StatusProblem
 from node.monitoring.context import NodeContext
 from node.monitoring.problem_rows import describe_difference, problem_row
-from node.responses.node_status import NodeStatus, ProberStatus
-from node.responses.problems import StatusProblem
 from node.state.memory import MEMORY_HINT, MemoryUse
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name, port_of

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from node.responses.problems import StatusProblem
+from node.api_types.problems import StatusProblem
 from node.util.faults import FaultSeverity
 
 

@@ -9,14 +9,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.times import format_time
 from node.health.service import Endpoint
 from node.health.terms import HealthVerdict
 from node.health.verdict import Rule, evaluate_votes
 from node.monitoring.context import Token, list_client_scopes
 from node.monitoring.problem_rows import problem_row
-from node.responses.node_status import NodeStatus
-from node.responses.problems import StatusProblem
-from node.responses.times import format_time
 from node.state.apply.health_evaluation import verdict_without_votes
 from node.state.endpoints import effective_overrides, iter_voted_endpoints
 from node.state.model.token_scopes import zones_of

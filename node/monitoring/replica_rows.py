@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from node.api_types.node_status import NodeStatus, ReplicaReport
+from node.api_types.problems import StatusProblem
 from node.cluster.peers import PeerAnswer, announced_url
 from node.monitoring.problem_rows import problem_row
-from node.responses.node_status import NodeStatus, ReplicaReport
-from node.responses.problems import StatusProblem
 from node.state.event_values import format_some
 from node.state.node_tags import decode
 from node.util.text import one_line

@@ -6,10 +6,10 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from node.api_types.node_status import Consistency, NodeStatus
+from node.api_types.problems import StatusProblem
 from node.monitoring.problem_rows import describe_difference, problem_row
 from node.monitoring.zone_problems import DAY_S
-from node.responses.node_status import Consistency, NodeStatus
-from node.responses.problems import StatusProblem
 from node.state.state import State
 from node.util.text import format_seconds, pluralize
 from raft.status import RaftStatus

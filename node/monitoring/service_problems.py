@@ -4,14 +4,14 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from node.api_types.problems import StatusProblem
+from node.api_types.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
+from node.api_types.times import format_time
 from node.health.combinations import find_idle_settings
 from node.health.endpoint_texts import endpoint_labels
 from node.health.service import AUTO_TIMEOUT_S, Service
 from node.health.terms import is_ipv6
 from node.monitoring.problem_rows import problem_row
-from node.responses.problems import StatusProblem
-from node.responses.services import EndpointRow, MaintenanceRow, OverrideRow, ServiceSummary
-from node.responses.times import format_time
 from node.state.endpoints import (
     dead_published,
     describe_replacement,

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from typing import Literal
 
+from node.api_types.builders.dnssec import describe_step
+from node.api_types.problems import StatusProblem
+from node.api_types.times import format_time
 from node.monitoring.problem_rows import problem_row
 from node.monitoring.zone_problems import DAY_S, SIGNATURE_DAYS
-from node.responses.builders.dnssec import describe_step
-from node.responses.problems import StatusProblem
-from node.responses.times import format_time
 from node.state.state import State, ZoneSigning
 from node.zone.dnssec.signer import CLOCK_ERROR_S, VALIDITY_S
 from node.zone.name import plain

@@ -4,11 +4,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import Literal
 
+from node.api_types.node_status import CertificateRow, NodeStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.times import DAY_MS, format_time
 from node.monitoring.context import Token
 from node.monitoring.problem_rows import problem_row
-from node.responses.node_status import CertificateRow, NodeStatus
-from node.responses.problems import StatusProblem
-from node.responses.times import DAY_MS, format_time
 from node.state.apply.tokens import has_administrator, is_administrator
 from node.state.model.token_scopes import Need, allows, is_limited
 from node.state.state import State, TokenState

@@ -3,12 +3,12 @@
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.problems import StatusProblem
+from node.api_types.upgrade import UpgradeNode, UpgradeStatus, UpgradeStep
 from node.monitoring.node_problems import LAG_ENTRIES_MAX
 from node.monitoring.problem_rows import problem_row
 from node.monitoring.replication_problems import find_digest_problems, has_reported_difference
-from node.responses.node_status import NodeStatus
-from node.responses.problems import StatusProblem
-from node.responses.upgrade import UpgradeNode, UpgradeStatus, UpgradeStep
 
 
 def newest_read(nodes: Iterable[NodeStatus]) -> int:

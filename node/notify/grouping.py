@@ -7,8 +7,8 @@ receiver needs to know nothing but the receiver's progress.
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
+from node.api_types.problem_summary import group_services
 from node.notify.settings import Mail, Receiver
-from node.responses.problem_summary import group_services
 from node.state.notification import Notification, event_name, event_phase
 from node.state.state import Event
 

@@ -11,7 +11,7 @@ from typing import Literal
 
 import structlog
 
-from node.responses.problem_summary import CONSEQUENCES
+from node.api_types.problem_summary import CONSEQUENCES
 
 logger = structlog.get_logger()
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from itertools import product
 from typing import NamedTuple
 
+from node.api_types.builders.services import service_row
 from node.monitoring import service_problems
-from node.responses.builders.services import service_row
 from node.state.exposure import find_exposure
 from node.state.state import find_publisher
 from node.state.wildcard_fallthrough import iter_fallthroughs

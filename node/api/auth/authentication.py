@@ -37,8 +37,8 @@ from node.api.context import ATTEMPTS_MAX, ApiContext
 from node.api.http.http_types import LOCAL, Identity, Request
 from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.sockets import UNIX
+from node.api_types.times import DAY_MS
 from node.cluster.peers import TOKEN_PREFIX
-from node.responses.times import DAY_MS
 from node.state.apply.tokens import DAYS_APART_MAX, find_token
 from node.state.apply.users import token_rights
 from node.state.model.command_types import ApiToken, RecordTokenUses

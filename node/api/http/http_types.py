@@ -15,8 +15,8 @@ from node.api.context import ApiContext
 from node.api.http.json_encoding import JSON, encode
 from node.api.http.problem_details import Problem, Unconfirmed, render_problem
 from node.api.http.worker_threads import wait_forever
+from node.api_types.writes import MissingAddresses, Written
 from node.health.service import Service
-from node.responses.writes import MissingAddresses, Written
 from node.state.model.command import Command, Purpose
 from node.state.model.token_scopes import covers, includes, includes_in_zone, is_limited, zones_of
 from node.state.shares import owner_of

@@ -15,9 +15,9 @@ from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.bulk import entry_change_rows, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
-from node.responses.events import AuditEntryRow, AuditEvent, AuditRequest
-from node.responses.plans import AppliedPlan, TriedPlan
-from node.responses.times import format_time, parse_time
+from node.api_types.events import AuditEntryRow, AuditEvent, AuditRequest
+from node.api_types.plans import AppliedPlan, TriedPlan
+from node.api_types.times import format_time, parse_time
 from node.state.changes.audit import is_about
 from node.state.changes.audit_log import iter_newest
 from node.state.changes.plan import Plan, TooManyDifferences

@@ -32,10 +32,10 @@ from node.api.lost_names import describe_lost_names
 from node.api.v1.models import BatchBody, BatchOperation
 from node.api.v1.responses import write_response
 from node.api.write_warnings import iter_check_warnings, iter_lost_override_warnings, readable_zones
+from node.api_types.builders.zones import settings_row
+from node.api_types.field_types import Row
+from node.api_types.plans import AnswerChange, AppliedPlan, PlanChange, PlanCounts, PlanRow, TriedPlan
 from node.health.service import Service, host_names, service_problem
-from node.responses.builders.zones import settings_row
-from node.responses.field_types import Row
-from node.responses.plans import AnswerChange, AppliedPlan, PlanChange, PlanCounts, PlanRow, TriedPlan
 from node.state import backup
 from node.state.all_kinds import KINDS
 from node.state.apply.worse_answers import find_worse_answers, make_refusal

@@ -8,8 +8,8 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count
 from node.api.http.routes import Route
 from node.api.waiting.caches import find_use
+from node.api_types.caches import ServerUse
 from node.health.service import parse_endpoint
-from node.responses.caches import ServerUse
 
 
 @Route(

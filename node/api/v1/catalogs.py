@@ -11,8 +11,8 @@ from node.api.http.names import named_zone
 from node.api.http.query_params import list_response, page_of_names, read_limit
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.responses.field_types import Row
-from node.responses.secondaries import CatalogStatus, SecondaryLag
+from node.api_types.field_types import Row
+from node.api_types.secondaries import CatalogStatus, SecondaryLag
 from node.state.apply.catalogs import CATALOG, members_of
 from node.state.state import State
 from node.zone.name import Name, plain

@@ -11,11 +11,11 @@ from node.api.http.http_types import Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
+from node.api_types.field_types import doc
+from node.api_types.nodes import RenewedCertificate
 from node.certificates import replicas
 from node.certificates.authority import CertificateError, load_authority
 from node.certificates.rules import ClusterTime
-from node.responses.field_types import doc
-from node.responses.nodes import RenewedCertificate
 from raft.errors import RaftError
 from raft.identity import NodeIdentity
 from raft.network.tls import read_revoked

@@ -21,8 +21,8 @@ from node.api.v1.kinds import Status, add_routes
 from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import live_object_response, propose_write
 from node.api.v1.rrsets import read_patch, read_path, with_rdatas
-from node.responses.classes import ClassMapRow, ClassRRsetRow, ClassStatus, ClientRow
-from node.responses.records import RRsetWritten
+from node.api_types.classes import ClassMapRow, ClassRRsetRow, ClassStatus, ClientRow
+from node.api_types.records import RRsetWritten
 from node.state.apply import classes
 from node.state.apply.classes import CLASS
 from node.state.model.class_types import (

@@ -11,7 +11,7 @@ from node.api.http.names import read_name
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.waiting.caches import confirm
-from node.responses.confirmations import Confirmation
+from node.api_types.confirmations import Confirmation
 from node.state.state import State, iter_publishers
 from node.zone.name import Name, plain
 

@@ -2,8 +2,8 @@
 
 from node.api.context import ApiContext
 from node.api.http.problem_details import Problem, invalid_body
-from node.responses.builders.dnssec import ds_texts
-from node.responses.zones import Delegation, NameServer
+from node.api_types.builders.dnssec import ds_texts
+from node.api_types.zones import Delegation, NameServer
 from node.state.apply.signing import zone_for_ds
 from node.state.model.zone_settings import zone_settings
 from node.state.name_servers import node_rrset

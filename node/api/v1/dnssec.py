@@ -19,9 +19,9 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import FLAG, Route
 from node.api.v1.models import KeyFile
 from node.api.v1.responses import write_response
+from node.api_types.builders.dnssec import replica_warnings, signing_row
+from node.api_types.dnssec import PrivateKey, PrivateKeys, SignedZone, ZoneSigned
 from node.imports.keys import GivenKey, choose_keys, opt_out_flags, require_one_nsec3_chain
-from node.responses.builders.dnssec import replica_warnings, signing_row
-from node.responses.dnssec import PrivateKey, PrivateKeys, SignedZone, ZoneSigned
 from node.state.apply.signing import roll_problem
 from node.state.model.command_types import NoteDs, RollKey, SignZone, UnsignZone
 from node.state.state import Accepted, State, ZoneSigning

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Mapping
 from functools import cache
 
-from node.responses.events import EventRow
-from node.responses.times import format_time
+from node.api_types.events import EventRow
+from node.api_types.times import format_time
 from node.state.endpoints import endpoint_names
 from node.state.state import Event, State
 from node.state.texts.events import named_event_text

@@ -25,12 +25,12 @@ from node.api.http.routes import LIMIT, Route
 from node.api.v1.classes import read_client
 from node.api.v1.event_rows import event_rows
 from node.api.waiting.caches import seconds_of_longer_ttl
+from node.api_types.builders.entry_details import UnknownEntry, entry_details
+from node.api_types.events import EventPage, LogEntry
+from node.api_types.explanations import ExplanationRow
+from node.api_types.times import format_time
 from node.dns.explain import explain
 from node.health.service import canonical_address
-from node.responses.builders.entry_details import UnknownEntry, entry_details
-from node.responses.events import EventPage, LogEntry
-from node.responses.explanations import ExplanationRow
-from node.responses.times import format_time
 from node.state.apply.classes import iter_class_rrsets
 from node.state.changes.older_events import iter_kept_events
 from node.state.explanation_types import Line

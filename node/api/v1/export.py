@@ -9,12 +9,12 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Identity, Parameter, Request, json_response
 from node.api.http.names import named_zone
 from node.api.http.routes import Route
+from node.api_types.plans import ExportedFile
 from node.cluster.cluster_tables import decrypt_tables
 from node.config.dynamic_names import UpdateRight
 from node.config.export import export
 from node.health.check import Check
 from node.monitoring.context import Token
-from node.responses.plans import ExportedFile
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.model.token_scopes import Need, iter_valid

@@ -22,6 +22,8 @@ from node.api.http.problem_details import Problem, outcome_problem, refusal_prob
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.nodes import check_node_name, read_raft_address, require_changed
+from node.api_types.field_types import doc
+from node.api_types.nodes import NO_JOIN_TOKENS, Admission, JoinInfo, NodesChanged
 from node.certificates.authority import (
     CertificateError,
     NodeCertificates,
@@ -34,8 +36,6 @@ from node.config.machine import content_for_replica, shared_files
 from node.config.model import Config
 from node.config.nodes import DNS_PORT
 from node.config.secret import SecretError
-from node.responses.field_types import doc
-from node.responses.nodes import NO_JOIN_TOKENS, Admission, JoinInfo, NodesChanged
 from node.state.apply.join_tokens import NEW_TOKEN_HINT, find_join_token, join_actor, token_refusal
 from node.state.model.command import Member
 from node.state.model.command_types import JoinToken, UseJoinToken

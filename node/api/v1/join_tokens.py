@@ -11,9 +11,9 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
-from node.responses.access import JoinTokenStatus
-from node.responses.field_types import doc
-from node.responses.times import format_time
+from node.api_types.access import JoinTokenStatus
+from node.api_types.field_types import doc
+from node.api_types.times import format_time
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command_types import JoinToken
 from node.state.state import State

@@ -33,8 +33,8 @@ from node.api.http.request_body import read_object
 from node.api.http.routes import FLAG, Route
 from node.api.http.spec_rows import SPEC_IN_ROW
 from node.api.v1.responses import live_object_response, propose_write
-from node.responses.builders.kinds import object_row
-from node.responses.field_types import Index, Row
+from node.api_types.builders.kinds import object_row
+from node.api_types.field_types import Index, Row
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.kinds import Kind, key_text
 from node.state.model.command import Command
@@ -51,7 +51,7 @@ class Status:
     """The fields of a response besides the spec and ``index``."""
 
     struct: type[msgspec.Struct]
-    """From ``node.responses``."""
+    """From ``node.api_types``."""
     build: Callable[[ApiContext, State, Sequence[Any]], Iterable[msgspec.Struct]]
     """Yields the struct for each key. It gets all keys at once, so that it can share work between them."""
 

@@ -19,14 +19,14 @@ from node.api.http.query_params import list_page
 from node.api.http.request_body import read_model
 from node.api.http.routes import DRY_RUN, Route
 from node.api.v1.models import LogBody, NodeBody, NodeChange, ReplaceBody
+from node.api_types.node_status import NodeStatus
+from node.api_types.nodes import LeaderTermRow, LogLevel, NodeAdded, NodesChanged, ReplicationHistoryRow
+from node.api_types.plans import DryRun, ExpectedEvent
+from node.api_types.times import format_time, parse_time
 from node.cluster.peers import PeerAnswer
 from node.monitoring import replication_history
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.replication_history import Lags, LeaderTerm
-from node.responses.node_status import NodeStatus
-from node.responses.nodes import LeaderTermRow, LogLevel, NodeAdded, NodesChanged, ReplicationHistoryRow
-from node.responses.plans import DryRun, ExpectedEvent
-from node.responses.times import format_time, parse_time
 from node.state.event_values import format_some
 from node.state.model.command import Member
 from node.state.name_servers import zones_listing_node

@@ -10,10 +10,10 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import delete_table, list_tables, patch_table, put_table, source_of
+from node.api_types.notify import NotifyStatus, ReceiverCondition, ReceiverTest
+from node.api_types.times import format_time
 from node.config.schema import NotifyTable
 from node.notify.settings import ReceiverStatus, Subscription
-from node.responses.notify import NotifyStatus, ReceiverCondition, ReceiverTest
-from node.responses.times import format_time
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.notification import NotificationError
 from node.state.state import ReceiverProgress, State

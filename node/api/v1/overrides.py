@@ -18,13 +18,13 @@ from node.api.http.routes import ALLOW_EMPTY, SHORT_BYTES_MAX, Route
 from node.api.v1.responses import write_response
 from node.api.v1.services import find_service, read_address
 from node.api.waiting.caches import seconds_until_noticed
+from node.api_types.builders.services import maintenance_row, override_row
+from node.api_types.field_types import Row
+from node.api_types.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged, RefreshedTargets
 from node.health.endpoint_texts import endpoint_labels
 from node.health.selection import WITHDRAWN
 from node.health.service import Endpoint, endpoint_key, endpoint_name, find_endpoint
 from node.health.terms import OverrideKind
-from node.responses.builders.services import maintenance_row, override_row
-from node.responses.field_types import Row
-from node.responses.overrides import ChangedEndpoint, MaintenanceChanged, OverridesChanged, RefreshedTargets
 from node.state.apply.overrides import ENDPOINTS_MAX
 from node.state.changes.own_write import services_after_write
 from node.state.endpoints import (

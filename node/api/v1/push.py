@@ -13,10 +13,10 @@ from node.api.http.routes import Route
 from node.api.table_sealing import seal_push_target
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import require_not_in_file
+from node.api_types.builders.push import iter_target_statuses
+from node.api_types.push import OtherAddresses, PushChange, PushDiff, Records, TargetStatus
 from node.push.delivery import PushReplacement
 from node.push.errors import PushError
-from node.responses.builders.push import iter_target_statuses
-from node.responses.push import OtherAddresses, PushChange, PushDiff, Records, TargetStatus
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import PUSH_TOKEN
 from node.state.model.command import BatchCommand

@@ -17,7 +17,7 @@ from node.api.http.query_params import list_page
 from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.responses import write_response
-from node.responses.access import QuotaRow
+from node.api_types.access import QuotaRow
 from node.state.apply.quotas import QUOTA
 from node.state.model.quota_types import ALL, LIMIT_MAX, Quota
 from node.state.quota_limits import limits_of

@@ -10,8 +10,8 @@ from node.api.http.request_body import read_model
 from node.api.http.routes import Route
 from node.api.v1.bulk import propose_plan, try_plan
 from node.api.v1.models import RecordsBody
+from node.api_types.plans import AppliedPlan, TriedPlan
 from node.health.service import canonical_address
-from node.responses.plans import AppliedPlan, TriedPlan
 from node.state.changes.plan import Plan, TooManyDifferences
 from node.state.changes.record_changes import RecordSelection, plan_change
 from node.state.state import State

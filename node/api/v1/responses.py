@@ -10,8 +10,8 @@ from node.api.http.http_types import Proposal, Request, etag, index_headers, jso
 from node.api.http.json_encoding import as_dict
 from node.api.http.problem_details import Problem, refusal_problem
 from node.api.http.request_body import is_unchanged, read_condition
-from node.responses.field_types import Row
-from node.responses.writes import Written
+from node.api_types.field_types import Row
+from node.api_types.writes import Written
 from node.state.model.command import BatchCommand, Command
 from node.state.state import Accepted, Refused, State
 

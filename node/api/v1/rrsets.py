@@ -20,8 +20,8 @@ from node.api.v1.models import RRsetBody, RRsetPatch
 from node.api.v1.responses import object_response, propose_write, write_response
 from node.api.v1.services import can_take_over, delete_replaced
 from node.api.waiting.caches import seconds_of_former_addresses
+from node.api_types.records import RecordLease, RRsetRow, RRsetWritten
 from node.health.selection import SERVICE_TYPES
-from node.responses.records import RecordLease, RRsetRow, RRsetWritten
 from node.state.apply.signing import find_own_rrset, own_rrsets
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, LeaseRequest, PutRRset, RemoveRdatas

@@ -16,7 +16,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_named, read_object
 from node.api.table_sealing import change_table, seal_table
 from node.api.v1.responses import propose_write, require_seen_version
-from node.responses.field_types import Row, Source
+from node.api_types.field_types import Row, Source
 from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.model.command_types import SealedKind
 from node.state.state import State

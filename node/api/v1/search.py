@@ -20,8 +20,8 @@ from node.api.http.routes import LIMIT, Route
 from node.api.name_order import LARGE_ZONE_RRSETS
 from node.api.record_index import RecordList, cut_zone_name, natural_key
 from node.api.waiting.caches import find_withdrawn_use
+from node.api_types.records import MatchKind, SearchMatch, SearchResult
 from node.health.selection import SERVICE_TYPES
-from node.responses.records import MatchKind, SearchMatch, SearchResult
 from node.state.apply.classes import iter_class_rrsets
 from node.state.apply.signing import own_rrsets
 from node.state.endpoints import current_selection, has_address_rows, iter_endpoints

@@ -14,7 +14,7 @@ from node.api.http.query_params import read_flag
 from node.api.http.request_body import read_named
 from node.api.http.routes import FLAG, Route
 from node.api.v1.responses import propose_write, write_response
-from node.responses.builders.zones import source_row
+from node.api_types.builders.zones import source_row
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import PromoteZone, RequestRefresh, SecondaryZone
 from node.zone.name import plain

@@ -25,11 +25,11 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.bulk import state_after
 from node.api.v1.services import find_service, put_service
+from node.api_types.probes import NodeOutcomes, ProbeOutcome, ServiceTestRow
 from node.cluster.peers import DEADLINE_S, PeerAnswer
 from node.health.service import Service, endpoint_name
 from node.probe.result import ProbeResult
 from node.probe.trials import Trial
-from node.responses.probes import NodeOutcomes, ProbeOutcome, ServiceTestRow
 from node.state.model.command import Command, PutService
 from node.util.text import format_seconds
 from node.zone.name import Name, plain

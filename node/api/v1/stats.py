@@ -12,8 +12,8 @@ from node.api.http.problem_details import Problem
 from node.api.http.query_params import read_count, read_limit, read_name_pattern
 from node.api.http.routes import LIMIT, Route, name_parameter
 from node.api.traffic import NODE_PATH, Traffic, ask_nodes, read_own_report, visible_zones
-from node.responses.stats import QueryRow, RecentQueries, Statistics, TopRow
-from node.responses.times import format_time
+from node.api_types.stats import QueryRow, RecentQueries, Statistics, TopRow
+from node.api_types.times import format_time
 from node.stats.database import Topic
 from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S, RCODES

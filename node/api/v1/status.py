@@ -9,12 +9,12 @@ from node.api.context import ApiContext
 from node.api.http.http_types import Compute, Parameter, Reply, Request, json_response
 from node.api.http.routes import Route
 from node.api.node_links import cors_headers
+from node.api_types.node_status import NodeStatus
+from node.api_types.status import ClusterStatus
 from node.cluster.freshness import is_in_contact
 from node.monitoring.cluster_status import build_status, local_row, monitor_row, readable_row
 from node.monitoring.metrics import CONTENT_TYPE, expose
 from node.monitoring.signing_problems import expired_signatures_reason
-from node.responses.node_status import NodeStatus
-from node.responses.status import ClusterStatus
 from node.util.text import DIVERGED_TEXT, describe_halt, format_seconds
 
 

@@ -17,9 +17,9 @@ from node.api.http.routes import Route
 from node.api.http.sockets import UNIX
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.responses import require_seen_version
+from node.api_types.access import TokenStatus
+from node.api_types.times import format_time
 from node.monitoring.context import Token as FileToken
-from node.responses.access import TokenStatus
-from node.responses.times import format_time
 from node.state.apply.tokens import DAY_MAX, TOKEN, find_token
 from node.state.model.command_types import ApiToken, RevokeUserTokens
 from node.state.model.token_scopes import SCOPES_MAX, Need, allows, normalize_scope

@@ -10,9 +10,9 @@ from node.api.http.routes import Route
 from node.api.tsig_check import check_tsig_key
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.sealed_tables import delete_table, list_tables, patch_table, put_table, source_of
+from node.api_types.tsig import TsigKeyStatus, TsigTest
 from node.cluster.cluster_tables import TsigKey
 from node.config.schema import TsigTable
-from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.state.state import State
 from node.zone.name import fold_name

@@ -7,6 +7,8 @@ from node.api.http.http_types import Proposal, Reply, Request, json_response
 from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.api.v1.status import compute_with_status
+from node.api_types.status import ClusterStatus
+from node.api_types.upgrade import UpgradeFinished, UpgradeStatus
 from node.monitoring.cluster_status import node_rows
 from node.monitoring.upgrade_status import (
     find_data_conflict,
@@ -14,8 +16,6 @@ from node.monitoring.upgrade_status import (
     nodes_blocking_upgrade,
     upgrade_status,
 )
-from node.responses.status import ClusterStatus
-from node.responses.upgrade import UpgradeFinished, UpgradeStatus
 from node.state.model.command import SetFormat
 from node.state.state import Accepted, State
 

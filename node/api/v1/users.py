@@ -11,8 +11,8 @@ from node.api.http.request_body import Body, read_model
 from node.api.http.routes import Route
 from node.api.v1.kinds import Status, add_routes
 from node.api.v1.tokens import Scopes, has_no_other_way, normalize_scopes, require_not_file_token
-from node.responses.access import UserStatus
-from node.responses.times import format_time
+from node.api_types.access import UserStatus
+from node.api_types.times import format_time
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser, RevokeUserTokens
 from node.state.state import State

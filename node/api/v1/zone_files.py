@@ -27,6 +27,8 @@ from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
 from node.api.spf_findings import check_spf_senders
 from node.api.v1.bulk import try_commands
+from node.api_types.imports import ImportReport
+from node.api_types.zones import FindingRow, ZoneCheck
 from node.imports.zone_file import (
     FINDINGS_SHOWN_MAX,
     TRIED_CHANGES_MAX,
@@ -36,8 +38,6 @@ from node.imports.zone_file import (
     plan_file,
 )
 from node.monitoring.delegations import drop_needless_findings
-from node.responses.imports import ImportReport
-from node.responses.zones import FindingRow, ZoneCheck
 from node.state.apply.quotas import zone_usage
 from node.state.apply.signing import own_rrsets
 from node.state.auto_hints import iter_hint_findings

@@ -22,6 +22,8 @@ from node.api.http.query_params import read_flag
 from node.api.http.routes import ALLOW_EMPTY, FLAG, Route
 from node.api.v1 import zone_files
 from node.api.v1.bulk import try_commands
+from node.api_types.imports import ImportReports
+from node.api_types.writes import MissingAddresses
 from node.imports.host_addresses import awaits_addresses, list_missing_addresses
 from node.imports.services import iter_steps
 from node.imports.zone_file import TRIED_CHANGES_MAX
@@ -36,8 +38,6 @@ from node.imports.zones import (
     require_no_new_conflicts,
     select_changed,
 )
-from node.responses.imports import ImportReports
-from node.responses.writes import MissingAddresses
 from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.model.command import BatchCommand, Purpose, StageImport
 from node.state.state import Refused, State

@@ -18,6 +18,7 @@ from node.api.record_index import count_records
 from node.api.v1.bulk import try_commands
 from node.api.v1.service_tests import run_on_voters
 from node.api.v1.zone_files import FILE_BYTES_MAX, import_slot, run_step
+from node.api_types.imports import ZoneRestored
 from node.cluster.cluster import NO_AGREED_TIME
 from node.cluster.parent_ds import DsUnknown, find_parent_ds
 from node.cluster.restore import serial_step
@@ -25,7 +26,6 @@ from node.health.verdict import evaluate_votes
 from node.imports.zone_backup import ZoneBackup
 from node.imports.zone_restore import ZoneRestore
 from node.probe.trials import Trial
-from node.responses.imports import ZoneRestored
 from node.state.event_values import format_some
 from node.state.memory import MEMORY_HINT, zone_bytes
 from node.state.model.command import BatchCommand, FirstHealth, Purpose, PutService, Step

@@ -26,11 +26,11 @@ from node.api.v1.delegation import delegation_of, node_name_servers
 from node.api.v1.dnssec import SignBody, sign
 from node.api.v1.models import ZoneBody
 from node.api.v1.responses import live_object_response, propose_write, write_response
+from node.api_types.builders.zones import zone_row
+from node.api_types.zones import ListedZone, ZoneDetails, ZoneRow, ZoneWritten
 from node.cluster.delegation_checks import RECHECKS_MAX
 from node.health.selection import SERVICE_TYPES
 from node.monitoring.delegations import delegation_status
-from node.responses.builders.zones import zone_row
-from node.responses.zones import ListedZone, ZoneDetails, ZoneRow, ZoneWritten
 from node.state.apply.quotas import zone_usage
 from node.state.apply.settings import FIRST_ZONE
 from node.state.model.command import BatchCommand, DeleteZone, PutZone, Step, ZoneSettings

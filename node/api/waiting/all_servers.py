@@ -22,10 +22,10 @@ from node.api.http.holding import hold_when_free
 from node.api.waiting.nodes import ask_nodes
 from node.api.waiting.progress import ServerProgress
 from node.api.waiting.zones import has_stale_publishers, with_following_zones
+from node.api_types.builders.secondaries import UNSIGNED_TEXT
+from node.api_types.confirmations import Confirmation, ConfirmedServers
+from node.api_types.secondaries import SecondaryLag
 from node.push.desired_rrsets import change_indexes
-from node.responses.builders.secondaries import UNSIGNED_TEXT
-from node.responses.confirmations import Confirmation, ConfirmedServers
-from node.responses.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.endpoints import describe_replacement
 from node.state.shares import client_of

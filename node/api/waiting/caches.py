@@ -7,11 +7,11 @@ from math import ceil, inf
 
 from node.api.context import ApiContext
 from node.api.waiting import all_servers
+from node.api_types.caches import CacheWait, ServedRecord, ServerUse
+from node.api_types.confirmations import Confirmation
+from node.api_types.times import format_time
 from node.health.selection import SERVICE_TYPES
 from node.health.service import HostName, parse_endpoint
-from node.responses.caches import CacheWait, ServedRecord, ServerUse
-from node.responses.confirmations import Confirmation
-from node.responses.times import format_time
 from node.state.endpoints import why_needed
 from node.state.event_values import format_some
 from node.state.exposure import (

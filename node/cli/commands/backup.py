@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
+from node.api_types.status import ClusterStatus
 from node.cli import terminal
 from node.cli.api_address import load_config
 from node.cli.errors import ExitCode, Failure, os_reason, usage
@@ -25,7 +26,6 @@ from node.cli.options import client_options, output_options
 from node.cli.output import Printer, size, write_stderr
 from node.cli.session import Session
 from node.cli.times import grouped
-from node.responses.status import ClusterStatus
 from node.util.progress import show_progress
 
 if TYPE_CHECKING:
@@ -204,12 +204,12 @@ def restore_zone(session: Session, file: Path, zone: str, cluster: str | None) -
     """Send one zone of a backup to the running cluster, and return the exit code. Raises ``Failure``."""
     import msgspec
 
+    from node.api_types.imports import ZoneRestored
     from node.cli.api_address import segment
     from node.cli.client import BINARY
     from node.cli.decoding import decode
     from node.imports.errors import ImportRefused
     from node.imports.zone_backup import extract_zone
-    from node.responses.imports import ZoneRestored
     from node.zone.name import BadName, from_text, plain
 
     with open_backup(file) as reader, show_progress("Reading the backup"):

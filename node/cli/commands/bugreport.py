@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from node.api_types.pages import Page
 from node.cli.commands.doctor import run_checks
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.machine.atomic_files import open_new
@@ -18,7 +19,6 @@ from node.cli.options import client_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.times import now_s, utc_now
-from node.responses.pages import Page
 
 EVENTS_MAX = 1_000
 PART_BYTES_MAX = 16 * 1024 * 1024

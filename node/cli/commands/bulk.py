@@ -17,7 +17,7 @@ from node.cli.writes import change_line, show_answers, show_changes, write_optio
 from node.util.text import pluralize
 
 if TYPE_CHECKING:
-    from node.responses.plans import TriedPlan
+    from node.api_types.plans import TriedPlan
 
 
 _zone_option = click.option(
@@ -98,10 +98,10 @@ def undo(session: Session, indexes: tuple[int, ...]) -> int:
 
 def _offer_last_change(session: Session) -> int:
     """Print the client's last change, and return its index. Raises ``Failure`` if it cannot be undone."""
+    from node.api_types.events import AuditEntryRow
+    from node.api_types.pages import Page
     from node.cli.decoding import decode
     from node.cli.times import clock
-    from node.responses.events import AuditEntryRow
-    from node.responses.pages import Page
 
     # A node that is behind would offer an older change.
     page = session.client.read(Page, "/v1/audit", actor="(me)", limit=1, consistency="leader")
@@ -136,8 +136,8 @@ def _change(session: Session, body: Json) -> int:
 
 def _decode_plan(sent: Json) -> TriedPlan:
     # Imported here, because --help does not need msgspec.
+    from node.api_types.plans import TriedPlan
     from node.cli.decoding import decode
-    from node.responses.plans import TriedPlan
 
     return decode(TriedPlan, sent)
 

@@ -10,6 +10,9 @@ from urllib.parse import urlsplit
 
 import click
 
+from node.api_types.secondaries import CatalogRow
+from node.api_types.status import ClusterStatus
+from node.api_types.zones import ZoneRow
 from node.cli.api_address import segment
 from node.cli.decoding import as_sent
 from node.cli.errors import usage
@@ -20,9 +23,6 @@ from node.cli.output import Column, Json, Printer, field_column, report, write_s
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
 from node.cli.writes import write_options
-from node.responses.secondaries import CatalogRow
-from node.responses.status import ClusterStatus
-from node.responses.zones import ZoneRow
 from node.state.apply.catalogs import CATALOG
 from node.util.addresses import is_any, is_loopback, join, parse_endpoint
 from node.util.text import pluralize

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from node.api_types.classes import ClassMapRow, ClassRow, ClassRRsetRow, ClientRow
 from node.cli.api_address import segment
 from node.cli.commands.record import write_rrsets
 from node.cli.decoding import as_sent
@@ -16,7 +17,6 @@ from node.cli.output import Column, Json, Printer, field_column, report, write_s
 from node.cli.session import Session
 from node.cli.times import grouped
 from node.cli.writes import write_options
-from node.responses.classes import ClassMapRow, ClassRow, ClassRRsetRow, ClientRow
 from node.state.apply.classes import CLASS
 from node.util.progress import show_progress
 from node.util.text import split_list

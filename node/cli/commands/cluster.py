@@ -9,6 +9,8 @@ from types import FrameType
 
 import click
 
+from node.api_types.services import ServiceRow
+from node.api_types.status import ClusterStatus
 from node.cli import service_view
 from node.cli.commands.status import cluster_status
 from node.cli.errors import ExitCode, Failure, usage
@@ -19,8 +21,6 @@ from node.cli.options import complete_nodes, daemon_options
 from node.cli.output import write_stderr
 from node.cli.session import Session
 from node.cli.status_view import split_replicas
-from node.responses.services import ServiceRow
-from node.responses.status import ClusterStatus
 
 FOLLOW_S = 0.2
 LOG_LINES = 20

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from node.api_types.dnssec import PrivateKeys, SignedZone, ZoneSigned
 from node.cli.api_address import segment
 from node.cli.decoding import decode_result
 from node.cli.errors import os_reason, usage
@@ -17,7 +18,6 @@ from node.cli.output import Column, Json, Printer, field_column, report, write_s
 from node.cli.session import Session
 from node.cli.times import until, utc_minute
 from node.cli.writes import write_options, yes_option
-from node.responses.dnssec import PrivateKeys, SignedZone, ZoneSigned
 from node.util.progress import show_progress
 from node.util.text import format_seconds
 

@@ -13,6 +13,10 @@ from typing import TYPE_CHECKING, Literal
 
 import click
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.problem_summary import ENDPOINT_CODES, ZONE_CODES, merge_problems
+from node.api_types.status import ClusterStatus
+from node.api_types.zones import ListedZone, ZoneCheck
 from node.cli.api_address import segment
 from node.cli.errors import ExitCode, Failure, os_reason
 from node.cli.main import Command
@@ -21,10 +25,6 @@ from node.cli.options import client_options
 from node.cli.output import Column, size
 from node.cli.session import Session
 from node.cli.status_view import read_pushes, running_text
-from node.responses.node_status import NodeStatus
-from node.responses.problem_summary import ENDPOINT_CODES, ZONE_CODES, merge_problems
-from node.responses.status import ClusterStatus
-from node.responses.zones import ListedZone, ZoneCheck
 from node.util.addresses import host_of, is_assigned
 from node.util.text import pluralize
 
@@ -460,7 +460,7 @@ def check_targets(status: ClusterStatus) -> Iterator[CheckResult]:
 
 def check_receivers(session: Session) -> Iterator[CheckResult]:
     """Check that some receiver would hear of a lost quorum, if there are any receivers."""
-    from node.responses.notify import NotifyStatus
+    from node.api_types.notify import NotifyStatus
     from node.state.notification import matches, passes_service_filter
 
     try:

@@ -6,6 +6,9 @@ from functools import partial
 
 import click
 
+from node.api_types.overrides import OverridesChanged
+from node.api_types.probes import HeartbeatReceipt
+from node.api_types.services import EndpointRow, ServiceRow
 from node.cli import service_view
 from node.cli.api_address import segment
 from node.cli.decoding import decode_result
@@ -18,9 +21,6 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, make_options, require_changes
 from node.cli.writes import write_options
 from node.health.endpoint_texts import label_with_address
-from node.responses.overrides import OverridesChanged
-from node.responses.probes import HeartbeatReceipt
-from node.responses.services import EndpointRow, ServiceRow
 from node.util.text import format_seconds
 
 _CREATE = "qdns endpoint create www.example.org/192.0.2.12"

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from node.api_types.events import AuditEntryRow, EventPage, EventRow, LogEntry
+from node.api_types.pages import Page
 from node.cli import service_view, times
 from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, usage
@@ -19,8 +21,6 @@ from node.cli.output import Column, Printer, field_column, write_stderr
 from node.cli.session import Session
 from node.cli.times import clock
 from node.cli.writes import change_line
-from node.responses.events import AuditEntryRow, EventPage, EventRow, LogEntry
-from node.responses.pages import Page
 from node.util.text import pluralize
 
 if TYPE_CHECKING:

@@ -23,6 +23,9 @@ import msgspec
 import tomli
 from urllib3.exceptions import InsecureRequestWarning
 
+from node.api_types.nodes import Admission, JoinInfo
+from node.api_types.problem_summary import cluster_health
+from node.api_types.status import ClusterStatus
 from node.certificates.client import peer_role, refused_certificate
 from node.certificates.issuing import create_key, signing_request
 from node.cli.api_errors import EXIT_CODES
@@ -49,9 +52,6 @@ from node.cli.session import Session
 from node.config.machine import LocalMachine, for_machine
 from node.config.nodes import is_own_host
 from node.config.secret import SecretError
-from node.responses.nodes import Admission, JoinInfo
-from node.responses.problem_summary import cluster_health
-from node.responses.status import ClusterStatus
 from node.util.addresses import API_PORT, host_of, is_host_name, parse_node_address, port_of, source_address
 from node.util.http_client import HttpError, Limits, fetch
 from node.util.join_token import JoinTokenText, ca_certificates, pin_of

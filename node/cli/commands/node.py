@@ -8,6 +8,10 @@ from pathlib import Path
 
 import click
 
+from node.api_types.access import JoinTokenStatus
+from node.api_types.node_status import NodeStatus, ProberStatus
+from node.api_types.nodes import NO_JOIN_TOKENS, JoinInfo, LogLevel
+from node.api_types.status import ClusterStatus
 from node.cli.api_address import load_config, segment
 from node.cli.commands.node_move import move_node
 from node.cli.decoding import decode
@@ -29,10 +33,6 @@ from node.cli.spec_options import given_keys, require_changes
 from node.cli.status_view import NODE_STATES, node_columns
 from node.cli.times import age_s, clock
 from node.cli.writes import dry_run_option, member_write_options, yes_option
-from node.responses.access import JoinTokenStatus
-from node.responses.node_status import NodeStatus, ProberStatus
-from node.responses.nodes import NO_JOIN_TOKENS, JoinInfo, LogLevel
-from node.responses.status import ClusterStatus
 from node.util.text import format_duration, pluralize
 
 LEVELS = ("debug", "info", "warning", "error")

@@ -14,6 +14,10 @@ from urllib.parse import urlsplit
 
 import click
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.records import SearchMatch, SearchResult
+from node.api_types.secondaries import SecondaryLag
+from node.api_types.status import ClusterStatus
 from node.certificates.files import CertificateFiles
 from node.cli.api_address import config_path, load_config, segment
 from node.cli.errors import ExitCode, Failure, usage
@@ -23,10 +27,6 @@ from node.cli.main import Command
 from node.cli.options import complete_nodes
 from node.cli.session import Session
 from node.cli.writes import member_write_options
-from node.responses.node_status import NodeStatus
-from node.responses.records import SearchMatch, SearchResult
-from node.responses.secondaries import SecondaryLag
-from node.responses.status import ClusterStatus
 from node.util.addresses import host_of, is_any, is_host_name, join, port_of
 from node.util.text import and_more
 

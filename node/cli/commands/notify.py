@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from node.api_types.notify import NotifyStatus, ReceiverTest
 from node.cli.decoding import decode_result
 from node.cli.errors import usage
 from node.cli.kind_commands import command_group, create, object_path, patch
@@ -20,7 +21,6 @@ from node.cli.output import Column, Json, age_column, field_column, report, stat
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
-from node.responses.notify import NotifyStatus, ReceiverTest
 from node.state.apply.sealed_tables import RECEIVER
 from node.util.addresses import parse_url
 

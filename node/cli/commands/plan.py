@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from node.api_types.plans import ExportedFile, TriedPlan
+from node.api_types.services import ServiceRow
 from node.cli.api_address import load_config
 from node.cli.decoding import as_sent, decode
 from node.cli.errors import ConfigFailure, ExitCode, Failure, RefusedDryRun, usage
@@ -17,8 +19,6 @@ from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.times import grouped
 from node.cli.writes import change_line, show_answers, show_refused, write_options
-from node.responses.plans import ExportedFile, TriedPlan
-from node.responses.services import ServiceRow
 from node.util.text import and_more, pluralize
 from node.zone.name import plain
 

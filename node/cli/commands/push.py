@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from node.api_types.push import Attempt, PushChange, PushDiff, PushFailure, Records, TargetRow
 from node.cli.errors import ExitCode
 from node.cli.kind_commands import changed_spec, command_group, create, object_path
 from node.cli.options import (
@@ -20,7 +21,6 @@ from node.cli.spec_options import SpecCommand, given_keys, public_options, requi
 from node.cli.status_view import PUSH_STATES
 from node.cli.times import ago
 from node.cli.writes import write_options
-from node.responses.push import Attempt, PushChange, PushDiff, PushFailure, Records, TargetRow
 from node.state.apply.push_targets import TARGET
 from node.state.model.target_types import TARGET_TYPES
 

@@ -9,6 +9,9 @@ from functools import partial
 import click
 import dns.flags
 
+from node.api_types.explanations import ExplanationRow
+from node.api_types.node_status import NodeStatus
+from node.api_types.status import ClusterStatus
 from node.cli.commands.node import ask_node
 from node.cli.decoding import as_sent, decode
 from node.cli.errors import ExitCode, Failure, usage
@@ -18,9 +21,6 @@ from node.cli.options import client_options, complete_services
 from node.cli.output import Column, Json, Printer, table_lines
 from node.cli.session import Session
 from node.dns_client import BadResponse, ResponseRecord, ask, rcode_to_text
-from node.responses.explanations import ExplanationRow
-from node.responses.node_status import NodeStatus
-from node.responses.status import ClusterStatus
 from node.state.explanation_types import Line
 from node.util.addresses import host_of, port_of, read_plain
 from node.zone.name import BadName, fold_name, from_text, to_text

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from node.api_types.access import QuotaRow
 from node.cli.api_address import segment
 from node.cli.errors import usage
 from node.cli.main import Group
@@ -16,7 +17,6 @@ from node.cli.options import client_options, complete_tokens, complete_zones
 from node.cli.output import Column, Printer, field_column, report, size
 from node.cli.session import Session
 from node.cli.writes import write_options
-from node.responses.access import QuotaRow
 
 _UNITS = {"": 1, "B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
 _COUNT = click.IntRange(min=0)

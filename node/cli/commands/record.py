@@ -30,9 +30,9 @@ from node.util.text import format_seconds, format_wait
 from node.zone.name import BadName, fold_name, from_text, iter_labels, plain
 
 if TYPE_CHECKING:
+    from node.api_types.classes import ClassRRsetRow
+    from node.api_types.records import RRsetRow, SearchMatch
     from node.cli.client import Client
-    from node.responses.classes import ClassRRsetRow
-    from node.responses.records import RRsetRow, SearchMatch
 
 _ONE_FIELD = ("A", "AAAA", "ALIAS", "CNAME", "DNAME", "NS", "PTR", "TXT", "SPF")
 _SET = "qdns record set www.example.org A 192.0.2.1 192.0.2.2 --ttl 60"
@@ -62,7 +62,7 @@ class ListedRecord:
 
 def note(rrset: RRsetRow | ClassRRsetRow, rdata: str) -> str:
     """Return the service, state, leases and comment of a record."""
-    from node.responses.classes import ClassRRsetRow
+    from node.api_types.classes import ClassRRsetRow
 
     if isinstance(rrset, ClassRRsetRow):
         parts = [f"for {rrset.class_name}", rrset.problem and f"not answered: {rrset.problem}"]
@@ -265,8 +265,8 @@ def _has_spf(texts: Iterable[str]) -> bool:
 
 
 def _remark_replaced(session: Session, reply: Json) -> None:
+    from node.api_types.records import RRsetWritten
     from node.cli.decoding import decode_result
-    from node.responses.records import RRsetWritten
 
     if seconds := decode_result(RRsetWritten, reply).replaced_cached_s:
         session.remark(f"Resolvers may cache the replaced records for up to {format_wait(seconds)}.")
@@ -278,7 +278,7 @@ def _record_noun(type_: str, values: tuple[str, ...]) -> str:
 
 
 def _lease_note(lease: int | None, before: RRsetRow | ClassRRsetRow | None) -> str:
-    from node.responses.records import RRsetRow
+    from node.api_types.records import RRsetRow
 
     if lease is not None:
         return f"expires after {format_seconds(lease)} unless set again"
@@ -397,8 +397,8 @@ def find(session: Session, words: tuple[str, ...], limit: int) -> None:
 
     For a server that is out of DNS, it shows how long resolvers may cache it, or that it is safe to switch off.
     """
+    from node.api_types.records import SearchResult
     from node.cli.cache_wait import describe_withdrawn
-    from node.responses.records import SearchResult
 
     matches = session.client.read(SearchResult, "/v1/search", q=" ".join(words), limit=limit)
     if not matches.items and matches.withdrawn is None:
@@ -421,8 +421,8 @@ def _records(type_: str, values: tuple[str, ...]) -> list[str]:
 
 def _stored(reply: Json, class_name: str | None) -> str:
     """Return the records of a reply as text."""
+    from node.api_types.records import RRsetWritten
     from node.cli.decoding import decode_result
-    from node.responses.records import RRsetWritten
 
     return (
         ", ".join(decode_result(RRsetWritten, reply).rdatas or ())
@@ -456,7 +456,7 @@ def _dotted(name: str) -> str:
 
 
 def _iter_rrsets(client: Client, zone: str, name: str | None, type_: str | None) -> Iterable[RRsetRow]:
-    from node.responses.records import RRsetRow
+    from node.api_types.records import RRsetRow
 
     return client.read_items(RRsetRow, f"/v1/zones/{segment(zone)}/rrsets", name=name, type=type_)
 
@@ -464,22 +464,22 @@ def _iter_rrsets(client: Client, zone: str, name: str | None, type_: str | None)
 def _iter_class_rrsets(
     client: Client, zone: str | None, name: str | None, type_: str | None, class_name: str | None
 ) -> Iterable[ClassRRsetRow]:
-    from node.responses.classes import ClassRRsetRow
+    from node.api_types.classes import ClassRRsetRow
 
     params = {"zone": zone, "name": name, "type": type_, "class_name": class_name}
     return client.read_items(ClassRRsetRow, "/v1/class-rrsets", **params)
 
 
 def _decode_rrset(sent: Json, class_name: str | None) -> RRsetRow | ClassRRsetRow:
+    from node.api_types.classes import ClassRRsetRow
+    from node.api_types.records import RRsetRow
     from node.cli.decoding import decode
-    from node.responses.classes import ClassRRsetRow
-    from node.responses.records import RRsetRow
 
     return decode(ClassRRsetRow, sent) if class_name else decode(RRsetRow, sent)
 
 
 def _zone_names(client: Client) -> list[str]:
-    from node.responses.zones import ZoneRow
+    from node.api_types.zones import ZoneRow
 
     return [row.zone for row in client.read_items(ZoneRow, "/v1/zones")]
 

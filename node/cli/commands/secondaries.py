@@ -8,6 +8,9 @@ from collections.abc import Sequence
 
 import click
 
+from node.api_types.secondaries import SecondaryLag
+from node.api_types.writes import Written
+from node.api_types.zones import ZoneRow, ZoneSource
 from node.cli.api_address import segment
 from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, Failure
@@ -18,9 +21,6 @@ from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.times import ago, until
 from node.cli.writes import write_options
-from node.responses.secondaries import SecondaryLag
-from node.responses.writes import Written
-from node.responses.zones import ZoneRow, ZoneSource
 from node.util.text import format_duration, pluralize
 
 _STATES = {

@@ -17,6 +17,7 @@ from typing import NoReturn
 
 import click
 
+from node.api_types.services import ServiceRow
 from node.cli.api_address import segment
 from node.cli.errors import (
     DryRunResult,
@@ -34,7 +35,6 @@ from node.cli.output import Json, report
 from node.cli.session import Session
 from node.cli.terminal import printable
 from node.cli.writes import write_options
-from node.responses.services import ServiceRow
 
 TEXT_BYTES_MAX = 1024 * 1024
 NEAR_CHARACTERS_MAX = 60

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Sequence
 
 import click
 
+from node.api_types.stats import MissingNode, QueryRow, RecentQueries, Statistics, TopRow
 from node.cli.decoding import as_sent
 from node.cli.errors import ExitCode, usage
 from node.cli.main import Group
 from node.cli.options import Duration, client_options, complete_zones
 from node.cli.output import Column, Printer, write_stderr
 from node.cli.session import Session
-from node.responses.stats import MissingNode, QueryRow, RecentQueries, Statistics, TopRow
 from node.stats.samples import DAY_S, RCODES
 
 POLL_S = 1.0

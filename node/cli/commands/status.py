@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from node.api_types.status import ClusterStatus
 from node.cli import status_view
 from node.cli.decoding import as_sent
 from node.cli.errors import ExitCode, Failure, usage
@@ -14,7 +15,6 @@ from node.cli.options import client_options, combine_options, watch_option
 from node.cli.output import Column, Json, Printer
 from node.cli.session import Session
 from node.cli.watch import watch
-from node.responses.status import ClusterStatus
 
 if TYPE_CHECKING:
     from node.cli.machine.local_cluster import LocalNode

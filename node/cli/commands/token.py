@@ -6,13 +6,13 @@ from functools import partial
 
 import click
 
+from node.api_types.access import TokenStatus
 from node.cli.kind_commands import command_group, create, patch
 from node.cli.options import Duration, complete_tokens, for_option
 from node.cli.output import Column, Json, age_column, field_column, or_dash, write_stderr
 from node.cli.session import Session
 from node.cli.times import until
 from node.cli.writes import write_options
-from node.responses.access import TokenStatus
 from node.state.apply.tokens import TOKEN
 from node.util.token_secrets import new_token_secret
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from node.api_types.tsig import TsigKeyStatus, TsigTest
 from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, usage
 from node.cli.kind_commands import command_group, create, object_path, patch
@@ -23,7 +24,6 @@ from node.cli.output import Column, Json, field_column, write_stderr
 from node.cli.session import Session
 from node.cli.spec_options import SpecCommand, given_keys, public_options
 from node.cli.writes import write_options
-from node.responses.tsig import TsigKeyStatus, TsigTest
 from node.state.apply.sealed_tables import TSIG_KEY
 from node.zone.name import fold_name, try_encode_labels
 

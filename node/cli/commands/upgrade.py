@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from node.api_types.upgrade import UpgradeFinished, UpgradeNode, UpgradeStatus
 from node.cli.api_address import load_config
 from node.cli.decoding import decode_result
 from node.cli.errors import ExitCode, Failure, os_reason
@@ -16,7 +17,6 @@ from node.cli.options import CONFIG, client_options, output_options
 from node.cli.output import Column, Printer, field_column
 from node.cli.session import Session
 from node.cli.writes import member_write_options
-from node.responses.upgrade import UpgradeFinished, UpgradeNode, UpgradeStatus
 from node.util.text import pluralize
 from node.util.version import program_id
 

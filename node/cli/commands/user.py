@@ -5,12 +5,12 @@ from collections.abc import Sequence
 
 import click
 
+from node.api_types.access import UserStatus
 from node.cli.errors import usage
 from node.cli.kind_commands import command_group, create, object_path
 from node.cli.output import Column, Json, age_column, field_column, report
 from node.cli.session import Session
 from node.cli.writes import write_options
-from node.responses.access import UserStatus
 from node.state.apply.users import USER
 
 COLUMNS: Sequence[Column[UserStatus]] = (

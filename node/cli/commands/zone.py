@@ -11,6 +11,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from node.api_types.zones import (
+    Delegation,
+    FindingRow,
+    ListedZone,
+    ZoneCheck,
+    ZoneDetails,
+    ZoneRow,
+    ZoneWritten,
+)
 from node.cli import terminal
 from node.cli.api_address import segment
 from node.cli.commands.quota import describe_usage
@@ -39,15 +48,6 @@ from node.cli.zone_files import (
     read_text,
     zone_files,
     zone_of,
-)
-from node.responses.zones import (
-    Delegation,
-    FindingRow,
-    ListedZone,
-    ZoneCheck,
-    ZoneDetails,
-    ZoneRow,
-    ZoneWritten,
 )
 from node.util.text import pluralize
 
@@ -428,7 +428,7 @@ def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None
 
 def _confirm_losses(session: Session, name: str, body: Json) -> None:
     """Ask for confirmation if a new zone would take working names out of DNS. Raises ``Failure``."""
-    from node.responses.plans import DryRun
+    from node.api_types.plans import DryRun
 
     try:
         reply = session.client.preview(

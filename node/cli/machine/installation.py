@@ -16,6 +16,7 @@ from typing import Final
 
 import click
 
+from node.api_types.node_status import NodeStatus
 from node.cli.api_address import SEARCH, SOCKET, unix_url
 from node.cli.client import Client
 from node.cli.errors import ConfigFailure, ExitCode, Failure, usage
@@ -32,7 +33,6 @@ from node.config.model import Config
 from node.config.nodes import RAFT_PORT
 from node.config.parse import Source
 from node.config.reader import load_source
-from node.responses.node_status import NodeStatus
 from node.util.addresses import (
     API_PORT,
     host_of,

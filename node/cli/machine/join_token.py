@@ -3,9 +3,9 @@
 import re
 from typing import TYPE_CHECKING
 
+from node.api_types.nodes import JoinInfo
 from node.cli.errors import usage
 from node.cli.output import Json
-from node.responses.nodes import JoinInfo
 from node.util.join_token import JoinTokenText, new_join_token
 
 if TYPE_CHECKING:

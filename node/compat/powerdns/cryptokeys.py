@@ -14,10 +14,10 @@ from node.api.http.problem_details import Problem
 from node.api.http.request_body import read_model
 from node.api.v1.dnssec import SignBody, export_key, sign, sign_with_keys, unsign
 from node.api.v1.models import KEY_CHARACTERS_MAX, KeyFile
+from node.api_types.builders.dnssec import ds_texts
 from node.compat.powerdns.bodies import PowerDnsBody
 from node.compat.powerdns.handlers import find_zone, no_content, powerdns_route
 from node.compat.powerdns.rows import Row
-from node.responses.builders.dnssec import ds_texts
 from node.state.state import Accepted, State
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey

@@ -8,14 +8,14 @@ from dataclasses import replace
 
 import structlog
 
+from node.api_types.builders.secondaries import Serial, find_lag
+from node.api_types.secondaries import SecondaryLag
 from node.dns.server.name_servers import find_host
 from node.dns.server.notify import NotifySettings, configured_targets, other_targets
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
 from node.dns_client import BadResponse, build_query, read_response
-from node.responses.builders.secondaries import Serial, find_lag
-from node.responses.secondaries import SecondaryLag
 from node.state.state import State, is_served
 from node.util.egress import EgressPolicy
 from node.zone.name import Name

@@ -13,6 +13,7 @@ import requests
 
 from node.api.http.routes import ROUTES
 from node.api.v1.classes import RRSET_PATH
+from node.api_types.secondaries import SecondaryLag
 from node.cluster.cluster_tables import TsigKey
 from node.cluster.parent_ds import ParentDs
 from node.health.flap_damping import FlapLimit
@@ -20,7 +21,6 @@ from node.imports.zone_backup import ZoneBackup
 from node.notify.settings import ReceiverStatus
 from node.probe.history import Cell
 from node.push.delivery import Comparison, PushReplacement
-from node.responses.secondaries import SecondaryLag
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS

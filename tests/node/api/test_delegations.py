@@ -19,13 +19,13 @@ import pytest
 from msgspec.structs import replace
 
 from node import dns_client
+from node.api_types.nodes import JoinInfo
 from node.cli.commands import doctor
 from node.cli.machine.join_token import parse_join_token
 from node.cluster import delegation_checks, parent_ds
 from node.cluster.address_rights import AddressRights
 from node.cluster.node_records import mark_first_zone, may_follow, plan_changes
 from node.dashboard import node_pages
-from node.responses.nodes import JoinInfo
 from node.state.model.command import BatchCommand, Command, DeleteZone, Member
 from node.state.name_servers import default_name_servers, node_addresses
 from node.util.addresses import join

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from node.api.context import ATTEMPTS_MAX
 from node.api.v1.join import JOINS_PER_MINUTE_MAX
+from node.api_types.nodes import Admission
 from node.certificates.issuing import create_key, hosts_in, signing_request
 from node.cli.commands.init import init
 from node.cli.commands.join import _files
@@ -29,7 +30,6 @@ from node.config.reader import load
 from node.config.toml import toml_document
 from node.daemon.settings import NodeSettings, StartError, node_settings
 from node.monitoring.context import FileSettings
-from node.responses.nodes import Admission
 from node.state.apply.join_tokens import JOIN_TOKEN
 from node.state.model.command import Member
 from node.state.model.command_types import JoinToken, purpose

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from node.api_types.node_status import NatMapping
 from node.cluster.peers import PeerAnswer
 from node.monitoring.context import Token
-from node.responses.node_status import NatMapping
 from node.state.model.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
 from tests.node.api.conftest import Api, FakeCluster

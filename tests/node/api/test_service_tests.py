@@ -14,12 +14,12 @@ from structlog.testing import capture_logs
 
 from node.api.server import ApiServer
 from node.api.v1.service_tests import LIMITED_ENDPOINTS_MAX, TESTS_PER_MINUTE
+from node.api_types.probes import ServiceTestRow
 from node.cluster.peers import Peers
 from node.config.schema import ChecksTable
 from node.monitoring.context import Token
 from node.probe.prober import Prober
 from node.probe.result import ProbeResult
-from node.responses.probes import ServiceTestRow
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from tests.node.api.conftest import Api, FakeCluster

@@ -9,7 +9,7 @@ import pytest
 
 from node.api.auth.authentication import TokenUses
 from node.api.http.http_types import Identity
-from node.responses.times import DAY_MS
+from node.api_types.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken, RecordTokenUses
 from raft.proposal import Unknown

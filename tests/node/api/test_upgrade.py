@@ -8,8 +8,8 @@ import pytest
 from node.api.http.request_body import read_data
 from node.api.v1.certificates import RenewalBody
 from node.api.v1.join import JoinBody
+from node.api_types.node_status import Consistency, NodeStatus
 from node.monitoring.upgrade_status import nodes_blocking_upgrade, upgrade_status
-from node.responses.node_status import Consistency, NodeStatus
 from node.state.model.command import Member, PutZone
 from tests.node.api.conftest import SEED, Api, FakeCluster
 from tests.support.api.pages import text

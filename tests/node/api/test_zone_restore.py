@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from node.api.v1 import zone_restore
+from node.api_types.probes import NodeOutcomes, ProbeOutcome
 from node.cluster.parent_ds import ParentDs
 from node.health.check import Check
 from node.health.flap_damping import Failback, FlapLimit
 from node.health.service import HostName
 from node.imports.zone_backup import ZoneBackup, extract_zone
 from node.probe.permissions import CheckPermissions
-from node.responses.probes import NodeOutcomes, ProbeOutcome
 from node.state.apply.classes import CLASS
 from node.state.apply.quotas import QUOTA
 from node.state.backup import BackupReader

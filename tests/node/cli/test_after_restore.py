@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 from node.api.server import ApiServer
+from node.api_types.builders.secondaries import find_lag
 from node.cli.errors import ExitCode
-from node.responses.builders.secondaries import find_lag
 from node.state.apply.catalogs import CATALOG
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset

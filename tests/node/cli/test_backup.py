@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.responses.status import ClusterStatus
+from node.api_types.status import ClusterStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.model.command_types import SealedTable
 from tests.node.cli.conftest import Qdns, RunCommands, Serve, require_golden

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
+from node.api_types.records import RRsetRow
 from node.cli.commands.record import COLUMNS, ListedRecord
 from node.cli.decoding import decode
 from node.cli.output import table_lines
 from node.cli.terminal import Terminal
-from node.responses.records import RRsetRow
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from tests.node.api.conftest import ZONE, FakeCluster

@@ -10,13 +10,13 @@ from typing import Any
 import msgspec
 import pytest
 
-import node.responses
+import node.api_types
 from node.api.server import ApiServer
+from node.api_types.classes import ClassRow, ClassStatus
+from node.api_types.push import TargetRow, TargetStatus
+from node.api_types.secondaries import CatalogRow, CatalogStatus
+from node.api_types.services import EndpointRow, OverrideRow, ServiceKeys
 from node.health.service import Endpoint, Service
-from node.responses.classes import ClassRow, ClassStatus
-from node.responses.push import TargetRow, TargetStatus
-from node.responses.secondaries import CatalogRow, CatalogStatus
-from node.responses.services import EndpointRow, OverrideRow, ServiceKeys
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
@@ -118,7 +118,7 @@ def test_endpoint_row_has_all_keys_of_an_endpoint() -> None:
 
 def test_structs_import_little() -> None:
     """A command imports them at its start."""
-    modules = [module.name for module in pkgutil.iter_modules(node.responses.__path__, "node.responses.")]
+    modules = [module.name for module in pkgutil.iter_modules(node.api_types.__path__, "node.api_types.")]
     script = f"import sys, {', '.join(modules)}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], check=True, capture_output=True, text=True).stdout
     assert set() == {"node.state.state", "node.util.fields", "dns", "cryptography"} & set(loaded.split())

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from node.api_types.dnssec import SignedZone, ZoneSigned
 from node.cli.errors import ExitCode
-from node.responses.dnssec import SignedZone, ZoneSigned
 from tests.node.cli.conftest import Qdns, RunCommands, Serve
 from tests.node.cli.fake import complete
 

@@ -11,13 +11,13 @@ from unittest.mock import Mock
 import pytest
 import requests
 
+from node.api_types.status import ClusterStatus
 from node.cli.client import Client
 from node.cli.commands.bugreport import PARTS, redacted
 from node.cli.commands.doctor import check_machine, check_nodes
 from node.cli.decoding import decode
 from node.cli.stored_login import mark_dev_running
 from node.config.reader import loads
-from node.responses.status import ClusterStatus
 from raft.storage.journal import WalJournal
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete, problem

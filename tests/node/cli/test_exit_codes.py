@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from node.api_types.push import PushChange
 from node.cli.main import main
-from node.responses.push import PushChange
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete, problem, scene
 from tests.support.sleeps import replace_sleep

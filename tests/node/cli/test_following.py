@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from node.api_types.status import ClusterStatus
 from node.cli import status_view
 from node.cli.decoding import decode
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
 from node.cli.watch import watch
-from node.responses.status import ClusterStatus
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import FakeNode, problem, scene
 from tests.support.sleeps import replace_sleep

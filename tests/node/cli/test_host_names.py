@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from node.api_types.builders.services import service_row
 from node.monitoring.host_problems import PENDING_MS_MAX, SPREAD_MS_MAX, find_host_problems
-from node.responses.builders.services import service_row
 from node.state.model.command import AddressReport, ReportAddresses
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, ZoneView, entry_time_ms

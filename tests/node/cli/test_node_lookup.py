@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from node.api_types.node_status import NatMapping, NodeStatus
 from node.cli.node_lookup import dns_server, external_dns_addresses
 from node.cli.session import Session, Settings
-from node.responses.node_status import NatMapping, NodeStatus
 
 PUBLIC = "192.0.2.1"
 HERE = "127.0.0.9"

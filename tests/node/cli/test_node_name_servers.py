@@ -5,9 +5,9 @@ import asyncio
 import httpx
 
 from node.api.server import ApiServer
+from node.api_types.status import ClusterStatus
 from node.cli.client import Client
 from node.cli.lone_name_servers import describe_lone_name_servers
-from node.responses.status import ClusterStatus
 from raft.proposal import Committed
 from tests.node.api.conftest import Api, FakeCluster
 from tests.node.cli.conftest import RunCommands

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.responses.services import MaintenanceRow, OverrideRow
+from node.api_types.services import MaintenanceRow, OverrideRow
 from tests.node.cli.conftest import Qdns, RunCommands, Serve
 from tests.node.cli.fake import complete, problem, scene
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from node.api_types.node_status import NodeStatus
 from node.cli.main import COMMANDS, Group, cli
 from node.cli.status_view import running_text
 from node.cli.terminal import Terminal, columns_of
-from node.responses.node_status import NodeStatus
 from tests.node.cli.conftest import Qdns, Serve, require_golden
 from tests.node.cli.fake import DATA, FakeNode, scene
 

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from node.api_types.dnssec import SignedZone, SigningProgress, ZoneSigned
 from node.cli.client import Client
-from node.responses.dnssec import SignedZone, SigningProgress, ZoneSigned
 from node.util.progress import show_progress
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete

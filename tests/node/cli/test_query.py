@@ -12,9 +12,9 @@ import dns.rcode
 import dns.rrset
 import pytest
 
+from node.api_types.node_status import NodeStatus
 from node.cli.node_lookup import dns_server
 from node.cli.session import Session
-from node.responses.node_status import NodeStatus
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import scene
 from tests.support.ports import free_port

@@ -13,6 +13,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from node.api_types.node_status import NodeStatus
+from node.api_types.status import ClusterStatus
 from node.certificates.authority import issue_certificates
 from node.certificates.issuing import create_ca, create_key
 from node.cli.client import Client
@@ -22,8 +24,6 @@ from node.cli.commands.join import ContactVoter
 from node.cli.commands.query import _query_node
 from node.cli.decoding import decode
 from node.cli.errors import Failure
-from node.responses.node_status import NodeStatus
-from node.responses.status import ClusterStatus
 from node.util.join_token import JoinTokenText, ca_certificates, pin_of
 from raft.consensus.clocks import wall_clock_ms
 from raft.identity import NodeIdentity, Role

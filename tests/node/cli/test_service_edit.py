@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from node.api.http.json_encoding import encode
+from node.api_types.builders.services import full_row
 from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
-from node.responses.builders.services import full_row
 from node.state.state import EndpointState, ServiceState
 from node.util.validation import DocumentErrors, read
 from tests.docs.commands import ROOT, blocks

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
+from node.api_types.probes import ServiceTestRow
 from node.cli import first_results
 from node.cli.decoding import decode
-from node.responses.probes import ServiceTestRow
 from tests.node.cli.conftest import Qdns, RunCommands, Serve
 
 UP = {"address": "192.0.2.1", "result": "up", "latency_ms": 7, "evidence": "HTTP 200"}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.responses.stats import Statistics
+from node.api_types.stats import Statistics
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete
 from tests.support.sleeps import replace_sleep

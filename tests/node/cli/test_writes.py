@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
+from node.api_types.records import RRsetRow
 from node.cli.commands.record import COLUMNS, ListedRecord, note
 from node.cli.decoding import decode
-from node.responses.records import RRsetRow
 from tests.node.cli.conftest import Qdns, Serve
 from tests.node.cli.fake import complete, scene
 

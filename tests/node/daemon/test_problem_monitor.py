@@ -10,13 +10,13 @@ import pytest
 import structlog
 from msgspec import structs
 
+from node.api_types.problems import StatusProblem
 from node.cluster.peers import PeerAnswer
 from node.daemon import problem_monitor
 from node.daemon.problem_monitor import ProblemMonitor
 from node.monitoring.cluster_status import monitor_row
 from node.notify.problems import START_ROUNDS
 from node.notify.settings import NotifierSettings, Receiver, Webhook
-from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import TARGET
 from node.state.notification import Notification
 from node.util import logs

@@ -8,9 +8,9 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
+from node.api_types.node_status import NodeStatus
 from node.dashboard.node_pages import sync_badge
 from node.dashboard.sentences import activity_lines
-from node.responses.node_status import NodeStatus
 from node.state.model.command import CastVotes, ChangeZone, HealthVote, PutZone
 from node.state.model.command_types import PutRRset, ReportProblem
 from node.state.state import Event

@@ -1,6 +1,6 @@
 """Verdicts as the pages tell them."""
 
-from node.responses.builders.services import service_row
+from node.api_types.builders.services import service_row
 from node.state.service_explanation import explain_service
 from tests.node.api.conftest import WWW, FakeCluster
 from tests.support.state.restore import restore

@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
+from node.api_types.problem_summary import merge_problems, reported_leader
 from node.cli.api_errors import _refused
 from node.cli.status_view import headline
 from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.cluster_status import build_status
 from node.monitoring.context import Token
-from node.responses.problem_summary import merge_problems, reported_leader
 from node.util.passwords import hash_password
 from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted

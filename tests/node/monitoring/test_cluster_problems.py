@@ -4,9 +4,9 @@ import pytest
 from immutables import Map
 from msgspec.structs import replace
 
+from node.api_types.times import DAY_MS
 from node.monitoring.context import Token
 from node.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
-from node.responses.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.state import TokenState, UserState

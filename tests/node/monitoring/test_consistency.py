@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from node.api_types.node_status import Consistency, NodeStatus
 from node.monitoring.replication_problems import find_consistency_problems
-from node.responses.node_status import Consistency, NodeStatus
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
 from tests.node.api.conftest import Api, FakeCluster

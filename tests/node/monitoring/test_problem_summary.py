@@ -5,12 +5,12 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from node.api_types.problem_summary import merge_problems
+from node.api_types.status import ClusterStatus
 from node.cli.output import Printer
 from node.cli.status_view import headline, parts, show
 from node.cli.terminal import Terminal
 from node.monitoring.cluster_status import build_status
-from node.responses.problem_summary import merge_problems
-from node.responses.status import ClusterStatus
 from node.state.model.command import PutService, PutZone
 from node.state.model.command_types import EndpointKey, SetOverrides
 from node.util.faults import FAULTS_MAX, Fault, faults

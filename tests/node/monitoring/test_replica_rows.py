@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
+from node.api_types.status import ClusterStatus
 from node.cli.decoding import decode
 from node.cli.status_view import headline
 from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.replica_rows import report_replicas
-from node.responses.status import ClusterStatus
 from node.state.node_tags import NodeTags
 from raft.consensus.halt import Halt
 from tests.node.api.conftest import Api, FakeCluster, Peer, Replica

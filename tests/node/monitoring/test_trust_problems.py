@@ -5,11 +5,11 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from node.api_types.node_status import NodeStatus
 from node.cluster.peers import PeerAnswer
 from node.monitoring.cluster_status import local_row
 from node.monitoring.node_problems import find_clock_problems
 from node.monitoring.trust_problems import find_trust_problems
-from node.responses.node_status import NodeStatus
 from raft.consensus.clocks import ClockStatus
 from raft.errors import Refusal
 from raft.status import CertificateStatus

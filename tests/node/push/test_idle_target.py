@@ -6,11 +6,11 @@ from collections import Counter
 import pytest
 from msgspec import structs
 
+from node.api_types.builders.push import target_rows
+from node.api_types.problems import StatusProblem
 from node.health.check import Check
 from node.health.service import HostName
 from node.monitoring.delivery_problems import find_push_problems
-from node.responses.builders.push import target_rows
-from node.responses.problems import StatusProblem
 from node.state.apply.push_targets import TARGET, PushProgress
 from node.state.changes.audit_log import find_entry
 from node.state.changes.undo import plan_undo

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from node.api_types.builders.secondaries import Serial, find_lag
 from node.push.desired_rrsets import zones_of
-from node.responses.builders.secondaries import Serial, find_lag
 from node.state import snapshot
 from node.state.apply.catalogs import CATALOG, members_of
 from node.state.changes.plan import DesiredState, decode, encode, make_plan

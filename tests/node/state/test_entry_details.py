@@ -2,9 +2,9 @@
 
 import pytest
 
+from node.api_types.builders.entry_details import RECORDS_SHOWN_MAX, EntryDetails, UnknownEntry, entry_details
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.responses.builders.entry_details import RECORDS_SHOWN_MAX, EntryDetails, UnknownEntry, entry_details
 from node.state.model.command import ChangeZone, ClearVotes, Command, PutService
 from node.state.model.command_types import ApplySchedule, PutRRset
 from tests.node.state.conftest import rrset

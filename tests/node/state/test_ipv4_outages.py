@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from node.api_types.builders.services import service_row
+from node.api_types.problems import StatusProblem
+from node.api_types.shared_failures import merge_shared_failures
 from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.hosts import pack_address
 from node.health.service import Endpoint, HostName, IpAddress, Service
 from node.monitoring.service_problems import find_service_problems
-from node.responses.builders.services import service_row
-from node.responses.problems import StatusProblem
-from node.responses.shared_failures import merge_shared_failures
 from node.state.endpoints import why_needed
 from node.state.model.command import ChangeZone, PutService, PutZone, ZoneSettings
 from node.state.model.command_types import PutRRset, SetOverrides, WithdrawnVote, WithdrawVotes

@@ -13,9 +13,9 @@ from node.api.auth.token_sessions import hash_secret
 from node.api.dispatch import Dispatcher
 from node.api.http.http_types import Operation, Request, Streamed
 from node.api.http.routes import find_route
+from node.api_types.times import DAY_MS
 from node.health.check import Check
 from node.health.service import Endpoint, Service
-from node.responses.times import DAY_MS
 from node.state.apply.classes import CLASS
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.apply.tokens import TOKEN

@@ -1,0 +1,157 @@
+"""Signed zones as JSON rows."""
+
+from collections.abc import Sequence
+
+from node.api_types.dnssec import DnssecKey, SignedZone, SigningProgress
+from node.api_types.times import format_time
+from node.state.apply.signing import find_own_rrset, format_minute, zone_for_ds
+from node.state.state import State, ZoneSigning
+from node.zone.dnssec.key_algorithms import BY_NUMBER
+from node.zone.dnssec.keys import ZoneKey, key_tag
+from node.zone.name import Name, plain
+from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
+from node.zone.zone import Zone
+from raft.status import RaftStatus
+
+
+def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> SignedZone:
+    """Show how a zone is signed."""
+    signing = state.signing[zone]
+    others = find_own_rrset(state, state.zones[zone], zone, DNSKEY)
+    return SignedZone(
+        zone=plain(zone),
+        step=signing.step,
+        text=_describe(state, state.zones[zone]),
+        progress=_signing_progress(signing, state.zones[zone]),
+        since_at=format_time(signing.since_s * 1000),
+        next_at=format_time(signing.next_s * 1000),
+        nsec3=signing.nsec3,
+        keys=[_key_row(signing, key) for key in signing.keys],
+        other_keys=[key_tag(dnskey) for dnskey in others.rdatas] if others else [],
+        ds=ds_texts(state, zone),
+        ds_seen=list(signing.ds_tags),
+        ds_seen_at=format_time(signing.ds_s * 1000),
+        signatures_end_at=format_time(signing.valid_until_s * 1000),
+        warnings=list(warnings),
+        index=signing.index,
+    )
+
+
+def replica_warnings(status: RaftStatus) -> list[str]:
+    """Warn of replicas that get no keys and signatures. A replica knows this only of itself."""
+    replica_names = status.replica_names
+    replicas = [peer for peer in status.learners if peer.name in replica_names]
+    halted = [peer.name for peer in replicas if peer.connected and peer.halt is not None]
+    if status.halt is not None:
+        halted.append(status.node)
+    away = [peer.name for peer in replicas if not peer.connected]
+    return [
+        f"{state} replicas get no new signatures: {', '.join(names)}. Once the parent zone has the DS, their unsigned "
+        "or outdated answers are bogus and resolvers reject them; repair or stop these replicas before you publish it"
+        for state, names in (("halted", halted), ("unreachable", away))
+        if names
+    ]
+
+
+def _signing_progress(signing: ZoneSigning, zone: Zone) -> SigningProgress | None:
+    done = len(zone.nsec_owners) + len(zone.nsec3_owners)
+    total = len(zone.nodes) - len(zone.nsec3_owners)
+    # A zone that was signed elsewhere has its whole chain from the start, so the chain says nothing about progress.
+    return SigningProgress(done, total) if signing.step == "signing" and done < total else None
+
+
+def _describe(state: State, zone: Zone) -> str:
+    """Return the text of ``describe_step``, with details from the zone and its parent."""
+    signing = state.signing[zone.name]
+    above = zone_for_ds(state, zone.name)
+    if progress := _signing_progress(signing, zone):
+        return f"{describe_step(signing)}: {progress.signed_names:,} of {progress.total_names:,} names are done"
+    is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
+    if is_waiting and above is not None:
+        return f"signed; the nodes add the DS to {plain(above.name)} after {_minute_after(signing.next_s)}"
+    return describe_step(signing)
+
+
+def _minute_after(time_s: int) -> str:
+    """Format the end of a wait, rounded up so that the wait is over at that minute."""
+    return format_minute(time_s + 59)
+
+
+def _key_row(signing: ZoneSigning, key: ZoneKey) -> DnssecKey:
+    return DnssecKey(
+        tag=key.tag,
+        algorithm=BY_NUMBER[key.algorithm].name,
+        bits=key.bits,
+        role=signing.role_of(key),
+        dnskey=rdata_to_text(DNSKEY, key.dnskey),
+    )
+
+
+def ds_texts(state: State, zone: Name) -> list[str]:
+    """Return the DS records that the parent zone should have, now or from the next step on.
+
+    The CDS records name them (RFC 7344). A new zone has none until resolvers have forgotten unsigned answers.
+    """
+    cds = state.zones[zone].get(zone, CDS)
+    signing = state.signing[zone]
+    if cds:
+        rdatas = cds.rdatas
+    elif signing.wants_ds:
+        rdatas = (signing.ds_key.ds(zone),)
+    else:
+        return []
+    # A CDS of only zeros asks the parent to delete the DS (RFC 8078 section 4).
+    return [rdata_to_text(DS, rdata) for rdata in rdatas if any(rdata)]
+
+
+_KEY_STEPS = {
+    "publish": "waiting for resolvers to see it",
+    "replace-ds": "waiting for the old DS to expire from caches",
+    "resign": "it signs the zone",
+    "retire": "waiting for the old key to expire from caches",
+}
+_ALGORITHM_STEPS = {
+    "add-signatures": "the new key signs the zone, too",
+    "spread-signatures": "waiting for resolvers to see the new signatures",
+    "publish": "waiting for resolvers to see the new key",
+    "replace-ds": "waiting for the old DS to expire from caches",
+    "withdraw-key": "waiting for the old key to expire from caches",
+    "resign": "the nodes are removing the old signatures",
+}
+
+
+def describe_step(signing: ZoneSigning) -> str:
+    """Say what happens now and what a person has to do."""
+    match signing.step:
+        case "signing":
+            return "the nodes are signing the zone"
+        # While the parent still leads to another provider, our DS would make the zone fail validation.
+        case "signed" if signing.next_s and not signing.ds_tags:
+            # Until the leader has asked the parent zone, that may have the DS of an imported key.
+            condition = "" if signing.ds_s else ", unless it is already there"
+            return (
+                "signed; once resolvers use this cluster, it is safe to add the DS at your registrar "
+                f"after {_minute_after(signing.next_s)}{condition}"
+            )
+        case "signed" if not signing.ds_tags:
+            return (
+                "signed, but resolvers cannot verify it until the parent zone has the DS; "
+                "it is safe to add it once resolvers use this cluster"
+            )
+        case "signed":
+            return "signed, and the parent zone has the DS"
+        case "withdraw-ds" if not signing.next_s:
+            return "remove the DS from the parent zone; the signatures stay until then"
+        case "withdraw-ds":
+            return "waiting for the DS to expire from caches; then the signatures are removed"
+        case "unsign":
+            return "the nodes are removing the signatures"
+        case _:
+            return _describe_roll_step(signing)
+
+
+def _describe_roll_step(signing: ZoneSigning) -> str:
+    what, texts = ("algorithm", _ALGORITHM_STEPS) if signing.changes_algorithm else ("key", _KEY_STEPS)
+    is_waiting = signing.step == "replace-ds" and not signing.next_s
+    text = "replace the DS in the parent zone" if is_waiting else texts[signing.step]
+    return f"new {what}, step {list(texts).index(signing.step) + 1} of {len(texts)}: {text}"

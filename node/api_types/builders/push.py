@@ -1,0 +1,56 @@
+"""Push targets in responses and pages."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from node.api_types.builders.kinds import object_row
+from node.api_types.field_types import Row
+from node.api_types.push import Attempt, PushFailure, TargetStatus
+from node.api_types.times import format_time
+from node.state.apply.push_targets import PushProgress
+from node.state.model.command_types import RecordFailure
+from node.state.state import Delivery, State
+from node.state.texts.problems import describe_delivery
+from node.zone.name import plain
+from node.zone.rrset import type_to_text
+
+
+def target_rows(state: State, pushes: Sequence[PushProgress]) -> list[Row]:
+    """Show all push targets, sorted by name, as ``/v1/push`` does."""
+    rows = []
+    for status in iter_target_statuses(state, sorted(state.targets), pushes):
+        stored = state.targets[status.name]
+        rows.append(object_row(stored.spec, status, stored.index))
+    return rows
+
+
+def iter_target_statuses(
+    state: State, names: Iterable[str], pushes: Sequence[PushProgress]
+) -> Iterator[TargetStatus]:
+    """Yield the progress of each target, with the last attempt of each node."""
+    progress_by_name = {progress.target: progress for progress in pushes}
+    for name in names:
+        delivery = state.deliveries.get(name, Delivery())
+        # The pusher may not know a new target yet.
+        progress = progress_by_name.get(name, PushProgress(name, delivery.applied_index))
+        word, detail = describe_delivery(delivery, progress.wanted, progress.pushers)
+        attempts = [
+            Attempt(node, attempt.index, attempt.ok, format_time(attempt.at_ms), attempt.detail)
+            for node, attempt in delivery.attempts
+        ]
+        yield TargetStatus(
+            name=name,
+            state=word,
+            applied_index=delivery.applied_index,
+            desired_index=progress.wanted,
+            behind_s=round(progress.behind_s, 1),
+            done_at=format_time(delivery.at_ms),
+            detail=detail,
+            failed=delivery.failed,
+            failures=[_show_failure(failure) for failure in delivery.failures],
+            attempts=attempts,
+        )
+
+
+def _show_failure(failure: RecordFailure) -> PushFailure:
+    type_text = type_to_text(failure.type) if failure.type else ""
+    return PushFailure(plain(failure.zone), plain(failure.name), type_text, failure.code, failure.detail)

@@ -1,0 +1,75 @@
+"""Find out how far a secondary is behind, from the serial that it answers with."""
+
+import shlex
+from typing import Literal
+
+from node.api_types.secondaries import SecondaryLag
+from node.state.apply.catalogs import catalog_of
+from node.state.model.zone_settings import settings_index, zone_settings
+from node.state.state import State, is_read_only, iter_events_after, why_read_only
+from node.zone.name import Name, plain
+from node.zone.rrset import SOA, rdata_to_text
+from node.zone.serial import MODULUS, add, is_newer
+from node.zone.zone import Zone, soa_with_serial
+
+LATE_S = 60
+"""Seconds that a secondary may be behind without a warning; less if the SOA refresh is shorter."""
+
+_SERIAL_MARGIN = 1000
+"""The advised serial exceeds the secondary's by this much. The next one may be in use for other data on another secondary."""
+_INCREMENT_MAX = MODULUS // 2 - 1
+"""A serial that is raised by more does not count as newer (RFC 1982 section 3.1)."""
+
+UNSIGNED_TEXT = "answers without a valid TSIG signature; check its key and its clock"
+
+Serial = int | Literal["missing", "unsigned", "unreachable"]
+"""The serial in a secondary's answer, or why there is none."""
+
+
+def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: int) -> SecondaryLag:
+    """Compare the answer of a secondary (``ip:port``) with a zone of the State."""
+    zone = state.zones[name]
+    text = plain(name)
+    if serial == zone.serial:
+        return SecondaryLag(text, secondary, "current", zone.serial, zone.serial)
+    if serial == "unreachable":
+        return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} does not answer")
+    if serial == "unsigned":
+        return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} {UNSIGNED_TEXT}")
+    oldest = zone.history[0].index if zone.history else settings_index(zone)
+    index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
+    event = next(iter_events_after(state, index - 1), None)
+    # A change that has a time in the future must not hide a lag.
+    behind_s = None if event is None else abs(now_ms - event.at_ms) // 1000
+    is_late = behind_s is None or behind_s > min(LATE_S, zone_settings(zone).refresh_s)
+    if serial == "missing":  # only a catalog says that the secondary should have the zone
+        catalog = catalog_of(state, name)
+        is_expected = is_late and catalog is not None and secondary in catalog.secondaries
+        warning = f"{secondary} does not serve {text}" if is_expected else ""
+        return SecondaryLag(text, secondary, serial, None, zone.serial, None, warning)
+    warning = f"{secondary} has serial {serial} of {text}, the cluster has {zone.serial}"
+    # At a distance of exactly 2^31, neither serial is newer, and the secondary does not transfer either.
+    if not is_newer(zone.serial, serial):
+        warning += f": it is ahead and ignores our changes. {_advise_on_higher_serial(state, zone, serial)}"
+        return SecondaryLag(text, secondary, "ahead", serial, zone.serial, None, warning)
+    return SecondaryLag(text, secondary, "behind", serial, zone.serial, behind_s, warning if is_late else "")
+
+
+def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:
+    """Say how to make a secondary with this serial transfer the zone. Its answer may be forged, so the operator decides."""
+    name = plain(zone.name)
+    force = f"force a transfer on the secondary; with BIND: rndc retransfer {shlex.quote(name)}"
+    if is_read_only(state, zone):
+        return f"The zone is {why_read_only(state, zone.name)}, so {force}"
+    distance = (serial - zone.serial) % MODULUS
+    if distance >= _INCREMENT_MAX:
+        return f"One change cannot raise our serial that far, so {force}"
+
+    soa = zone.get(zone.name, SOA)
+    assert soa is not None
+    raised = add(zone.serial, min(distance + _SERIAL_MARGIN, _INCREMENT_MAX))
+    value = rdata_to_text(SOA, soa_with_serial(soa, raised).rdatas[0])
+    arguments = [name, "SOA", value]
+    if name.startswith("-") or value.startswith("-"):
+        arguments.insert(0, "--")
+    return f"If the cluster has the right data, raise its serial: qdns record set {shlex.join(arguments)}"

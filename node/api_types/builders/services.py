@@ -1,0 +1,160 @@
+"""Services and their endpoints in responses and pages."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from node.api_types.services import (
+    EndpointRow,
+    HoldRow,
+    HostRow,
+    LookupRow,
+    MaintenanceRow,
+    OverrideRow,
+    ServiceRow,
+    ServiceSummary,
+    VoteRow,
+    WithdrawnVoteRow,
+)
+from node.api_types.times import format_time
+from node.health.check import describe_check, describe_hosts, write_check
+from node.health.flap_damping import Hold
+from node.health.hosts import HostState
+from node.health.service import Maintenance, Override, Service
+from node.state.endpoints import current_selection, effective_overrides, iter_endpoints, iter_voted_endpoints
+from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
+from node.state.state import ServiceState, addresses_of
+from node.util.fields import hide_secrets, to_data
+from node.zone.name import plain
+
+
+def service_row(stored: ServiceState) -> ServiceSummary:
+    """Show a service with its endpoints and their votes."""
+    service = stored.service
+    return ServiceSummary(
+        fqdn=plain(service.fqdn),
+        zone=plain(service.zone),
+        types=_record_types(stored),
+        ttl=service.ttl,
+        ttl_now=stored.ttl,
+        mode=service.mode,
+        fail_open=stored.fail_open,
+        published=list(stored.published),
+        changed_at=format_time(max((health.at_ms for _, health in stored.endpoints), default=0)),
+        checked=service.check.kind != "none",
+        endpoints=list(_iter_endpoint_rows(stored)),
+        hosts=[_host_row(name, host) for name, host in stored.hosts.items()],
+        maintenance=maintenance_row(stored.maintenance),
+    )
+
+
+def _record_types(stored: ServiceState) -> list[str]:
+    if stored.service.answer == "cname":
+        return ["CNAME"]
+    addresses = (address for key, _ in stored.endpoints for address in addresses_of(stored, key))
+    return sorted({"AAAA" if ":" in address else "A" for address in addresses})
+
+
+def _host_row(name: str, host: HostState) -> HostRow:
+    lookups = [
+        LookupRow(
+            node,
+            list(report.addresses),
+            describe_report(report),
+            is_outvoted(host, report),
+            format_time(report.at_ms),
+        )
+        for node, report in host.reports
+    ]
+    return HostRow(
+        name,
+        host_status(host),
+        list(host.addresses),
+        describe_host(name, host),
+        format_time(host.unresolved_ms),
+        lookups,
+    )
+
+
+def full_row(stored: ServiceState, *, with_secrets: bool = True) -> ServiceRow:
+    """Show a service with its definition, as PUT takes it. Headers and paths of its check may be secrets."""
+    definition = to_data(stored.service)
+    del definition["fqdn"]
+    if with_secrets:
+        check_text = write_check(stored.service.check)
+    else:
+        definition = hide_secrets(Service, definition)
+        check_text = describe_check(stored.service.check)
+    return ServiceRow(
+        **msgspec.structs.asdict(service_row(stored)),
+        definition=definition,
+        check_text=check_text,
+        check_host=describe_hosts(stored.service.check, stored.service.fqdn),
+        index=stored.index,
+    )
+
+
+def _iter_endpoint_rows(stored: ServiceState) -> Iterator[EndpointRow]:
+    overrides = effective_overrides(stored)
+    reasons = dict(current_selection(stored).reasons)
+    own_overrides = dict(stored.overrides)
+    voted = {endpoint.key for endpoint, _ in iter_voted_endpoints(stored)}
+    for endpoint, health in iter_endpoints(stored):
+        address = endpoint.key
+        yield EndpointRow(
+            **dict[str, Any](msgspec.structs.asdict(endpoint), address=address),
+            verdict=health.verdict,
+            published=address in stored.published,
+            reason=reasons.get(address, ""),
+            since_at=format_time(health.at_ms),
+            votes=[
+                VoteRow(node, vote.up, vote.latency_ms, vote.evidence, format_time(vote.at_ms), vote.warning)
+                for node, vote in health.votes
+            ],
+            withdrawn_votes=[
+                WithdrawnVoteRow(node, vote.evidence, format_time(vote.at_ms))
+                for node, vote in health.withdrawn_votes
+            ],
+            override=override_row(overrides.get(address)),
+            hold=_hold_row(health.hold),
+            host=health.host,
+            voted_on=address in voted,
+            presence=health.presence,
+            inherits_override=overrides.get(address) is not own_overrides.get(address),
+        )
+
+
+def override_row(override: Override | None) -> OverrideRow | None:
+    """Show a drain or a forced verdict."""
+    if override is None:
+        return None
+    return OverrideRow(
+        kind=override.kind,
+        author=override.author,
+        reason=override.reason,
+        since_at=format_time(override.at_ms),
+        until_at=format_time(override.until_ms),
+        automated=override.automated,
+        index=override.index,
+    )
+
+
+def _hold_row(hold: Hold | None) -> HoldRow | None:
+    if hold is None:
+        return None
+    return HoldRow(hold.kind, format_time(hold.at_ms), format_time(hold.until_ms), hold.index)
+
+
+def maintenance_row(maintenance: Maintenance | None) -> MaintenanceRow | None:
+    """Show an active or planned maintenance."""
+    if maintenance is None:
+        return None
+    return MaintenanceRow(
+        active=maintenance.active,
+        author=maintenance.author,
+        reason=maintenance.reason,
+        from_at=format_time(maintenance.from_ms or maintenance.at_ms),
+        until_at=format_time(maintenance.until_ms),
+        index=maintenance.index,
+    )

@@ -1,0 +1,59 @@
+"""The results of imports and of their dry runs."""
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.api_types.field_types import Index
+from node.api_types.plans import AnswerChange
+from node.api_types.writes import MissingAddresses
+
+
+class ImportReport(Struct):
+    """The changes of a zone file, or of a dry run."""
+
+    zone: str
+    is_new: bool
+    base_serial: int | None
+    records: int
+    rrsets_added: int
+    rrsets_changed: int
+    rrsets_removed: int
+    diff: list[str]
+    diff_is_cut: bool
+    findings: list[str]
+    answers: list[AnswerChange] | UnsetType = UNSET
+    """Only in a dry run: the answers of services, ALIAS records and automatic hints that would change, if there are any."""
+    service_diff: list[str] | UnsetType = UNSET
+    """Only when importing several files: the changes of services, client classes and their records."""
+    shadowed: list[str] | UnsetType = UNSET
+    """Only when importing several files: name and type of each RRset that is left out, because a service has its name."""
+    conflicts: list[str] | UnsetType = UNSET
+    """Only when importing several files: the cluster's serial, services, overrides and classes that conflict with the zone."""
+    index: Index | UnsetType = UNSET
+    serial: int | UnsetType | None = UNSET
+    changed: bool | UnsetType = UNSET
+
+
+class ImportReports(Struct):
+    """The changes of several zone files, or of a dry run."""
+
+    zones: list[ImportReport]
+    refused: dict[str, str]
+    """Only in a dry run: zones that cannot be imported, and why."""
+    index: Index | UnsetType = UNSET
+    changed: bool = False
+    missing_addresses: list[MissingAddresses] = []
+    """The host names in these zones that lack addresses afterwards. A dry run has none."""
+
+
+class ZoneRestored(Struct):
+    """The result of restoring a zone from a backup, or of a dry run."""
+
+    zone: str
+    records: int
+    services: int
+    key_tags: list[int]
+    """The DNSSEC keys with which the cluster signs the zone."""
+    problems: list[str]
+    """Descriptions of anything that was not restored exactly, or does not work."""
+    index: Index | UnsetType = UNSET
+    changed: bool = False

@@ -1,0 +1,49 @@
+"""The results of drains, forced verdicts and maintenance."""
+
+from typing import Annotated
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.api_types.field_types import doc
+from node.api_types.services import MaintenanceRow, OverrideRow
+from node.api_types.writes import Written
+from node.health.endpoint_texts import label_with_address
+
+
+class ChangedEndpoint(Struct):
+    """An endpoint after a change of its override."""
+
+    service: str
+    address: str
+    published: bool
+    ttl: int | None
+    override: OverrideRow | None
+    name: Annotated[str, doc("the name of the endpoint; empty if it has none")] = ""
+
+    @property
+    def label(self) -> str:
+        """The address, with its name if it has one."""
+        return label_with_address(self.address, self.name)
+
+
+class OverridesChanged(Written):
+    """Result of draining, forcing or releasing endpoints."""
+
+    endpoints: list[ChangedEndpoint]
+    cached_s: Annotated[int, doc("seconds until resolvers have forgotten the former answers")] = 0
+
+
+class MaintenanceChanged(Written):
+    """Result of starting, planning or ending a maintenance."""
+
+    service: str
+    maintenance: MaintenanceRow | None
+    published: int | UnsetType = UNSET
+    endpoints: int | UnsetType = UNSET
+
+
+class RefreshedTargets(Struct):
+    """Push targets of a service that are compared now."""
+
+    service: str
+    targets: list[str]

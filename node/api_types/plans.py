@@ -1,0 +1,94 @@
+"""Plans and dry runs: the changes that a request would make."""
+
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Struct
+
+from node.api_types.field_types import Index, doc
+
+
+class PlanChange(Struct):
+    """A difference between the cluster and what is wanted."""
+
+    change: Literal["added", "changed", "removed", "left"]
+    kind: Annotated[str, doc("zone, record, service, endpoint, target, class and so on")]
+    name: str
+    before: Annotated[dict[str, Any] | None, doc("in the cluster")]
+    after: Annotated[dict[str, Any] | None, doc("as requested")]
+    text: Annotated[str, doc("human-readable description")]
+
+
+class AnswerChange(Struct):
+    """A DNS answer that follows from a change: of a service, an ALIAS, or a record with automatic hints."""
+
+    name: str
+    type: str
+    clients: Annotated[
+        str, doc("who gets it: `class NAME`, or `site NAME` for the nodes there; empty for all others")
+    ]
+    before: Annotated[
+        list[str], doc("the records; with a selection by weight, all records that can appear in an answer")
+    ]
+    after: list[str]
+    ttl_before: int | None
+    ttl: int | None
+
+
+class PlanCounts(Struct):
+    """Number of changes by kind."""
+
+    added: int = 0
+    changed: int = 0
+    removed: int = 0
+    left: int = 0
+    ignored: Annotated[int, doc("RRsets that stay only because they match `ignore` in the file")] = 0
+
+
+class PlanRow(Struct):
+    """Changes that a request would make."""
+
+    index: Index
+    plan: Annotated[str, doc("a digest that is equal for plans that make the same changes")]
+    changes: list[PlanChange]
+    counts: PlanCounts
+
+
+class TriedPlan(PlanRow):
+    """Changes that a request would make, with the answers that would follow."""
+
+    answers: list[AnswerChange] = []
+
+
+class AppliedPlan(PlanRow):
+    """Changes that a request made."""
+
+    changed: bool
+
+
+class ExportedFile(Struct):
+    """The cluster as a configuration file."""
+
+    index: Index
+    text: Annotated[str, doc("the file, in TOML")]
+    warnings: Annotated[list[str], doc("what the file lacks, and which checks in it may have secrets")]
+
+
+class ExpectedEvent(msgspec.Struct):
+    """An event that a write would cause."""
+
+    kind: str
+    subject: str
+    text: str
+
+
+class DryRun(msgspec.Struct, kw_only=True):
+    """The response to a dry run. Some writes, such as pausing a push target, have events but no ``changes``."""
+
+    dry_run: bool = True
+    changed: bool
+    changes: list[PlanChange] = []
+    answers: list[AnswerChange] = []
+    losses: Annotated[list[str], doc("the warnings about names that would stop resolving")] = []
+    events: list[ExpectedEvent] = []
+    can_undo: bool = False

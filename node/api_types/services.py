@@ -1,0 +1,220 @@
+"""Services and their endpoints."""
+
+from typing import Annotated, Any
+
+from msgspec import Struct
+
+from node.api_types.field_types import Index, Timestamp, doc, reference
+from node.api_types.writes import Written
+from node.health.endpoint_texts import display_names, endpoint_label
+from node.health.terms import HealthVerdict, HostStatus, Mode, OverrideKind, Presence
+
+
+class VoteRow(Struct):
+    """Health vote of a node."""
+
+    node: str
+    up: bool
+    latency_ms: Annotated[int, doc("latency of the probe that changed the vote, not of the latest probe")]
+    evidence: str
+    at: Timestamp
+    warning: Annotated[str, doc("that the certificate expires within `warn_expiry`; empty if it does not")] = ""
+
+
+class WithdrawnVoteRow(Struct):
+    """Why a node cannot check an endpoint, and so does not vote on it."""
+
+    node: str
+    evidence: str
+    at: Timestamp
+
+
+class OverrideRow(Struct):
+    """Drain or forced verdict of an endpoint."""
+
+    kind: OverrideKind
+    author: str
+    reason: str
+    since_at: Timestamp
+    until_at: Timestamp
+    automated: bool
+    index: Index
+
+
+class HoldRow(Struct):
+    """Why an endpoint that is up is not published yet."""
+
+    kind: str
+    since_at: Timestamp
+    until_at: Timestamp
+    index: Index
+
+
+class MaintenanceRow(Struct):
+    """An active or planned maintenance."""
+
+    active: bool
+    author: str
+    reason: str
+    from_at: Timestamp
+    until_at: Timestamp
+    index: Index
+
+
+class EndpointRow(Struct):
+    """An endpoint, or an address of one that is a host name: its settings, health votes, verdict and publication."""
+
+    # The fields of ``Endpoint``, which is slow to import. OpenAPI takes their descriptions from there.
+    address: str
+    name: str
+    priority: int
+    weight: int
+    probe_from: tuple[str, ...]
+    probe_address: str
+    site: str
+    tags: tuple[str, ...]
+
+    verdict: HealthVerdict
+    published: bool
+    reason: Annotated[str, doc("one word for why it is published or not")]
+    since_at: Timestamp
+    votes: list[VoteRow]
+    withdrawn_votes: list[WithdrawnVoteRow]
+    override: OverrideRow | None
+    hold: HoldRow | None
+    host: Annotated[
+        str, doc("the host name that this address and its settings come from; empty if there is none")
+    ] = ""
+    presence: Annotated[
+        Presence,
+        doc(
+            "whether the service or `host` still has the address; a `replaced` one stays until a new one is up, a `gone` one only keeps its override"
+        ),
+    ] = "current"
+    inherits_override: Annotated[bool, doc("whether `override` is that of `host`")] = False
+    voted_on: Annotated[
+        bool, doc("false without a check, and for a host name whose addresses get the votes")
+    ] = True
+
+    @property
+    def label(self) -> str:
+        """The address, with its host name if it has one."""
+        return endpoint_label(self.address, self.host)
+
+
+class LookupRow(Struct):
+    """What one node found for a host name."""
+
+    node: str
+    addresses: list[str]
+    text: Annotated[str, doc("the addresses, or why there are none")]
+    outvoted: Annotated[bool, doc("whether a majority found something else")]
+    at: Annotated[Timestamp, doc("when the result last changed")]
+
+
+class HostRow(Struct):
+    """An endpoint or fallback that is a host name."""
+
+    name: str
+    state: HostStatus
+    addresses: Annotated[
+        list[str], doc("the addresses in use; an unresolved name keeps its last addresses for an hour")
+    ]
+    text: Annotated[str, doc("where the addresses come from, or why there are none")]
+    unresolved_at: Timestamp
+    lookups: list[LookupRow]
+
+
+class ServiceSummary(Struct):
+    """A service in the status."""
+
+    fqdn: str
+    zone: str
+    types: list[str]
+    ttl: int
+    ttl_now: int
+    mode: Mode
+    fail_open: bool
+    published: Annotated[
+        list[str], doc("the addresses that are in DNS, and the host names that they come from")
+    ]
+    changed_at: Timestamp
+    checked: Annotated[bool, doc("false with the health check `none`: the nodes do not vote")]
+    endpoints: Annotated[list[EndpointRow], doc("each host name is followed by its addresses")]
+    hosts: list[HostRow]
+    maintenance: MaintenanceRow | None
+
+    @property
+    def counted_endpoints(self) -> list[EndpointRow]:
+        """The endpoints that summaries count: the addresses of a host name stand for it."""
+        rows = [row for row in self.endpoints if row.presence != "gone"]
+        with_addresses = {row.host for row in rows}
+        return [row for row in rows if row.address not in with_addresses]
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The ``display_names`` of the endpoints."""
+        return display_names((row.address, row.name) for row in self.endpoints if not row.host)
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """What messages call each endpoint, by address: its name if it has one."""
+        names = self.names
+        return {row.address: endpoint_label(row.address, row.host, names) for row in self.endpoints}
+
+    @property
+    def answer(self) -> list[str]:
+        """The addresses in DNS, or the targets of the CNAME."""
+        names = () if "CNAME" in self.types else {host.name for host in self.hosts}
+        return [key for key in self.published if key not in names]
+
+    def addresses_of(self, endpoint: EndpointRow) -> list[EndpointRow]:
+        """Return the present addresses of an endpoint that is a host name."""
+        return [row for row in self.endpoints if row.host == endpoint.address and row.presence != "gone"]
+
+
+class ServiceRow(ServiceSummary):
+    """A service with its definition."""
+
+    definition: Annotated[dict[str, Any], reference("ServiceSpec")]
+    check_text: Annotated[str, doc("the health check in one line")]
+    index: Index
+    check_host: Annotated[str, doc("the host name that the check asks for; empty if it sends none")] = ""
+
+
+class ServiceWritten(Written):
+    """Result of creating or replacing a service."""
+
+    longer_ttl_s: Annotated[
+        int, doc("seconds for which resolvers may keep its name with a former, longer TTL")
+    ] = 0
+
+
+class FlapLimitKeys(Struct):
+    """The key ``flap_limit`` of a definition."""
+
+    changes: int
+    per: str
+    hold: str
+
+
+class ServiceKeys(Struct):
+    """Those keys of ``ServiceRow.definition`` that ``qdns`` reads, as operators write them."""
+
+    interval: str
+    timeout: str
+    rise: int
+    fall: int
+    rule: int | str
+    min_voters: int
+    fail_open: int | str
+    flap_limit: FlapLimitKeys | bool
+    failback: str
+    prefer: str
+    selection: str
+    when_down: str
+    fallback: list[str]
+    separate_families: bool
+    family: str
+    answer: str
+    ttl_min: int

@@ -1,0 +1,26 @@
+"""The results of writes."""
+
+from typing import Annotated
+
+import msgspec
+from msgspec import Struct
+
+from node.api_types.field_types import Index, doc
+
+
+class Written(Struct):
+    """Result of a write."""
+
+    index: Index
+    serial: Annotated[int | None, doc("the zone's serial")]
+    changed: Annotated[bool, doc("whether the write changed anything")]
+
+
+class MissingAddresses(msgspec.Struct, frozen=True):
+    """A host name of a service or ALIAS that lacks addresses."""
+
+    fqdn: str
+    host: str
+    text: str
+    is_failure: bool
+    """False if the name is known to have no address; true if it may have some that the cluster lacks."""

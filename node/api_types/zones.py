@@ -1,0 +1,124 @@
+"""Zones and their settings."""
+
+from collections.abc import Mapping
+from typing import Annotated, Literal
+
+from msgspec import UNSET, Struct, UnsetType
+
+from node.api_types.field_types import Index, doc
+from node.api_types.writes import Written
+
+ZoneKind = Literal["primary", "secondary", "catalog"]
+DelegationState = Literal["delegated", "lame", "differs", "elsewhere", "missing", "internal", "unknown"]
+DsState = Literal["matches", "missing", "wrong", "none", "unknown"]
+
+
+class ZoneSummary(Struct):
+    """A zone in the status."""
+
+    zone: str
+    serial: int
+    rrsets: Annotated[int, doc("the number of RRsets")]
+    is_served: Annotated[bool, doc("false for catalogs, and secondary zones without data")]
+
+
+class ZoneSource(Struct):
+    """Where a secondary zone comes from, and its last refresh."""
+
+    primaries: list[str]
+    tsig: str
+    tls: str
+    is_catalog: bool
+    catalog: Annotated[str | None, doc("the catalog that added the zone")]
+    status: Literal["empty", "loaded", "expired"]
+    is_pending: Annotated[bool, doc("a refresh was requested and has not ended")]
+    refreshed_at: str | None
+    next_at: str | None
+    expires_at: str | None
+    failures: int
+    problem: str
+    index: Index
+
+
+class ZoneRow(ZoneSummary):
+    """A zone with its settings."""
+
+    index: Index
+    nameservers: list[str]
+    contact: str
+    default_ttl: int
+    negative_ttl: int
+    refresh_s: int
+    retry_s: int
+    expire_s: int
+    serial_policy: str
+    kind: ZoneKind
+    source: ZoneSource | None
+    catalog: Annotated[str | None, doc("the catalog of this cluster that lists it")]
+
+
+class DelegationStatus(Struct):
+    """What the parent zone had when this node last asked it."""
+
+    state: Annotated[
+        DelegationState,
+        doc(
+            "lame: a name server does not answer; differs: the parent's name servers or glue are not those of the zone"
+        ),
+    ]
+    ds: Annotated[DsState, doc("none: the zone needs no DS; wrong: the DS matches none of its keys")]
+    detail: str
+
+
+class ListedZone(ZoneRow):
+    """A zone with its settings and the state of its delegation."""
+
+    delegation: Annotated[DelegationStatus | None, doc("null if the zone is not served")] = None
+    is_rechecking: Annotated[bool, doc("true while a check that was requested with recheck still runs")] = False
+
+
+class FindingRow(Struct):
+    """A problem of a zone."""
+
+    level: str
+    name: str
+    type: str | None
+    text: str
+
+
+class ZoneCheck(Struct):
+    """Problems of a zone."""
+
+    items: list[FindingRow]
+    serial: int
+
+
+class NameServer(Struct):
+    """A name server of a zone."""
+
+    name: str
+    glue: Annotated[list[str] | None, doc("its addresses in the zone; null if its name is outside the zone")]
+
+
+class Delegation(Struct):
+    """What to enter at the registrar, or in the parent zone."""
+
+    nameservers: list[NameServer]
+    ds: Annotated[list[str], doc("empty unless the cluster signs the zone")]
+    parent: Annotated[str | UnsetType, doc("its parent zone, if this cluster has that")] = UNSET
+    is_delegated: Annotated[bool | UnsetType, doc("whether the cluster keeps its NS and DS records there")] = (
+        UNSET
+    )
+
+
+class ZoneDetails(ZoneRow):
+    """A zone with its settings and its quota."""
+
+    quota: Mapping[str, int]
+    usage: Annotated[dict[str, int], doc("how much of each limit of the quota it uses")]
+
+
+class ZoneWritten(Written):
+    """Result of creating or changing a zone."""
+
+    delegation: Annotated[Delegation | None, doc("null unless the zone is new")]

@@ -27,7 +27,7 @@ from node.state.state import (
 )
 from node.util.cancellation import until_cancelled
 from node.zone.address_hints import SVCB_TYPES, auto_targets
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import AAAA, CNAME, A, RRset, rdata_to_text, served_rrset, type_to_text, with_ttl_limit
 
 _ALL_CLIENTS = ""
@@ -185,7 +185,7 @@ def _iter_differences(name: Name, before: _Answers, after: _Answers) -> Iterator
         new = after.get((type_, clients), general[1])
         if old != new and (clients == _ALL_CLIENTS or (old, new) != general):
             yield AnswerChange(
-                plain(name),
+                format_name(name),
                 type_to_text(type_),
                 clients,
                 list(old.records),

@@ -24,7 +24,7 @@ from node.state.model.token_scopes import whole_zones, zones_of
 from node.state.state import State, find_publisher, published_addresses
 from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_event
-from node.zone.name import Name, from_text, iter_ancestors, plain, to_text
+from node.zone.name import Name, format_name, from_text, iter_ancestors, to_text
 from node.zone.rrset import AAAA, CNAME, A
 
 TIMEOUT_S = 1.8
@@ -231,7 +231,7 @@ def _find_refusal(
     definition = change.definition
     for name, result in results.items():
         if result.problem not in ("", NO_PERMITTED_ADDRESS):
-            detail = f"{plain(definition.fqdn)} cannot point to {name}: {result.problem}"
+            detail = f"{format_name(definition.fqdn)} cannot point to {name}: {result.problem}"
             return Problem("conflict", detail, "point to a name that has its own addresses")
     if (
         failures
@@ -262,7 +262,7 @@ def _describe_failure(
         text = f"{name} has no address" + (
             "" if definition.family == "both" else f" in the family {definition.family}"
         )
-    return MissingAddresses(plain(definition.fqdn), name, text, is_failure=is_limited or bool(error))
+    return MissingAddresses(format_name(definition.fqdn), name, text, is_failure=is_limited or bool(error))
 
 
 def _leaves_gap(

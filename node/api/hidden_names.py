@@ -11,7 +11,7 @@ from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import State, ZoneView
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.zone.check import SpotCheck
-from node.zone.name import Name, iter_ancestors, plain
+from node.zone.name import Name, format_name, iter_ancestors
 from node.zone.rrset import DS, NS
 from node.zone.zone import Zone
 
@@ -34,8 +34,10 @@ def iter_hidden_name_warnings(
             if subzone is None or apex not in zones or check.is_glue(apex, name, type_, subzone):
                 continue
             if place in written_for_classes or not _is_deletion(before, zones[apex], name, type_):
-                hider = f"the zone {plain(subzone)}" if subzone in zones else "another zone"
-                hidden_names.setdefault(f"{hider} hides these records of {plain(apex)}", []).append(plain(name))
+                hider = f"the zone {format_name(subzone)}" if subzone in zones else "another zone"
+                hidden_names.setdefault(f"{hider} hides these records of {format_name(apex)}", []).append(
+                    format_name(name)
+                )
     for cause, names in hidden_names.items():
         yield f"{format_some(list(dict.fromkeys(names)))}: {cause}, and answers for their names itself"
 

@@ -15,7 +15,7 @@ from node.state.model.command import Command
 from node.state.state import State, iter_events_after
 from node.util.cancellation import require_thread, until_cancelled
 from node.util.text import pluralize
-from node.zone.name import ROOT, Name, from_text, iter_ancestors, plain
+from node.zone.name import ROOT, Name, format_name, from_text, iter_ancestors
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import ANY, DNAME, GENERATED_TYPES, KEY_TYPES, NS, NSEC3PARAM, SOA
 from node.zone.zone import Zone
@@ -109,14 +109,16 @@ def _iter_warnings(
         if is_deleted or is_elsewhere or name in glue:
             continue
         if _resolves(before, name, cut) and not _resolves(after, name, cut):
-            lost.setdefault(cut, []).append(plain(name))
+            lost.setdefault(cut, []).append(format_name(name))
 
     for cut, names in sorted(lost.items()):
-        listed = f"{pluralize(len(names), 'name')} of {plain(apex)} out of DNS: {format_some(sorted(names))}"
+        listed = (
+            f"{pluralize(len(names), 'name')} of {format_name(apex)} out of DNS: {format_some(sorted(names))}"
+        )
         advice = _COPY_ADVICE if old.nodes.get(cut, NO_NODE).is_visible else _WILDCARD_ADVICE
-        yield cuts[cut].format(cut=plain(cut), names=listed, advice=advice.format(zone=plain(apex)))
+        yield cuts[cut].format(cut=format_name(cut), names=listed, advice=advice.format(zone=format_name(apex)))
     if len(below) > CHECKED_NAMES_MAX:
-        yield f"this may take more names of {plain(apex)} out of DNS: only {CHECKED_NAMES_MAX:,} were checked"
+        yield f"this may take more names of {format_name(apex)} out of DNS: only {CHECKED_NAMES_MAX:,} were checked"
 
 
 def _iter_names_below(zone: Zone, cuts: Collection[Name]) -> Iterator[tuple[Name, Name]]:

@@ -9,7 +9,7 @@ from node.state.notification import NAMES, SEVERITIES, highest_severity, passes_
 from node.state.state import State, iter_publishers
 from node.util.cancellation import until_cancelled
 from node.zone.dnssec.keys import Keyring
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 def iter_receiver_warnings(keyring: Keyring, state: State, index: int) -> Iterator[str]:
@@ -28,7 +28,7 @@ def _iter_filter_warnings(state: State, receiver: NotifyTable) -> Iterator[str]:
         yield f"{subject} has a service filter, so it gets no alerts about nodes or a lost quorum"
 
         # The filter also selects the events of ALIAS records.
-        names = [plain(fqdn) for fqdn, _ in until_cancelled(iter_publishers(state))]
+        names = [format_name(fqdn) for fqdn, _ in until_cancelled(iter_publishers(state))]
         for pattern in until_cancelled(receiver.services):
             if not fnmatch.filter(names, pattern):
                 yield f"{subject}: no service matches {pattern}; give the full name of a service, or use a wildcard (*)"

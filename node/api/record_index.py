@@ -22,8 +22,8 @@ from node.util.text import has_any
 from node.util.threads import start_thread
 from node.zone.name import (
     Name,
+    format_name,
     iter_labels,
-    plain,
     relative_text,
     search_spellings,
     sort_key,
@@ -292,7 +292,7 @@ class RecordList:
 
         For example, ``mail.exam`` becomes ``mail`` followed by a tab.
         """
-        zone_text = f"{plain(self.zone.name)}."
+        zone_text = f"{format_name(self.zone.name)}."
         if word in (zone_text, zone_text[:-1]):
             return "@\t"
         short_name = cut_zone_name(word, zone_text)

@@ -14,7 +14,7 @@ from node.state.name_servers import is_internal
 from node.state.state import Event, State, iter_events_after
 from node.util.addresses import host_of, is_host_name
 from node.util.cancellation import until_cancelled
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 
 _NEW_ZONE_EVENTS = ("zone.created", "zone.primaries_changed")
 """A new secondary zone has only the second event."""
@@ -37,7 +37,7 @@ def iter_security_warnings(context: ApiContext, identity: Identity, state: State
 
 def _iter_internal_zone_warnings(context: ApiContext, events: list[Event]) -> Iterator[str]:
     zones = (from_text(event.subject) for event in events if event.kind in _NEW_ZONE_EVENTS)
-    internal = sorted({plain(zone) for zone in zones if is_internal(zone)})
+    internal = sorted({format_name(zone) for zone in zones if is_internal(zone)})
     if internal and (addresses := _find_public_addresses(context)):
         yield (
             f"{format_some(internal)}: the name is internal, but the nodes answer at public addresses "
@@ -85,8 +85,8 @@ def _iter_name_server_warnings(
 
         for zone in until_cancelled(zones):
             if zone != home and not rights.covers(state, zone):
-                servers.add(plain(server))
-                exposed.add(plain(zone))
+                servers.add(format_name(server))
+                exposed.add(format_name(zone))
 
     if exposed:
         yield (

@@ -25,7 +25,7 @@ from node.state.state import (
 from node.zone.budget import Budget, OverBudget, charge, scan
 from node.zone.dnssec.signatures import Finding
 from node.zone.mail_records import SPF_LOOKUPS_MAX, SpfMechanism, read_spf_mechanisms
-from node.zone.name import BadName, Name, from_text, plain
+from node.zone.name import BadName, Name, format_name, from_text
 from node.zone.rrset import MX, TXT, RRset, names_in
 from node.zone.zone import Zone
 
@@ -88,7 +88,7 @@ class _SpfCheck:
                 failing := [address for address in host.left_out if not is_matched(address)]
             ):
                 text = (
-                    f"mail from {format_some(failing)} can fail SPF: {mechanism.term} leads to {plain(host.name)}, "
+                    f"mail from {format_some(failing)} can fail SPF: {mechanism.term} leads to {format_name(host.name)}, "
                     "whose answers leave out working servers; list them with ip4: or ip6:"
                 )
                 yield Finding("warning", rrset.name, TXT, text)
@@ -114,7 +114,7 @@ class _SpfCheck:
 
 
 def _read_host(state: State, name: Name) -> _Host:
-    target = find_target(state, plain(name), None)
+    target = find_target(state, format_name(name), None)
     if target.publisher is None:
         return _Host(name, target.addresses)
     publisher = get_publisher(state, target.publisher)

@@ -14,7 +14,7 @@ from node.api_types.stats import MissingNode
 from node.state.state import State, ZoneView, zone_lifetime
 from node.stats.reader import Report, TrafficQuestion, read_report
 from node.stats.samples import DAY_S
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 NODE_PATH = "/v1/stats/node"
 RANGES_S = {"1h": 3_600, "24h": DAY_S, "7d": 7 * DAY_S, "30d": 30 * DAY_S}
@@ -75,8 +75,8 @@ class Traffic:
 def visible_zones(state: State, zone: Name | None = None) -> tuple[str, ...] | None:
     """Return ``TrafficQuestion.zones`` for a zone of the State, or for all that the client may see."""
     if zone is not None:
-        return (plain(zone),)
-    return tuple(sorted(map(plain, state.zones))) if isinstance(state, ZoneView) else None
+        return (format_name(zone),)
+    return tuple(sorted(map(format_name, state.zones))) if isinstance(state, ZoneView) else None
 
 
 async def read_own_report(context: ApiContext, question: TrafficQuestion) -> Report:
@@ -98,7 +98,7 @@ def _find_new_zones(state: State, question: TrafficQuestion) -> dict[str, int]:
     """Return ``TrafficQuestion.created_s``. It is only for limited clients: a former zone may have been another client's."""
     if not isinstance(state, ZoneView):
         return {}
-    created_s = {plain(zone): zone_lifetime(state, zone).created_ms // 1000 for zone in state.zones}
+    created_s = {format_name(zone): zone_lifetime(state, zone).created_ms // 1000 for zone in state.zones}
     # Samples have no period: on a quiet node they can be of any age.
     first_s = question.starts_s.start - DAY_S if question.after is None else 0
     return {zone: created_s[zone] for zone in question.zones or () if created_s.get(zone, 0) > first_s}

@@ -58,7 +58,7 @@ from node.state.wildcard_fallthrough import (
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.check import SpotCheck
-from node.zone.name import Name, iter_ancestors, plain, to_text
+from node.zone.name import Name, format_name, iter_ancestors, to_text
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, A, RRset, type_to_text
 from node.zone.zone import Zone
 
@@ -72,7 +72,7 @@ def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
             continue
         for rrset in (change.rrset for change in step.changes if isinstance(change, PutRRset | AddRdatas)):
             for text in _iter_rrset_warnings(state, step.zone, rrset):
-                yield f"{plain(rrset.name)} {type_to_text(rrset.type)}: {text}"
+                yield f"{format_name(rrset.name)} {type_to_text(rrset.type)}: {text}"
 
 
 def readable_zones(visible: State, after: State) -> Mapping[Name, Zone]:
@@ -100,7 +100,7 @@ def iter_check_warnings(zones: Mapping[Name, Zone], *commands: Command) -> Itera
         check.check_references(targets)
     for finding in check.findings:
         type_text = f" {type_to_text(finding.type)}" if finding.type else ""
-        yield f"{plain(finding.name)}{type_text}: {finding.text}"
+        yield f"{format_name(finding.name)}{type_text}: {finding.text}"
     if check.is_exhausted:
         yield "the change is too large to check all its records; run qdns zone check"
 
@@ -140,7 +140,7 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
             # It is allowed to drain the last IPv4 endpoint while an IPv6 one is healthy, but most clients then fail.
             for stored in filter(None, map(state.services.get, dict.fromkeys(step.own_services()))):
                 texts = describe_families(stored, stored.published)
-                yield from (f"{plain(stored.service.fqdn)}: {text}" for text in texts)
+                yield from (f"{format_name(stored.service.fqdn)}: {text}" for text in texts)
 
     unchecked = []
     drained = []
@@ -179,8 +179,8 @@ def iter_lost_override_warnings(before: State, after: State, steps: Sequence[Com
             names = endpoint_names([deleted])
             for key in sorted(overrides.keys() & without_override.keys()):
                 yield (
-                    f"{names.get(key, key)} is {OVERRIDE_TEXTS[overrides[key].kind]} in {plain(step.fqdn)}, "
-                    f"which this change deletes, but not in {plain(without_override[key])}"
+                    f"{names.get(key, key)} is {OVERRIDE_TEXTS[overrides[key].kind]} in {format_name(step.fqdn)}, "
+                    f"which this change deletes, but not in {format_name(without_override[key])}"
                 )
 
 
@@ -219,7 +219,7 @@ def iter_replacement_warnings(state: State, command: Command) -> Iterator[str]:
     """Warn of the services of a command that still have replaced endpoints."""
     for stored in filter(None, map(state.services.get, sorted(named_services(command)))):
         if stored.replaced:
-            yield f"{plain(stored.service.fqdn)}: {describe_replacement(stored)}"
+            yield f"{format_name(stored.service.fqdn)}: {describe_replacement(stored)}"
 
 
 def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides) -> Iterator[str]:
@@ -234,7 +234,7 @@ def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides
             override = overrides.get(health.host)
             is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
             if override is not None and not is_wanted and EndpointKey(fqdn, address) in named:
-                yield f"{plain(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, as its host name {health.host} is"
+                yield f"{format_name(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, as its host name {health.host} is"
 
 
 def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:
@@ -251,7 +251,7 @@ def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:
     for fqdn, keys in until_cancelled(drained.items()):
         stored = state.services.get(fqdn)
         if stored is not None and _would_fail_open(stored, keys):
-            names_by_setting.setdefault(write_fail_open(stored.service.fail_open), []).append(plain(fqdn))
+            names_by_setting.setdefault(write_fail_open(stored.service.fail_open), []).append(format_name(fqdn))
     for setting, names in names_by_setting.items():
         yield (
             f"{format_some(names)}: if these endpoints fail instead of being drained, fail-open keeps them in DNS, "
@@ -300,7 +300,7 @@ def iter_wildcard_warnings(
         fqdn = publisher.definition.fqdn
         is_affected = (zone, fqdn) in written or (zone, wildcard) in written
         if is_affected and is_served_elsewhere(state, zone, wildcard, has_secondaries):
-            yield f"{plain(fqdn)}: {describe_fallthrough(publisher, wildcard)}"
+            yield f"{format_name(fqdn)}: {describe_fallthrough(publisher, wildcard)}"
 
 
 def _iter_publishers_and_wildcards(state: State, step: Command) -> Iterator[tuple[Name, Name]]:
@@ -334,9 +334,9 @@ def _iter_definition_warnings(state: State, steps: Sequence[Command]) -> Iterato
                 if row.presence == "current"
             )
             published = current_selection(replace(stored, endpoints=rows, overrides=())).published
-            yield from (f"{plain(fqdn)}: {text}" for text in describe_families(stored, published))
+            yield from (f"{format_name(fqdn)}: {text}" for text in describe_families(stored, published))
             if text := describe_idle_preference(state, stored.service):
-                yield f"{plain(fqdn)}: {text}"
+                yield f"{format_name(fqdn)}: {text}"
 
 
 def _iter_rrset_warnings(state: State, zone: Name, rrset: RRset) -> Iterator[str]:

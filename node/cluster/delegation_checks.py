@@ -57,7 +57,7 @@ from node.util.egress import EgressPolicy, is_own_address
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.dnssec.delegation_signer import matches_no_key
-from node.zone.name import ROOT, BadName, Name, from_wire, is_within, parent, plain
+from node.zone.name import ROOT, BadName, Name, format_name, from_wire, is_within, parent
 from node.zone.rrset import AAAA, DNSKEY, NS, SOA, A, BadRdata
 
 PERIOD_S = 5.0
@@ -294,11 +294,11 @@ class DelegationChecks:
         allowed = [server for server in parents if not egress.refusal(host_of(server), port_of(server))]
         if parents and not allowed:
             refusal = egress.refusal(host_of(parents[0]), port_of(parents[0]))
-            return ParentView(f"this node may not ask the name servers above {plain(apex)}: {refusal}")
+            return ParentView(f"this node may not ask the name servers above {format_name(apex)}: {refusal}")
         for server in allowed[:ATTEMPTS]:
             with contextlib.suppress(BadResponse, BadName, BadRdata, OSError):
                 return await _ask_parent(apex, server)
-        return ParentView(f"this node gets no answer from the name servers above {plain(apex)}")
+        return ParentView(f"this node gets no answer from the name servers above {format_name(apex)}")
 
     async def _resolve(self, hosts: Iterable[str]) -> list[list[str] | None]:
         return await asyncio.gather(*(self._share(("host", host), partial(_look_up, host)) for host in hosts))
@@ -339,7 +339,7 @@ class DelegationChecks:
     async def _add_addresses(self, state: State, view: ParentView, servers: Iterable[Name]) -> ParentView:
         """Add the addresses of the nodes, and of those servers whose names are not in our zones."""
         outside = [server for server in servers if view.glue and own_addresses(state, server) is None]
-        answers = zip(outside, await self._resolve(map(plain, outside)), strict=True)
+        answers = zip(outside, await self._resolve(map(format_name, outside)), strict=True)
 
         hosts = node_addresses(state).values()
         nodes = {host for host in hosts if not is_host_name(host)}

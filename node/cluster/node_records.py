@@ -32,7 +32,7 @@ from node.state.state import Accepted, State, is_read_only
 from node.util.addresses import is_host_name
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import record_comments, with_comments, with_records
 from raft.proposal import Committed
 
@@ -78,7 +78,7 @@ async def follow_nodes(
             outcome = await cluster.propose(command, actor=status.node, reason="the node has a new address")
             if not (isinstance(outcome, Committed) and isinstance(outcome.result, Accepted)):
                 logger.warning(
-                    "name_server.not_updated", name=plain(server)
+                    "name_server.not_updated", name=format_name(server)
                 )  # the status reports the old address
 
 

@@ -15,7 +15,7 @@ from node.dns_client import (
 )
 from node.util.addresses import host_of, join, port_of
 from node.util.egress import EgressPolicy
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import DS, BadRdata, rdata_from_wire
 
 SERVERS_MAX = 16
@@ -53,11 +53,11 @@ async def find_parent_ds(
             policy = None if servers else egress or EgressPolicy()
             answers = await asyncio.gather(*(_ask_host(zone, host, policy) for host in hosts[:SERVERS_MAX]))
     except TimeoutError:
-        raise DsUnknown(f"the name servers above {plain(zone)} took too long") from None
+        raise DsUnknown(f"the name servers above {format_name(zone)} took too long") from None
     except LookupFailed as error:
-        raise DsUnknown(f"cannot find the name servers above {plain(zone)}: {error}") from None
+        raise DsUnknown(f"cannot find the name servers above {format_name(zone)}: {error}") from None
     if len({answer.rdatas for answer in answers}) != 1:
-        raise DsUnknown(f"the name servers above {plain(zone)} have different DS records")
+        raise DsUnknown(f"the name servers above {format_name(zone)} have different DS records")
     return ParentDs(answers[0].rdatas, max(answer.ttl for answer in answers))
 
 
@@ -85,7 +85,7 @@ async def _ask_host(zone: Name, addresses: Sequence[str], egress: EgressPolicy |
         except (BadResponse, BadRdata, OSError) as error:
             reason = str(error) or type(error).__name__
     raise DsUnknown(
-        f"the name server {', '.join(addresses)} did not say whether {plain(zone)} has a DS: {reason}"
+        f"the name server {', '.join(addresses)} did not say whether {format_name(zone)} has a DS: {reason}"
     )
 
 

@@ -24,7 +24,7 @@ from node.util.faults import Fault, faults
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period
 from node.zone.dnssec.keys import ALGORITHMS, ZoneKey, is_ds_of
-from node.zone.name import Name, parent, plain
+from node.zone.name import Name, format_name, parent
 from node.zone.rrset import DS
 from raft.proposal import Committed
 
@@ -242,12 +242,12 @@ class SigningTasks:
                 continue
             problem = self._cluster.signing_problem()
             if problem:
-                logger.warning("zone.not_signed", zone=plain(zone), detail=problem)
+                logger.warning("zone.not_signed", zone=format_name(zone), detail=problem)
                 _report_unsigned(zone, problem)
                 self._sign_configured_at_s = now_s + RETRY_S
                 return
             key = self._cluster.keyring.new_key(zone, ALGORITHMS[settings.algorithm])
-            faults.end("zone_not_signed", plain(zone))
+            faults.end("zone_not_signed", format_name(zone))
             if not await self._propose(SignZone(zone, key, self._wall_s(), settings.nsec3), zone):
                 _report_unsigned(zone, 'see "signing_task.refused" in its log')
                 self._sign_configured_at_s = now_s + RETRY_S
@@ -258,7 +258,7 @@ class SigningTasks:
         result = outcome.result if isinstance(outcome, Committed) else outcome
         if isinstance(result, Accepted):
             return True
-        logger.warning("signing_task.refused", zone=plain(zone), detail=getattr(result, "detail", ""))
+        logger.warning("signing_task.refused", zone=format_name(zone), detail=getattr(result, "detail", ""))
         return False
 
     # --- DS records -------------------------------------------------------------------------------
@@ -305,7 +305,7 @@ class SigningTasks:
             try:
                 ds = await self._find_ds(zone, settings.parent_servers)
             except DsUnknown as error:
-                logger.info("ds.unknown", zone=plain(zone), detail=str(error))
+                logger.info("ds.unknown", zone=format_name(zone), detail=str(error))
                 return
             # The parent may take seconds. A new step has other keys and rules, and starts a check of its own.
             asked_in = signing.index
@@ -334,8 +334,10 @@ def _report_unsigned(zone: Name, reason: str) -> None:
 
     The fault expires automatically, because another node may be the leader at the next attempt.
     """
-    text = f"{plain(zone)} is not signed, although the configuration asks for it: {reason}"
-    faults.begin(Fault("zone_not_signed", "warning", text, plain(zone)), plain(zone), for_s=RETRY_S + 10)
+    text = f"{format_name(zone)} is not signed, although the configuration asks for it: {reason}"
+    faults.begin(
+        Fault("zone_not_signed", "warning", text, format_name(zone)), format_name(zone), for_s=RETRY_S + 10
+    )
 
 
 def _is_late(signing: ZoneSigning, now_s: int) -> bool:

@@ -22,7 +22,7 @@ from node.state.model.command_types import PutRRset
 from node.state.model.token_scopes import Need, allows
 from node.state.state import State
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, iter_labels, plain
+from node.zone.name import Name, format_name, iter_labels
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, make_rrset, with_rdatas
 from node.zone.zone import Zone
 
@@ -161,9 +161,9 @@ def _writable_zone(state: State, request: Request, name: Name, addresses: list[A
         if not allows(request.identity.scopes, need):
             raise Problem("forbidden", f"the token lacks the scope {need}")
     if zone.name in state.secondary_zones:
-        raise Problem("conflict", f"{plain(zone.name)} is a secondary zone; change it on its primary")
+        raise Problem("conflict", f"{format_name(zone.name)} is a secondary zone; change it on its primary")
     if name in state.services or any(find_own_rrset(state, zone, name, type_) for type_ in (CNAME, ALIAS)):
-        raise Problem("conflict", f"{plain(name)} is a service, CNAME or ALIAS; use another name")
+        raise Problem("conflict", f"{format_name(name)} is a service, CNAME or ALIAS; use another name")
     return zone
 
 
@@ -175,7 +175,7 @@ def _plan_change(state: State, zone: Zone, name: Name, address: Address) -> PutR
     if present is None:
         return PutRRset(make_rrset(name, type_, NEW_TTL_S, [rdata]))
     if present.disabled:
-        raise Problem("conflict", f"the record of {plain(name)} is disabled; enable it first")
+        raise Problem("conflict", f"the record of {format_name(name)} is disabled; enable it first")
     # A leased record would expire although the client was told that it is in place. Writing it ends the lease.
     lease_keys = (LeaseKey(zone.name, name, type_), LeaseKey(zone.name, name, type_, rdata))
     if present.rdatas == (rdata,) and not any(key in state.leases for key in lease_keys):

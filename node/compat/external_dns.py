@@ -35,7 +35,7 @@ from node.state.zone_defaults import default_ttl
 from node.util.cancellation import until_cancelled
 from node.util.faults import Fault, faults
 from node.util.text import one_line
-from node.zone.name import ROOT, Name, plain
+from node.zone.name import ROOT, Name, format_name
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -156,7 +156,7 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
             apex = zone.name
             type_ = read_type(desired.type)
             if reason := _why_not_writable(state, request, zone, name, type_):
-                problems[apex].append(f"{plain(name)}: {reason}")
+                problems[apex].append(f"{format_name(name)}: {reason}")
                 continue
             # If reading the desired RRset fails, the present one is returned, so external-dns sees nothing to change.
             rrset = find_own_rrset(state, zone, name, type_)
@@ -165,7 +165,7 @@ def adjust_rrsets(context: ApiContext, request: Request) -> Response:
             if desired.properties:
                 names = ", ".join(annotation.name for annotation in desired.properties)
                 problems[apex].append(
-                    f"{plain(name)}: it is written without the unsupported properties {names}"
+                    f"{format_name(name)}: it is written without the unsupported properties {names}"
                 )
         except Problem as problem:
             problems[apex].append(f"{desired.name[:255]}: {problem.detail}")
@@ -196,7 +196,9 @@ def _report(apex: Name, problems: list[str]) -> None:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         text = f"ignored a part of a request from external-dns: {first}{more}"
         # A note, because a mistake in one client's Ingress must not make the cluster degraded.
-        faults.begin(Fault("external_dns_ignored", "note", text, plain(apex)), plain(apex), for_s=_PROBLEM_S)
+        faults.begin(
+            Fault("external_dns_ignored", "note", text, format_name(apex)), format_name(apex), for_s=_PROBLEM_S
+        )
 
 
 @_route("POST", "/records", accepts_zone_scopes=True)
@@ -237,7 +239,7 @@ def _without_alias_conflicts(zone: Zone, changes: list[_Change]) -> tuple[_Chang
     for change in changes:
         name = change.rrset.name
         if change.rrset.type in (A, AAAA, CNAME) and name in zone.aliases and name not in deleted:
-            problems.append(f"{plain(name)}: it has an ALIAS")
+            problems.append(f"{format_name(name)}: it has an ALIAS")
         else:
             allowed.append(change)
     if problems:
@@ -291,7 +293,7 @@ def _row(rrset: RRset) -> Row:
         # The root keeps its dot, as in the null MX record "0 .".
         targets = [target if target.split()[-1] == "." else target.removesuffix(".") for target in targets]
     type_ = type_to_text(rrset.type)
-    return {"dnsName": plain(rrset.name), "recordType": type_, "recordTTL": rrset.ttl, "targets": targets}
+    return {"dnsName": format_name(rrset.name), "recordType": type_, "recordTTL": rrset.ttl, "targets": targets}
 
 
 def _list_response(rows: Iterable[bytes]) -> Response:

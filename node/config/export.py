@@ -30,7 +30,7 @@ from node.util.text import pluralize
 from node.util.validation import Model
 from node.zone.files.zone_file import iter_lines
 from node.zone.grant import GrantSet
-from node.zone.name import Name, iter_ancestors, plain, sort_key
+from node.zone.name import Name, format_name, iter_ancestors, sort_key
 from node.zone.rrset import DS, NS, SOA, RRset
 from node.zone.zone import Zone, soa_with_serial
 
@@ -131,16 +131,16 @@ class _FileWriter:
             if not is_automatic(state.whole, name):
                 self.tables["zones"].append(self._zone_table(state.zones[name]))
         for table, what in ZONE_DATA_LEFT_OUT.items():
-            self.lacks(what, *map(plain, getattr(state, table)))
+            self.lacks(what, *map(format_name, getattr(state, table)))
         self.lacks("records of client classes", *(describe_key(row.key) for row in iter_class_rrsets(state)))
         self.lacks("maps of client classes", *state.class_maps)
         # A view can have the zone of a catalog, but never its definition.
         hidden_catalogs = set(state.whole.catalogs).intersection(state.zones).difference(state.catalogs)
-        self.lacks("catalogs", *map(plain, hidden_catalogs))
+        self.lacks("catalogs", *map(format_name, hidden_catalogs))
 
     def _zone_table(self, zone: Zone) -> Table:
         """Return the table of a zone, without the records that keys and tokens update."""
-        name = plain(zone.name)
+        name = format_name(zone.name)
         rrsets = self._list_managed(zone)
         if is_signed_elsewhere(self.state, zone):  # nobody can update it, and its signatures need all records
             return {"name": name, "records": _write_records(zone.name, rrsets)}
@@ -159,7 +159,7 @@ class _FileWriter:
                 listed.append(rrset)
             elif rrset.type == NS and zone.get(rrset.name, DS) and not ignore.covers(rrset.name, DS):
                 listed.append(rrset)
-                self.warnings[_LISTED_NS_WARNING].append(plain(rrset.name))
+                self.warnings[_LISTED_NS_WARNING].append(format_name(rrset.name))
             else:
                 omitted.append(record_name(rrset.name, rrset.type))
         self.ignore_warnings.append(_describe_ignored(rights, omitted))
@@ -202,15 +202,15 @@ class _FileWriter:
             self.tables["services"].append(_service_table(state, stored.service, known_zones))
             self._note_checks(stored.service)
             if stored.overrides or stored.maintenance:
-                self.lacks("drains, forced states and maintenance", plain(fqdn))
+                self.lacks("drains, forced states and maintenance", format_name(fqdn))
             if stored.limited:
-                self.lacks("the egress policy for checks that limited clients defined", plain(fqdn))
+                self.lacks("the egress policy for checks that limited clients defined", format_name(fqdn))
 
     def _note_checks(self, service: Service) -> None:
         """Warn of secrets in the checks of a service, and add the placeholders that they need."""
         for check in service.checks:
             if check.headers or check.body or check.send or not is_public_path(check.path):
-                self.warnings[_SECRETS_WARNING].append(plain(service.fqdn))
+                self.warnings[_SECRETS_WARNING].append(format_name(service.fqdn))
             if check.command:
                 self.placeholders["checks"]["exec"][check.command] = {"argv": ["false"]}
             if check.credentials:
@@ -282,7 +282,9 @@ def _describe_ignored(rights: list[UpdateRight], omitted: list[str]) -> str:
 
 
 def _service_table(state: State, service: Service, known_zones: set[Name]) -> Table:
-    closest_zone = next((plain(name) for name in iter_ancestors(service.fqdn) if name in known_zones), None)
+    closest_zone = next(
+        (format_name(name) for name in iter_ancestors(service.fqdn) if name in known_zones), None
+    )
     inherited = to_data(state.whole.service_defaults) | {"zone": closest_zone}
     written = to_data(service)
     table = _without_defaults(Service, written, inherited)

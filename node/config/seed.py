@@ -42,7 +42,7 @@ from node.zone.check import iter_missing_dots
 from node.zone.dnssec.signatures import Level
 from node.zone.files.zone_file import BadZoneFile, ZoneFileContents, ZoneFilePosition, open_text, parse
 from node.zone.grant import Grant, GrantSet
-from node.zone.name import Name, from_text, plain, to_text
+from node.zone.name import Name, format_name, from_text, to_text
 from node.zone.rrset import DEFAULT_TTL, NS, SOA, type_to_text
 
 
@@ -167,9 +167,9 @@ def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
         if not pattern.reaches(apex):
             draft.error(
                 (*zone.path, "ignore", number),
-                f'"{pattern}" matches no name in the zone {plain(apex)}',
+                f'"{pattern}" matches no name in the zone {format_name(apex)}',
                 code="invalid-value",
-                suggestion=f'write the full name, such as "home.{plain(apex)} A"',
+                suggestion=f'write the full name, such as "home.{format_name(apex)} A"',
             )
     ignored = GrantSet(zone.ignore)
     # A zone whose records are all ignored still lists its SOA and NS. Only a pattern with that type can mean them.
@@ -179,7 +179,7 @@ def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
     if listed:
         name, type_ = listed[0]
         message = (
-            f"ignore matches {plain(name)} {type_to_text(type_)}{and_more(len(listed) - 1)}, "
+            f"ignore matches {format_name(name)} {type_to_text(type_)}{and_more(len(listed) - 1)}, "
             "but qdns apply still writes the records that the file lists; remove them to keep dynamic updates"
         )
         report_record(draft, zone.path, zone.places[name, type_], message, "warning")

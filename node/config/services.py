@@ -9,7 +9,7 @@ from node.config.parse import ConfigDraft
 from node.config.toml import Path as KeyPath
 from node.health.combinations import fail_open_conflicts, find_conflicts, with_default_priorities
 from node.health.service import Service, service_problem
-from node.zone.name import is_within, iter_ancestors, plain, to_text
+from node.zone.name import format_name, is_within, iter_ancestors, to_text
 
 PROBES_PER_SECOND_MAX = 4_000
 """Capacity of one core, see docs/performance.md."""
@@ -78,7 +78,7 @@ def _check_combinations(draft: ConfigDraft, service: Service, path: KeyPath, nod
         # The cluster may have more nodes than the file, and a removed node must not keep the others from starting.
         # Neither must a removed endpoint.
         report = draft.warning if key in ("rule", "min_voters", "fail_open") else draft.error
-        report(where, f"{plain(service.fqdn)}: {message}", code="no-effect")
+        report(where, f"{format_name(service.fqdn)}: {message}", code="no-effect")
 
 
 def _check_service(draft: ConfigDraft, service: Service, path: KeyPath, nodes: Sequence[str]) -> None:

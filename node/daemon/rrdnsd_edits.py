@@ -22,7 +22,7 @@ from node.state.state import State
 from node.util.faults import Fault, faults
 from node.util.files import replace_file
 from node.util.timers import next_period
-from node.zone.name import plain
+from node.zone.name import format_name
 
 logger = structlog.get_logger()
 
@@ -87,7 +87,7 @@ def compare(config: Config, state: State, before: Digests | None, path: Path) ->
 
 
 def _make_digests(services: Iterable[Service], targets: Iterable[Target]) -> Digests:
-    definitions: dict[str, object] = {f"service {plain(service.fqdn)}": service for service in services}
+    definitions: dict[str, object] = {f"service {format_name(service.fqdn)}": service for service in services}
     definitions |= {f"push {target.name}": target for target in targets}
     return {
         name: hashlib.sha256(msgspec.msgpack.encode(spec)).hexdigest() for name, spec in definitions.items()

@@ -24,7 +24,7 @@ from node.state.apply.sealed_tables import SEALED_KINDS
 from node.state.apply.settings import OIDC, OIDC_SECRET, SETTINGS, cluster_settings
 from node.state.kinds import Kind
 from node.state.state import State
-from node.zone.name import plain
+from node.zone.name import format_name
 
 logger = structlog.get_logger()
 _FOLLOWED_KINDS: tuple[Kind[Any], ...] = (*SEALED_KINDS.values(), TARGET, SETTINGS, OIDC, OIDC_SECRET)
@@ -129,8 +129,8 @@ def _list_keys(settings: DnsComponentSettings) -> tuple[TsigKey, ...]:
     access = respond.access
     keys = (
         TsigKey(
-            plain(name),
-            plain(key.algorithm),
+            format_name(name),
+            format_name(key.algorithm),
             tuple(map(str, access.updates.get(name, ()))),
             name in access.transfer_keys,
         )

@@ -22,7 +22,7 @@ from node.state.texts.sentences import describe_event
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
 from node.util.text import has_any
-from node.zone.name import plain, search_spellings
+from node.zone.name import format_name, search_spellings
 
 LINES_SHOWN = 50
 EVENTS_SHOWN = 100
@@ -112,7 +112,7 @@ def _mentions(event: Event, spellings: frozenset[str]) -> bool:
 
 def _names_record(state: State, index: int, spellings: frozenset[str]) -> bool:
     entry = find_readable_entry(state, index)
-    return entry is not None and any(has_any(plain(name), spellings) for name, _ in entry.rrsets)
+    return entry is not None and any(has_any(format_name(name), spellings) for name, _ in entry.rrsets)
 
 
 def _can_undo(state: State, index: int) -> bool:

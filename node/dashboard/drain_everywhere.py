@@ -19,7 +19,7 @@ from node.state.model.token_scopes import allows
 from node.state.state import ServiceState, State
 from node.util.cancellation import until_cancelled
 from node.util.text import pluralize
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 class DrainOffer(NamedTuple):
@@ -92,7 +92,7 @@ def _override_kind(overrides: Mapping[str, Override], address: str) -> OverrideK
 
 
 def _name_services(keys: Iterable[EndpointKey], noun: str) -> str:
-    fqdns = sorted({plain(key.fqdn) for key in keys})
+    fqdns = sorted({format_name(key.fqdn) for key in keys})
     return f"{pluralize(len(fqdns), noun)}: {format_some(fqdns)}"
 
 

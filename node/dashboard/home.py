@@ -28,7 +28,7 @@ from node.state.changes.older_events import iter_kept_events
 from node.state.state import ZoneView
 from node.stats.reader import TrafficQuestion
 from node.util.text import pluralize
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 SERVICES_SHOWN = 8
 ACTIVITY_SHOWN = 8
@@ -118,7 +118,7 @@ def _service_rows(context: ApiContext, badges: Mapping[Name, Badge]) -> list[Row
         bars = context.prober.history.availability(fqdn)
         cells = [{"degraded": "some"}.get(bar.state, bar.state) for bar in bars]
         rows.append(
-            {"fqdn": plain(fqdn), "badge": badges[fqdn], "cells": cells, "percent": uptime_percent(bars)}
+            {"fqdn": format_name(fqdn), "badge": badges[fqdn], "cells": cells, "percent": uptime_percent(bars)}
         )
     return rows
 

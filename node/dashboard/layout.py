@@ -391,7 +391,7 @@ def _environment() -> "jinja2.Environment":
         "grouped": format_number,
         "urlencode": url_part,
         "sentence": jinja2.pass_context(lambda values, text: as_sentence(text, values.get("object_names", ()))),
-        "plain": lambda name: name.removesuffix(".") or ".",
+        "format_name": lambda name: name.removesuffix(".") or ".",
     }
     return environment
 

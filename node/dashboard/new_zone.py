@@ -22,7 +22,7 @@ from node.dashboard.zones import read_field, zone_path
 from node.state.model.command import BatchCommand, Step
 from node.state.state import State
 from node.util.text import split_list
-from node.zone.name import ROOT, Name, plain, sort_key
+from node.zone.name import ROOT, Name, format_name, sort_key
 
 TEMPLATES_SHOWN = 100
 _FIELDS = ("template", "check", "nameservers", "endpoints")
@@ -38,8 +38,8 @@ def get_new_zone(context: ApiContext, request: Request) -> Response:
         request,
         part="zones",
         command="qdns zone create ZONE",
-        defaults=[plain(name) for name in context.default_name_servers(ROOT)],
-        templates=[plain(name) for name in names[:TEMPLATES_SHOWN]],
+        defaults=[format_name(name) for name in context.default_name_servers(ROOT)],
+        templates=[format_name(name) for name in names[:TEMPLATES_SHOWN]],
     )
 
 
@@ -52,7 +52,7 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
     apex = read_field("name", lambda: read_name(sent["name"]))
     read_field("name", lambda: require_zone_name(context.state(), apex))
     if apex in context.state().zones:
-        raise invalid_body([("/name", f"{plain(apex)} already exists")])
+        raise invalid_body([("/name", f"{format_name(apex)} already exists")])
     if sent.get("file"):
         return import_file(context, request, apex)
     if sent.get("start") == "file":
@@ -62,7 +62,7 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
     command, after = _plan(context, request, apex)
     proposal = Proposal(command, write_response)
     next_path = f"{zone_path(apex)}/delegation"
-    message = f"Zone {plain(apex)} added."
+    message = f"Zone {format_name(apex)} added."
     if not find_losses(after, [command], context):
         return redirect_after(proposal, next_path, message)
     return propose_or_preview(
@@ -70,8 +70,8 @@ def post_new_zone(context: ApiContext, request: Request) -> Reply:
         request,
         proposal,
         part="zones",
-        title=f"Add {plain(apex)}?",
-        command=f"qdns zone create {plain(apex)}",
+        title=f"Add {format_name(apex)}?",
+        command=f"qdns zone create {format_name(apex)}",
         next_path=next_path,
         message=message,
         submit_label="Add zone anyway",
@@ -86,9 +86,9 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[BatchComma
     service = {"healthcheck": check, "endpoints": split_list(addresses)}
     if addresses and not check:
         raise invalid_body([("/check", "enter a health check, such as http://{}:80/")])
-    writes: list[tuple[Handler, str, dict[str, Any]]] = [(put_zone, plain(apex), zone)]
+    writes: list[tuple[Handler, str, dict[str, Any]]] = [(put_zone, format_name(apex), zone)]
     if check:
-        writes.append((put_service, f"www.{plain(apex)}", service))
+        writes.append((put_service, f"www.{format_name(apex)}", service))
     steps: list[Step] = []
     state = context.state()
     # Each handler plans on the State after the one before, so the service finds its new zone.
@@ -104,7 +104,7 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> tuple[BatchComma
         state = state_after(state, proposal.command, request, context)
         command = proposal.command
         steps += command.steps if isinstance(command, BatchCommand) else [command]
-    if check and not state.services[read_name(f"www.{plain(apex)}")].service.endpoints:
+    if check and not state.services[read_name(f"www.{format_name(apex)}")].service.endpoints:
         raise invalid_body([("/endpoints", "enter the addresses of www")])
     batch = BatchCommand(tuple(steps))
     return batch, state_after(context.state(), batch, request, context)

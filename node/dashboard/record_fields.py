@@ -8,7 +8,7 @@ from typing import Literal
 from node.api.http.names import read_host, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import data_text
-from node.zone.name import BadName, Name, from_text, is_within, plain, relative_text, to_text
+from node.zone.name import BadName, Name, format_name, from_text, is_within, relative_text, to_text
 from node.zone.rrset import CAA, SOA, TXT, BadRdata, rdata_from_input, ttl_from_text, type_to_text
 
 
@@ -136,7 +136,7 @@ def read_owner(text: str, apex: Name) -> Name:
     except BadName as error:
         raise invalid_body([("/name", str(error))]) from None
     if not is_within(name, apex):
-        raise invalid_body([("/name", f"{to_text(name)} is not in {plain(apex)}")])
+        raise invalid_body([("/name", f"{to_text(name)} is not in {format_name(apex)}")])
     return name
 
 

@@ -9,7 +9,7 @@ from node.api.http.problem_details import invalid_body
 from node.api.v1.tokens import normalize_scopes
 from node.state.model.token_scopes import SCOPES_MAX, covers, zones_of
 from node.util.text import split_lines
-from node.zone.name import plain
+from node.zone.name import format_name
 
 ZONES_MAX = 2_000
 """Maximum number of zones that a form offers. Others can be entered as custom scopes."""
@@ -71,7 +71,7 @@ def role_picker(context: ApiContext, request: Request, present: Sequence[str], *
     own = request.identity.scopes
     chosen = role_of(present or ("read",))
     # A chosen zone may have been deleted. It stays in the form, so that saving does not drop it unseen.
-    zones = sorted({*sorted(map(plain, context.state().zones))[:ZONES_MAX], *chosen.zones})
+    zones = sorted({*sorted(map(format_name, context.state().zones))[:ZONES_MAX], *chosen.zones})
     options = [
         (word, title, text)
         for word, (title, text) in ROLES.items()

@@ -19,7 +19,7 @@ from node.state.model.secondary_types import SecondaryZone
 from node.util.fields import keys_of, options, to_data
 from node.util.text import format_duration
 from node.zone.catalog import Catalog
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 @page("/settings/secondaries")
@@ -61,7 +61,7 @@ def show_catalogs(context: ApiContext, request: Request) -> Reply:
 def post_catalog(context: ApiContext, request: Request) -> Reply:
     """Add, change or delete a catalog. This has a preview, because secondaries delete the zones that leave it."""
     action, typed_name = read_action(request)
-    name = plain(read_field("name", lambda: read_name(typed_name)))
+    name = format_name(read_field("name", lambda: read_name(typed_name)))
     if action == "delete":
         proposal = call_api(CATALOGS.delete, context, request, {"name": name}, query={"force": "true"})
     else:
@@ -101,7 +101,7 @@ def show_source(context: ApiContext, request: Request) -> Response:
 def post_source(context: ApiContext, request: Request) -> Reply:
     """Preview or make a change of the primaries, unless ``action`` is refresh or promote."""
     sent = request.form
-    name = plain(read_field("name", lambda: read_name(sent.get("zone") or sent.get("name", ""))))
+    name = format_name(read_field("name", lambda: read_name(sent.get("zone") or sent.get("name", ""))))
     values = {"zone": name}
     path = f"/zones/{url_part(name)}"
     title = f"Secondary zone {name}"

@@ -26,7 +26,7 @@ from node.health.service import ENDPOINTS_MAX, Endpoint, Service, endpoint_key, 
 from node.state.preference import describe_missing_sites
 from node.state.state import ServiceState, State, current_ttl
 from node.util.fields import form_fields, keys_of, to_data
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import RRset
 
 POLICIES: dict[str, dict[str, str]] = {
@@ -116,7 +116,7 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
         request,
         part="services",
         command="qdns service create NAME ADDRESS --check CHECK",
-        origin=origin and plain(read_name(origin)),
+        origin=origin and format_name(read_name(origin)),
         addresses=addresses,
         records_seen=_digest(records),
         former_ttl=max((current_ttl(context.state(), rrset) for rrset in records), default=0),
@@ -156,7 +156,7 @@ def post_new_service(context: ApiContext, request: Request) -> Reply:
         raise invalid_body([("/policy", f"must be one of {', '.join(POLICIES)}")])
     body = _read_settings(sent, None) | POLICIES[policy] | {"endpoints": _read_endpoint_rows(sent, policy)}
     query = {"replace_records": "true"} if sent.get("from") or "replace_records" in sent else {}
-    name = plain(fqdn)
+    name = format_name(fqdn)
     proposal = call_api(services.put_service, context, request, {"fqdn": name}, body, query)
     if sent.get("from") and sent.get("records_seen") != _digest(_records_at(state, fqdn)):
         raise Problem(
@@ -187,10 +187,10 @@ def _read_new_name(state: State, sent: Mapping[str, str]) -> Name:
     except Problem as problem:
         raise invalid_body([("/fqdn", problem.detail)]) from None
     if fqdn in state.services:
-        raise invalid_body([("/fqdn", f"{plain(fqdn)} is already a service")])
+        raise invalid_body([("/fqdn", f"{format_name(fqdn)} is already a service")])
     if not sent.get("from") and "replace_records" not in sent and _records_at(state, fqdn):
         raise invalid_body(
-            [("/fqdn", f'{plain(fqdn)} has records; tick "Replace existing records" to replace them')]
+            [("/fqdn", f'{format_name(fqdn)} has records; tick "Replace existing records" to replace them')]
         )
     return fqdn
 
@@ -250,7 +250,7 @@ def post_settings(context: ApiContext, request: Request) -> Reply:
     """Save the settings. The action ``test`` only tests them, and ``delete`` deletes the service."""
     sent = request.form
     service = services.find_service(context.state(), request.values["fqdn"]).service
-    name = plain(service.fqdn)
+    name = format_name(service.fqdn)
     if sent.get("action") == "delete":
         query = {"keep_records": "true"} if "keep_records" in sent else {}
         proposal = call_api(services.delete_service, context, request, {"fqdn": name}, query=query)
@@ -282,7 +282,7 @@ def post_overview(context: ApiContext, request: Request) -> Reply:
     """Add an endpoint, test the check, or do what ``propose_override`` does."""
     sent = request.form
     stored = services.find_service(context.state(), request.values["fqdn"])
-    path = service_path(plain(stored.service.fqdn))
+    path = service_path(format_name(stored.service.fqdn))
     if sent.get("action") == "test":
         return run_test(context, request)
     if sent.get("action") != "add":
@@ -306,7 +306,7 @@ def post_endpoint(context: ApiContext, request: Request) -> Reply:
     stored = services.find_service(context.state(), request.values["fqdn"])
     address = services.read_address(request)
     action = request.form.get("action")
-    path = service_path(plain(stored.service.fqdn))
+    path = service_path(format_name(stored.service.fqdn))
     if action == "save":
         return redirect_after(_put_endpoint(context, request, stored, address), path, f"{address} saved.")
     if action == "remove":

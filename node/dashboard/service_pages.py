@@ -62,7 +62,7 @@ from node.state.state import Event, ServiceState, find_service_targets, publishe
 from node.util.cancellation import until_cancelled
 from node.util.fields import Field, options, to_data
 from node.util.text import format_duration, has_any, split_list
-from node.zone.name import plain, search_spellings, to_text
+from node.zone.name import format_name, search_spellings, to_text
 
 PAGE_SIZE = 50
 LINES_MAX = 6
@@ -97,7 +97,7 @@ def _list_page(context: ApiContext, request: Request) -> Response:
     wanted_states = {"": _STATES, "failing": _STATES[:2]}.get(wanted_state, (wanted_state,))
     matching = []
     for fqdn, stored in until_cancelled(services.items()):
-        name = plain(fqdn)
+        name = format_name(fqdn)
         state = _state_of(stored)
         if state in wanted_states and _matches(name, stored, words):
             matching.append((_STATES.index(state), natural_key(fqdn, from_left=True), name, fqdn))
@@ -207,7 +207,7 @@ def render_service_page(
     template: str, context: ApiContext, request: Request, stored: ServiceState, *, tab: str, **values: Any
 ) -> Response:
     """Render a template that extends ``service_frame``."""
-    fqdn = plain(stored.service.fqdn)
+    fqdn = format_name(stored.service.fqdn)
     return render_page(
         template,
         context,
@@ -288,7 +288,7 @@ async def _find_with_histories(
     context: ApiContext, request: Request, span: str
 ) -> tuple[ServiceState, dict[str, ProbeHistoryRow]]:
     """Return the service of the path, and the probes of the nodes that answer."""
-    name = plain(find_service(context.state(), request.values["fqdn"]).service.fqdn)
+    name = format_name(find_service(context.state(), request.values["fqdn"]).service.fqdn)
     answers = await context.peers.ask(f"/v1/probe-history?service={url_part(name)}&span={span}")
     stored = find_service(context.state(), name)  # it may have changed during the wait
     histories = {node: row for node, answer in answers.items() if (row := _read_history(answer, span))}
@@ -472,7 +472,7 @@ def propose_override(context: ApiContext, request: Request, address: str, next_p
     if action == "drain-everywhere":
         return propose_drain_everywhere(state, request, stored, address, next_path)
 
-    fqdn = plain(stored.service.fqdn)
+    fqdn = format_name(stored.service.fqdn)
     label = endpoint_names([stored]).get(address, address)
     handler, body, message = _read_action(request.form, fqdn, address, label)
     content = b"" if body is None else json.dumps(body).encode()

@@ -17,7 +17,7 @@ from node.api_types.stats import TopRow
 from node.dashboard.layout import page, render_page
 from node.stats.database import Topic
 from node.stats.reader import TrafficQuestion
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 ROWS_SHOWN = 10
 QUERIES_SHOWN = 12
@@ -91,7 +91,7 @@ async def _show(
         del tops[0]  # it would list the one name
     command = f"qdns stats --since {chosen}"
     if zone is not None:
-        command += f" --zone {quote(plain(zone))}"
+        command += f" --zone {quote(format_name(zone))}"
     if name:
         command += f" --name {quote(name)}"
     return render_page(
@@ -120,12 +120,12 @@ async def get_traffic(context: ApiContext, request: Request) -> Response:
 async def get_zone_traffic(context: ApiContext, request: Request) -> Response:
     """Show the traffic of a zone."""
     zone = named_zone(context.state(), request.values["zone"]).name
-    return await _show(context, request, zone, part="zones", tab="traffic", zone_name=plain(zone))
+    return await _show(context, request, zone, part="zones", tab="traffic", zone_name=format_name(zone))
 
 
 @page("/services/{fqdn}/traffic", accepts_zone_scopes=True)
 async def get_service_traffic(context: ApiContext, request: Request) -> Response:
     """Show the traffic of a service."""
     service = find_service(context.state(), request.values["fqdn"]).service
-    fqdn = plain(service.fqdn)
+    fqdn = format_name(service.fqdn)
     return await _show(context, request, service.zone, fqdn, part="services", tab="traffic", fqdn=fqdn)

@@ -14,7 +14,7 @@ from node.dashboard.zones import recheck_delegation, render_zone_page
 from node.monitoring.delegations import delegation_status
 from node.state.name_servers import is_internal
 from node.state.state import parent_zone
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.reverse import is_reverse
 
 
@@ -35,7 +35,7 @@ def get_delegation(context: ApiContext, request: Request) -> Response:
         for address in server.glue or ():
             is_unusable = has_registrar and not ipaddress.ip_address(address).is_global
             fields.append(("Its address", address, "Not reachable from the Internet" if is_unusable else ""))
-    defaults = sorted(map(plain, context.default_name_servers(zone.name)))
+    defaults = sorted(map(format_name, context.default_name_servers(zone.name)))
     return render_zone_page(
         "delegation.html.j2",
         context,

@@ -21,7 +21,7 @@ from node.state.apply.signing import zone_for_ds
 from node.state.model.token_scopes import Need, allows
 from node.state.state import is_automatic
 from node.zone.dnssec.key_algorithms import BY_NUMBER
-from node.zone.name import plain
+from node.zone.name import format_name
 
 _DIGEST_NAMES = {"1": "SHA-1", "2": "SHA-256", "4": "SHA-384"}
 
@@ -45,7 +45,7 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
     signing = state.signing.get(zone.name)
     row = signing_row(state, zone.name, replica_warnings(context.cluster.status())) if signing else None
     parent = zone_for_ds(state, zone.name)
-    parent_name = plain(parent.name) if parent else ""
+    parent_name = format_name(parent.name) if parent else ""
     return render_zone_page(
         "dnssec.html.j2",
         context,
@@ -53,7 +53,7 @@ def get_zone_dnssec(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="dnssec",
-        command=f"qdns dnssec status {quote(plain(zone.name))}",
+        command=f"qdns dnssec status {quote(format_name(zone.name))}",
         is_signed=zone.is_signed,
         may_sign=may_sign and not is_automatic(state, zone.name),
         dnssec=row,
@@ -89,7 +89,7 @@ def _registrar_fields(ds: str, zone: SignedZone) -> list[tuple[str, str, str]]:
 def post_zone_dnssec(context: ApiContext, request: Request) -> Reply:
     """Preview or make the change of the signing that the field ``dnssec`` names."""
     zone = named_zone(context.state(), request.values["zone"])
-    return _change_signing(context, request, plain(zone.name))
+    return _change_signing(context, request, format_name(zone.name))
 
 
 def _change_signing(context: ApiContext, request: Request, zone: str) -> Proposal | Response:

@@ -23,7 +23,7 @@ from node.state.state import AuditEntry
 from node.state.texts.sentences import CHANGES_BYTES_MAX
 from node.util.cancellation import raise_if_cancelled
 from node.util.field_types import write_seconds
-from node.zone.name import Name, is_within, plain, relative_text, to_text
+from node.zone.name import Name, format_name, is_within, relative_text, to_text
 from node.zone.rrset import RRset, type_to_text
 
 ENTRIES_SHOWN = 25
@@ -63,7 +63,7 @@ def _history_page(context: ApiContext, request: Request) -> Response:
         tab="history",
         entries=rows,
         older=older,
-        command=f"qdns event audit --name {quote(plain(zone.name))}",
+        command=f"qdns event audit --name {quote(format_name(zone.name))}",
         is_first_page="before" not in request.query,
     )
 
@@ -90,7 +90,7 @@ def _entry_row(entry: AuditEntry, apex: Name, identity: Identity, *, can_undo: b
 
 def _is_about_other_zone(difference: PlanDifference, apex: Name) -> bool:
     if difference.kind == "zone":
-        return difference.name.removesuffix(".") != plain(apex).removesuffix(".")
+        return difference.name.removesuffix(".") != format_name(apex).removesuffix(".")
     rrset = difference.after or difference.before
     return isinstance(rrset, RRset) and not is_within(rrset.name, apex)
 

@@ -35,7 +35,7 @@ from node.util.capacity import Capacity, Holder
 from node.util.processor_time import current_account
 from node.util.programs import python_environment
 from node.util.text import split_list
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 READ_S_MAX = 60
 PROBLEMS_SHOWN = 20
@@ -62,7 +62,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
         raise invalid_body([("/file", f"{_summarize(losses)}. Correct the file, or accept the losses.")])
     lost_names = [] if request.form.get("step") == "commit" else try_commands(commands, request, context).losses
     row = plan.row()
-    name = plain(apex)
+    name = format_name(apex)
     # A preview adds the zone's serial to the form, and the commit sends it back.
     request.form = {"serial": str(plan.base_serial), **request.form}
     if request.form["serial"] != str(plan.base_serial):
@@ -90,7 +90,7 @@ def import_file(context: ApiContext, request: Request, apex: Name) -> Proposal |
 def _read_form(state: State, request: Request, apex: Name, generated_max: int) -> UploadedFile:
     text = request.form.get("file", "")
     servers = split_list(request.form.get("new_nameservers", ""))
-    names = read_field("new_nameservers", lambda: tuple(plain(read_name(server)) for server in servers))
+    names = read_field("new_nameservers", lambda: tuple(format_name(read_name(server)) for server in servers))
     try:
         content = (
             base64.b64decode(text.removeprefix(_BINARY))
@@ -99,7 +99,7 @@ def _read_form(state: State, request: Request, apex: Name, generated_max: int) -
         )
     except ValueError:
         raise invalid_body([("/file", "the file is damaged; choose it again")]) from None
-    return UploadedFile(plain(apex), content, names, default_ttl(state, apex), generated_max)
+    return UploadedFile(format_name(apex), content, names, default_ttl(state, apex), generated_max)
 
 
 def _summarize(problems: list[str]) -> str:
@@ -125,7 +125,7 @@ def _plan(
     )
     planner.add(apex, given)
     if planner.refused:
-        raise invalid_body([("/file", planner.refused[plain(apex)])])
+        raise invalid_body([("/file", planner.refused[format_name(apex)])])
     (plan,) = planner.finish()
     commands = iter_commands(state, [plan]) if select_changed([plan]) else plan.records.iter_commands(state)
     shadowed = [f"{rrset}: a service answers for this name" for rrset in plan.shadowed]

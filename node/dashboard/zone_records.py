@@ -45,7 +45,7 @@ from node.util.text import pluralize
 from node.zone.check import SpotCheck
 from node.zone.dnssec.signatures import Finding
 from node.zone.lease import LeaseKey
-from node.zone.name import plain, relative_text
+from node.zone.name import format_name, relative_text
 from node.zone.rrset import AAAA, ALIAS, COMMENT_CHARACTERS_MAX, A, RRset, type_to_text
 from node.zone.zone import Zone
 
@@ -77,7 +77,7 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     apex = named_zone(context.state(), request.values["zone"]).name
     listing = context.record_indexes.list_records(apex, context.state)
     if listing is None:
-        raise Problem("not_found", f"there is no zone {plain(apex)}")
+        raise Problem("not_found", f"there is no zone {format_name(apex)}")
 
     state, zone, view = listing.state, listing.zone, _read_view(request)
     type_ = read_type(view["type"]) if "type" in view else None
@@ -104,7 +104,7 @@ def _records_page(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="records",
-        command=f"qdns record list {quote(plain(apex))}",
+        command=f"qdns record list {quote(format_name(apex))}",
         findings=findings,
         rows=rows,
         paging=paging,
@@ -143,7 +143,7 @@ def _row(state: State, zone: Zone, record: IndexedRecord, scopes: tuple[str, ...
         "key": "" if is_service else record_key(record),
         "id": _row_id(record),
         "name": relative_text(rrset.name, zone.name),
-        "fqdn": plain(rrset.name),
+        "fqdn": format_name(rrset.name),
         "type": type_to_text(rrset.type),
         "data": record_text(record),
         "ttl": write_seconds(ttl_now) if rrset.rdatas else "",
@@ -208,7 +208,7 @@ def _editor(state: State, zone: Zone, request: Request) -> Row | None:
     return {
         "key": key if keeps_key else record_key(record),
         "row_id": _row_id(record),
-        "fqdn": plain(rrset.name),
+        "fqdn": format_name(rrset.name),
         "fields": fields | field_values(rrset.type, record.rdata) | {"disabled": record.is_disabled},
         "set_size": len(rrset.rdatas) + len(rrset.disabled_rdatas),
     }
@@ -256,7 +256,9 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
     new = RRset(name, type_, ttl, (rdata,), comment, disabled="disabled" in sent)
     edit.add(new)
     verb = "Added" if old is None else "Saved"
-    message = f"{verb} the {type_to_text(type_)} record for {plain(name)}.{_describe_sharing(others, new)}"
+    message = (
+        f"{verb} the {type_to_text(type_)} record for {format_name(name)}.{_describe_sharing(others, new)}"
+    )
     next_path = _address(zone, _read_view(request) | {"focus": _row_id(IndexedRecord(new, rdata))})
     return redirect_after(_proposal(edit), next_path, message)
 
@@ -273,7 +275,7 @@ def _delete(state: State, zone: Zone, request: Request) -> Proposal:
     edit = ZoneEdit(state, zone)
     record = lookup.require_unchanged("" if lookup.record is None else "Delete it again if you still want to.")
     edit.remove(record)
-    message = f"Deleted the {type_to_text(record.rrset.type)} record for {plain(record.rrset.name)}."
+    message = f"Deleted the {type_to_text(record.rrset.type)} record for {format_name(record.rrset.name)}."
     return redirect_after(_proposal(edit), _address(zone, _read_view(request)), message)
 
 
@@ -316,6 +318,6 @@ def _change_selected(context: ApiContext, state: State, zone: Zone, request: Req
         message=message,
         submit_label=f"Delete {count}" if is_deletion else "Set TTL",
         is_destructive=is_deletion,
-        command=f"qdns record list {quote(plain(zone.name))}",
+        command=f"qdns record list {quote(format_name(zone.name))}",
         next_path=_address(zone, _read_view(request)),
     )

@@ -23,7 +23,7 @@ from node.state.quota_limits import zone_limits
 from node.state.state import is_read_only
 from node.util.field_types import write_seconds
 from node.util.text import pluralize, split_list
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.zone import Zone
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -79,7 +79,7 @@ def get_zone_check(context: ApiContext, request: Request) -> Response:
         state,
         zone,
         tab="settings",
-        command=f"qdns zone check {quote(plain(zone.name))}",
+        command=f"qdns zone check {quote(format_name(zone.name))}",
         findings=findings[:FINDINGS_SHOWN],
         count=len(findings),
     )
@@ -112,7 +112,7 @@ def post_zone_settings(context: ApiContext, request: Request) -> Reply:
 
 
 def _delete(context: ApiContext, request: Request, zone: Zone) -> Reply:
-    name = plain(zone.name)
+    name = format_name(zone.name)
     proposal = call_api(delete_zone, context, request, {"zone": name})
     records = pluralize(count_records(context.state(), zone), "record")
     return propose_or_preview(

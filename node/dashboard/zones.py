@@ -23,7 +23,7 @@ from node.state.model.token_scopes import Need, allows, includes_in_zone
 from node.state.state import AuditEntry, State, is_read_only
 from node.state.zone_view import find_readable_entry
 from node.util.cancellation import until_cancelled
-from node.zone.name import Name, plain, to_text, try_encode_labels
+from node.zone.name import Name, format_name, to_text, try_encode_labels
 from node.zone.zone import Zone, sort_names
 
 AUDIT_ENTRIES_READ = 20_000
@@ -66,7 +66,7 @@ def _alphabetic_key(name: Name) -> tuple[bytes, ...]:
 
 def _list_row(context: ApiContext, state: State, zone: Zone, change: AuditEntry | None) -> Row:
     return {
-        "name": plain(zone.name),
+        "name": format_name(zone.name),
         "records": count_records(state, zone),
         "serial": zone.serial,
         "source": source_badges(state, zone),
@@ -104,7 +104,7 @@ def may_read_entry(state: State, entry: AuditEntry) -> bool:
 
 def zone_path(name: Name) -> str:
     """Return the path of the records of a zone."""
-    return f"/zones/{url_part(plain(name))}"
+    return f"/zones/{url_part(format_name(name))}"
 
 
 def render_zone_page(
@@ -127,7 +127,7 @@ def render_zone_page(
         part="zones",
         command=command,
         zone=zone_row(state, zone),
-        zone_name=plain(zone.name),
+        zone_name=format_name(zone.name),
         zone_path=zone_path(zone.name),
         may_add=includes_in_zone(scopes, "records:write", zone.name) and not is_read_only(state, zone),
         may_manage=allows(scopes, Need("records:write", zone.name)),

@@ -31,7 +31,7 @@ from node.state.state import (
 from node.state.texts.problems import describe_transfer_problem
 from node.util.addresses import read_plain
 from node.util.text import and_more, format_seconds, pluralize
-from node.zone.name import NAME_BYTES_MAX, Name, is_within, plain, to_text
+from node.zone.name import NAME_BYTES_MAX, Name, format_name, is_within, to_text
 from node.zone.name_tree import NameNode
 from node.zone.rrset import (
     AAAA,
@@ -108,7 +108,7 @@ def explain(state: State, name: Name, type_: int, client: str = "", *, node: str
     if answer.choice is not None and len(answer.choice.answered) > 1:
         amount = f"one of {len(answer.choice.answered)} endpoints"
     head = Line(
-        0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {amount}"
+        0, f"{format_name(name)} {type_to_text(type_)} is answered with {_RCODES[answer.kind.rcode]}, {amount}"
     )
     return Explanation(
         state.index,
@@ -144,8 +144,10 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
         kind = AnswerKind.BROKEN
         problem = describe_transfer_problem(secondary.problem) or "its first transfer is running"
         why = f"is an {secondary.status} secondary zone: {problem}"
-    head = Line(0, f"{plain(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records")
-    lines = head, Line(1, f"{plain(zone)} {why}")
+    head = Line(
+        0, f"{format_name(name)} {type_to_text(type_)} is answered with {_RCODES[kind.rcode]}, no records"
+    )
+    lines = head, Line(1, f"{format_name(zone)} {why}")
     return Explanation(
         state.index, to_text(name), type_to_text(type_), kind.value[0], kind.rcode, (), lines, ()
     )
@@ -166,7 +168,7 @@ def _class_lines(
             if view.numbers[own.class_name] == number and own.rrset.type in (type_, CNAME):
                 reason = unserved_reason(state, own)
                 is_replaced = owner == last and not reason
-                text = f"the class {own.class_name} has its own {plain(owner)} {type_to_text(own.rrset.type)}"
+                text = f"the class {own.class_name} has its own {format_name(owner)} {type_to_text(own.rrset.type)}"
                 yield Line(2, f"{text}, which is not answered: {reason}" if reason else text)
 
     publisher = find_publisher(state, last)
@@ -218,7 +220,9 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
     """Add a line for each step of the lookup; return the name or wildcard that answers at the end."""
     zone = zone_for(state.zones, name, type_)
     if zone is None:
-        lines.append(Line(1, f"{plain(name)} is not in any zone of this cluster; {_format_zone_names(state)}"))
+        lines.append(
+            Line(1, f"{format_name(name)} is not in any zone of this cluster; {_format_zone_names(state)}")
+        )
         return name
     seen: set[Name] = set()
     last = name
@@ -228,13 +232,11 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
         if target is None:
             return last
         if not is_followed(state.zones, zone, target, type_):
-            text = (
-                f"{plain(target)} is in another zone: the response ends here, and resolvers ask for that name"
-            )
+            text = f"{format_name(target)} is in another zone: the response ends here, and resolvers ask for that name"
             lines.append(Line(1, text))
             return last
         if target in seen:
-            lines.append(Line(1, f"{plain(target)} appears twice: the aliases form a loop"))
+            lines.append(Line(1, f"{format_name(target)} appears twice: the aliases form a loop"))
             return last
         name = target
     lines.append(Line(1, f"more than {STEPS_MAX} aliases are not followed"))
@@ -244,7 +246,7 @@ def _walk(state: State, name: Name, type_: int, lines: list[Line]) -> Name:
 def _step(state: State, zone: Zone, name: Name, type_: int, lines: list[Line]) -> tuple[Name, Name | None]:
     """Add the lines of one name; return the owner of its records, and the target if it is an alias."""
     if enabled_rrset(zone.node(zone.name), SOA) is None:
-        lines.append(Line(1, f"the zone {plain(zone.name)} has no enabled SOA record"))
+        lines.append(Line(1, f"the zone {format_name(zone.name)} has no enabled SOA record"))
         return name, None
     location = locate(zone, name, type_)
     lines.append(Line(1, _describe_location(state, zone, location, name)))
@@ -258,7 +260,7 @@ def _step(state: State, zone: Zone, name: Name, type_: int, lines: list[Line]) -
 
 
 def _format_zone_names(state: State) -> str:
-    names = [plain(apex) for apex in sorted(state.zones)]
+    names = [format_name(apex) for apex in sorted(state.zones)]
     if not names:
         return "the cluster has no zones"
     more = and_more(len(names) - _ZONES_SHOWN_MAX)
@@ -266,9 +268,9 @@ def _format_zone_names(state: State) -> str:
 
 
 def _describe_location(state: State, zone: Zone, location: NameLocation, name: Name) -> str:
-    where = f"in the zone {plain(zone.name)} (serial {zone.serial})"
-    owner = plain(location.owner)
-    text = plain(name)
+    where = f"in the zone {format_name(zone.name)} (serial {zone.serial})"
+    owner = format_name(location.owner)
+    text = format_name(name)
     match location.status:
         case NameStatus.EXACT if not any(rrset.is_served for rrset in location.node.rrsets):
             why = "there are names below it or disabled records"
@@ -333,7 +335,7 @@ def _add_record_lines(location: NameLocation, type_: int, lines: list[Line]) -> 
         others = f", only {', '.join(types)}" if types else ""
         lines.append(Line(2, f"it has no {word} records{others}"))
         return None
-    lines.append(Line(2, f"it has a CNAME to {plain(Name(alias.rdatas[0]))}"))
+    lines.append(Line(2, f"it has a CNAME to {format_name(Name(alias.rdatas[0]))}"))
     lines.extend(_signature_lines(location.node, CNAME))
     return Name(alias.rdatas[0].lower())
 
@@ -376,7 +378,7 @@ def _warning_lines(state: State, publisher: Publisher) -> Iterator[Line]:
     if stored is None:
         return
     if stored.fail_open:
-        name = plain(stored.service.fqdn)
+        name = format_name(stored.service.fqdn)
         yield Line(1, f"fail-open: too few endpoints of {name} are up, so failed ones stay published")
     yield from (Line(1, text) for text in describe_families(stored, stored.published))
 
@@ -385,15 +387,17 @@ def _publisher_lines(state: State, publisher: Publisher) -> Iterator[Line]:
     zone = publisher.zone
     name = publisher.definition.fqdn
     if isinstance(publisher, AliasState):
-        yield Line(1, f"the addresses of {plain(name)} follow an ALIAS record")
+        yield Line(1, f"the addresses of {format_name(name)} follow an ALIAS record")
         return
     if publisher.service.answer == "cname":
-        yield Line(1, f"the CNAME of {plain(name)} follows the health of a service")
+        yield Line(1, f"the CNAME of {format_name(name)} follows the health of a service")
     else:
-        yield Line(1, f"the addresses of {plain(name)} follow the health of a service")
+        yield Line(1, f"the addresses of {format_name(name)} follow the health of a service")
     yield from fallback_lines(state, publisher)
     if zone not in state.zones or not is_within(name, zone):
-        yield Line(2, f"its zone {plain(zone)} is not served by this cluster, so the service is only pushed")
+        yield Line(
+            2, f"its zone {format_name(zone)} is not served by this cluster, so the service is only pushed"
+        )
 
 
 assert {kind.rcode for kind in AnswerKind} == set(_RCODES)

@@ -17,7 +17,7 @@ from node.util.field_types import Duration, Word
 from node.util.fields import HIDDEN, BadSpecKey, Inline, Key, Spec, Typed, find_problem, keys_of
 from node.util.validation import Require, Text
 from node.zone.field_types import NO_NAME, DomainName, RecordType
-from node.zone.name import BadName, Name, from_text, plain, to_text
+from node.zone.name import BadName, Name, format_name, from_text, to_text
 from node.zone.rrset import BadRdata, type_from_text, type_to_text
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
@@ -559,7 +559,7 @@ def describe_hosts(check: Check, fqdn: Name) -> str:
         if any(name.lower() == "host" for name, _ in sent.headers):
             names.append("as in its Host header")  # headers may be secret
         elif has_option(sent.kind, "host"):
-            names.append(sent.host or plain(fqdn))
+            names.append(sent.host or format_name(fqdn))
     return ", ".join(dict.fromkeys(names))
 
 
@@ -582,7 +582,7 @@ def _path(check: Check) -> str:
     if check.kind == "grpc" and check.grpc_service:
         return f"/{check.grpc_service}"
     if check.kind == "dns":
-        name = plain(check.query_name) if check.query_name != NO_NAME else ""
+        name = format_name(check.query_name) if check.query_name != NO_NAME else ""
         return f"/{name}?type={type_to_text(check.query_type)}"
     return ""
 
@@ -707,7 +707,7 @@ class CredentialScope(NamedTuple):
     def problem(self, check: Check, fqdn: Name) -> str | None:
         """Return why this check of a service cannot use the credentials, or None."""
         subject = f"the credentials {check.credentials}"
-        service = plain(fqdn)
+        service = format_name(fqdn)
         # A dot within a label is no boundary: a\.shop.example.com is in example.com, not below shop.example.com.
         comparable = service.replace("\\.", "\\046")
         if not any(fnmatchcase(comparable, pattern) for pattern in self.services):

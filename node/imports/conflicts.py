@@ -10,7 +10,7 @@ from node.health.service import Service
 from node.state.apply.classes import CLASS, iter_class_rrsets
 from node.state.model.class_types import ClientClass
 from node.state.state import ServiceState, State
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.serial import MODULUS
 
 MARK = "imported"
@@ -44,11 +44,11 @@ def iter_service_conflicts(
         if fqdn not in wanted and fqdn not in obsolete:
             continue
         if not any(MARK in endpoint.tags for endpoint in stored.service.endpoints):
-            yield f"the service {plain(fqdn)}, which no import created, would be replaced"
+            yield f"the service {format_name(fqdn)}, which no import created, would be replaced"
         kept = set() if fqdn in obsolete else {endpoint.key for endpoint in wanted[fqdn].endpoints}
         for address, override in stored.overrides:
             if override.kind != "up" and address in addresses and address not in kept:
-                yield f"{plain(fqdn)}/{address} was withdrawn by an operator, and would be published again"
+                yield f"{format_name(fqdn)}/{address} was withdrawn by an operator, and would be published again"
 
 
 class ClassConflicts:
@@ -90,13 +90,13 @@ class ClassConflicts:
 
 def _find_users(state: State, zones: Collection[Name]) -> dict[str, str]:
     """Return a name that depends on each class. What the import replaces does not count."""
-    users = {row.class_name: plain(row.rrset.name) for row in iter_class_rrsets(state)}
+    users = {row.class_name: format_name(row.rrset.name) for row in iter_class_rrsets(state)}
     by_site = {}
     for stored in state.services.values():
         service = stored.service
         for endpoint in service.endpoints if service.prefer == "nearest" else ():
             if service.zone not in zones or MARK not in endpoint.tags:
-                by_site[endpoint.site] = plain(service.fqdn)
+                by_site[endpoint.site] = format_name(service.fqdn)
     for name, class_state in state.classes.items():
         for site in by_site.keys() & class_state.spec.sites:
             users[name] = by_site[site]

@@ -3,7 +3,7 @@
 from node.api_types.writes import MissingAddresses
 from node.state.host_explanation import describe_host, host_status
 from node.state.state import State, find_publisher, iter_publishers
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 
 def awaits_addresses(state: State, zones: set[Name]) -> bool:
@@ -29,12 +29,14 @@ def list_missing_addresses(
         # Clients look up the target of a CNAME themselves.
         if stored.definition.answer == "cname":
             for name, host in stored.hosts.items():
-                rows.pop((plain(fqdn), host.lookup or name), None)
+                rows.pop((format_name(fqdn), host.lookup or name), None)
         elif stored.zone in zones:
             for name, host in stored.hosts.items():
                 status = host_status(host)
                 if status != "resolved":
                     is_failure = status == "pending" or host.is_limited or fqdn in state.whole.stale_publishers
-                    row = MissingAddresses(plain(fqdn), name, f"{name} {describe_host(name, host)}", is_failure)
+                    row = MissingAddresses(
+                        format_name(fqdn), name, f"{name} {describe_host(name, host)}", is_failure
+                    )
                     rows.setdefault((row.fqdn, host.lookup or name), row)
     return [rows[key] for key in sorted(rows)]

@@ -10,7 +10,7 @@ from node.state.state import State, ZoneSigning
 from node.zone.dnssec.key_algorithms import BadKey
 from node.zone.dnssec.keys import KSK_FLAGS, Keyring, ZoneKey, key_tag
 from node.zone.dnssec.signer import SIGNING_TYPES, has_signed
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import DNSKEY, NSEC3, RRSIG, SIGNING_STATE, SOA, RRset, make_rrset
 from node.zone.zone import Zone
 
@@ -44,7 +44,9 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
         try:
             key = keyring.import_key(zone.name, file.private_key, file.public_key, dnskeys)
         except BadKey as error:
-            raise ImportRefused("invalid", f"{file.name} cannot sign {plain(zone.name)}: {error}") from None
+            raise ImportRefused(
+                "invalid", f"{file.name} cannot sign {format_name(zone.name)}: {error}"
+            ) from None
         names[key] = file.name
 
     ksks = [key for key in names if key.flags == KSK_FLAGS and _is_signing(zone, key, DNSKEY)]
@@ -66,7 +68,7 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
     zsk = zsks[0] if zsks else None
 
     warnings = [
-        f"{name} is not imported: the key {key.tag} is not needed to sign {plain(zone.name)}"
+        f"{name} is not imported: the key {key.tag} is not needed to sign {format_name(zone.name)}"
         for key, name in names.items()
         if key not in (ksk, zsk)
     ]
@@ -92,7 +94,7 @@ def require_one_nsec3_chain(zone: Zone) -> None:
             # Algorithm, iterations and salt. The flags between them may differ (RFC 5155 section 6).
             first_owners.setdefault(rdata[:1] + rdata[2 : 5 + rdata[4]], owner)
         if len(first_owners) > 1:
-            first, second, *_ = map(plain, first_owners.values())
+            first, second, *_ = map(format_name, first_owners.values())
             detail = (
                 f"the NSEC3 record {first} has other settings than {second},"
                 " which happens while a chain is being replaced"

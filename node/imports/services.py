@@ -26,7 +26,7 @@ from node.state.state import ServiceState, State
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.decoded_data import InvalidData, read_decoded
 from node.zone.diff import RRsetDifference
-from node.zone.name import Name, from_text, plain, to_text
+from node.zone.name import Name, format_name, from_text, to_text
 from node.zone.rrset import ALIAS
 
 _SIGNS = {"added": "+", "removed": "-", "changed": "~"}
@@ -78,7 +78,7 @@ class ServicePlanner:
             except InvalidData as invalid:
                 raise ImportRefused("invalid", f"the service {table.get('fqdn')}: {invalid}") from None
             if service.fqdn in services:
-                raise ImportRefused("invalid", f"the service {plain(service.fqdn)} is listed twice")
+                raise ImportRefused("invalid", f"the service {format_name(service.fqdn)} is listed twice")
             endpoints = tuple(
                 replace(endpoint, tags=tuple(dict.fromkeys((*endpoint.tags, MARK))))
                 for endpoint in service.endpoints
@@ -215,5 +215,5 @@ def _sort_targets_first(services: Mapping[Name, Service]) -> list[Service]:
         return [services[name] for name in TopologicalSorter(targets).static_order() if name in services]
     except CycleError as error:
         raise ImportRefused(
-            "invalid", f"the services {', '.join(map(plain, error.args[1][1:]))} form a loop"
+            "invalid", f"the services {', '.join(map(format_name, error.args[1][1:]))} form a loop"
         ) from None

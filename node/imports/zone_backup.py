@@ -16,7 +16,7 @@ from node.state.model.command import ZoneMetadata
 from node.state.model.command_types import LeaseRequest
 from node.state.model.quota_types import Quota
 from node.state.state import ServiceState, ZoneSigning
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import RRset, written_rrset
 from node.zone.serial import Policy
 
@@ -51,7 +51,7 @@ def extract_zone(reader: BackupReader, apex: Name) -> ZoneBackup | None:
     except snapshot.BadState as error:
         raise BadBackup(str(error)) from None
 
-    text = plain(apex)
+    text = format_name(apex)
     if apex not in state.zones:
         return None
     if apex in state.secondary_zones:

@@ -36,7 +36,7 @@ from node.zone.dnssec.signatures import Finding
 from node.zone.files.zone_file import DROPPED_HINT, BadZoneFile, ZoneFileContents, open_text, parse
 from node.zone.files.zone_file_outline import HEADER_CHARACTERS, find_cloudflare_zone
 from node.zone.lease import SUBTREE, LeaseKey
-from node.zone.name import BadName, Name, from_text, iter_ancestors, plain
+from node.zone.name import BadName, Name, format_name, from_text, iter_ancestors
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -96,7 +96,7 @@ class ImportPlan:
         """Show what would change."""
         lines = list(islice(iter_diff_lines(self.differences, self.zone, lines_max + 1), lines_max + 1))
         return ImportReport(
-            zone=plain(self.zone),
+            zone=format_name(self.zone),
             is_new=self.create is not None,
             base_serial=self.base_serial,
             records=self.records,
@@ -291,7 +291,7 @@ def _with_cluster_servers(
         unlisted = {*servers} - {rrset.name for rrset in rrsets} - {*state.services, *zone.aliases}
         addresses = (zone.get(server, type_) for server in sorted(unlisted) for type_ in (A, AAAA))
         rrsets += tuple(filter(None, addresses))
-    return rrsets, [f"the name servers will be {', '.join(map(plain, servers))}"]
+    return rrsets, [f"the name servers will be {', '.join(map(format_name, servers))}"]
 
 
 def _findings(
@@ -487,8 +487,10 @@ def _new_zone_settings(rrsets: tuple[RRset, ...], apex: Name) -> ZoneSettings:
     soa = by_type.get(SOA)
     servers = by_type.get(NS)
     if servers is None:
-        text = f"{plain(apex)} does not exist yet, and the file has no NS records for it"
-        raise ImportRefused("invalid", text, f"qdns zone create {plain(apex)} --ns NAME, or add NS records")
+        text = f"{format_name(apex)} does not exist yet, and the file has no NS records for it"
+        raise ImportRefused(
+            "invalid", text, f"qdns zone create {format_name(apex)} --ns NAME, or add NS records"
+        )
     names = nameservers_of(servers)
     if soa is not None:
         return settings_of(soa, names)

@@ -44,7 +44,7 @@ from node.zone import serial as serials
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import CannotSign, Keyring
 from node.zone.dnssec.signer import SPREAD_S, VALIDITY_S
-from node.zone.name import is_within, plain, to_text
+from node.zone.name import format_name, is_within, to_text
 from node.zone.rrset import (
     DS,
     NS,
@@ -88,7 +88,7 @@ class ZoneRestore:
         import_id = uuid4().hex
         at_apex = {rrset.type: rrset for rrset in backup.rrsets if rrset.name == apex}
         if SOA not in at_apex or NS not in at_apex:
-            raise ImportRefused("invalid", f"the backup has no SOA or no NS record for {plain(apex)}")
+            raise ImportRefused("invalid", f"the backup has no SOA or no NS record for {format_name(apex)}")
         signing = self._resume_signing()
         zone = self._build_zone(serial_of(at_apex[SOA]))
         if zone.is_signed:
@@ -126,7 +126,7 @@ class ZoneRestore:
             problem = str(error)
         if problem is not None:
             hint = "the nodes need the [encryption] secret that was set when the backup was made"
-            raise ImportRefused("conflict", f"the keys of {plain(apex)} cannot be used: {problem}", hint)
+            raise ImportRefused("conflict", f"the keys of {format_name(apex)} cannot be used: {problem}", hint)
         now_s = self._now_ms // 1000
         signing = advanced(signing, now_s)
         if signing.step in ("withdraw-key", "retire") and not signing.emergency:
@@ -137,7 +137,7 @@ class ZoneRestore:
             signing = replace(signing, next_s=0, ds_s=0)
         if signing.step == "withdraw-ds":
             self.problems.append(
-                f"DNSSEC is still being turned off for the zone; to keep it on, run qdns dnssec sign {plain(apex)}"
+                f"DNSSEC is still being turned off for the zone; to keep it on, run qdns dnssec sign {format_name(apex)}"
             )
         # Another node may have dropped a former secret already, and would stop at a key that needs it.
         keys = tuple(self._keyring.with_first_secret(apex, key) for key in signing.keys)
@@ -149,9 +149,11 @@ class ZoneRestore:
         for rrset in self._backup.rrsets:
             child = self.state.zones.get(rrset.name) if rrset.type == DS else None
             if child is not None and not child.is_signed:
-                self.problems.append(f"the DS of {plain(child.name)} is left out: that zone is not signed now")
+                self.problems.append(
+                    f"the DS of {format_name(child.name)} is left out: that zone is not signed now"
+                )
             elif comment_problem(rrset):
-                self.problems.append(f"a long comment at {plain(rrset.name)} is shortened")
+                self.problems.append(f"a long comment at {format_name(rrset.name)} is shortened")
                 replacements.append(Replacement(rrset.name, rrset.type, with_comments(rrset, {})))
             else:
                 replacements.append(Replacement(rrset.name, rrset.type, rrset))
@@ -166,7 +168,7 @@ class ZoneRestore:
             self.problems.append(f"secondaries may have a serial above {zone.serial}; {advice}")
         findings = check_zone(zone.iter_rrsets(), zone.name, pause, now_s=self._now_ms // 1000)
         if findings and findings[0].level == "error":
-            self.problems.append(f"{plain(findings[0].name)}: {findings[0].text}; {advice}")
+            self.problems.append(f"{format_name(findings[0].name)}: {findings[0].text}; {advice}")
 
     def _add_service(self, stored: ServiceState) -> None:
         fqdn = stored.service.fqdn
@@ -175,7 +177,7 @@ class ZoneRestore:
         for endpoint in stored.service.endpoints:
             if gone := ", ".join(name for name in endpoint.probe_from if name not in members):
                 self.problems.append(
-                    f"{plain(fqdn)}/{endpoint.key} is no longer probed from {gone}: there is no such voter"
+                    f"{format_name(fqdn)}/{endpoint.key} is no longer probed from {gone}: there is no such voter"
                 )
             endpoints.append(
                 replace(endpoint, probe_from=tuple(name for name in endpoint.probe_from if name in members))
@@ -185,15 +187,17 @@ class ZoneRestore:
         command = PutService(
             service, 0, stored.has_limited_check, stored.limited_with_fallbacks, first_health=health
         )
-        if not self._add(f"the service {plain(fqdn)}", command):
+        if not self._add(f"the service {format_name(fqdn)}", command):
             return
         for key, override in stored.overrides:
             if not 0 < override.until_ms <= self._now_ms:
                 step = OVERRIDE.command(Change(OVERRIDE, (fqdn, key), None, override), self.state)
-                self._add(f"the override of {plain(fqdn)}/{key}", replace(step, automated=override.automated))
+                self._add(
+                    f"the override of {format_name(fqdn)}/{key}", replace(step, automated=override.automated)
+                )
         if stored.maintenance is not None and not 0 < stored.maintenance.until_ms <= self._now_ms:
             step = MAINTENANCE.command(Change(MAINTENANCE, fqdn, None, stored.maintenance), self.state)
-            self._add(f"the maintenance of {plain(fqdn)}", step)
+            self._add(f"the maintenance of {format_name(fqdn)}", step)
 
     def _add_rest(self) -> None:
         backup = self._backup
@@ -201,7 +205,9 @@ class ZoneRestore:
         if backup.metadata or backup.serial_policy:
             self._add("the zone's metadata", SetZoneMetadata(apex, backup.metadata, backup.serial_policy))
         for row in backup.class_rrsets:
-            what = f"{plain(row.rrset.name)} {type_to_text(row.rrset.type)} for the class {row.class_name}"
+            what = (
+                f"{format_name(row.rrset.name)} {type_to_text(row.rrset.type)} for the class {row.class_name}"
+            )
             self._add(what, ChangeClassRRset(row.key, (PutRRset(row.rrset),)))
         for lease in backup.leases:
             self._add(f"the lease on {describe_lease(lease.key)}", ChangeZone(apex, (), leases=(lease,)))
@@ -267,7 +273,7 @@ def _require_restorable(state: State, backup: ZoneBackup) -> None:
             "reverse changes with qdns undo, or delete the zone first; qdns backup diff FILE shows what differs"
         )
         raise ImportRefused(
-            "conflict", f"the zone {plain(backup.zone)} exists, and a restore overwrites nothing", hint
+            "conflict", f"the zone {format_name(backup.zone)} exists, and a restore overwrites nothing", hint
         )
 
 

@@ -21,7 +21,7 @@ from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
 from node.state.state import State
 from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from node.zone.rrset import ALIAS, SOA, type_to_text
 from node.zone.serial import is_newer
 from node.zone.zone import soa_with_serial
@@ -60,7 +60,7 @@ class ZoneImportPlan:
     @property
     def shadowed(self) -> list[str]:
         """Name and type of each RRset that is left out, because a service has its name."""
-        return [f"{plain(rrset.name)} {type_to_text(rrset.type)}" for rrset in self.records.shadowed]
+        return [f"{format_name(rrset.name)} {type_to_text(rrset.type)}" for rrset in self.records.shadowed]
 
     @property
     def changes_records(self) -> bool:
@@ -104,7 +104,7 @@ class ZonesPlanner:
                 self._services, _follow_serial(self._state, records), given, self._service_names
             )
         except ImportRefused as refusal:
-            self.refused[plain(apex)] = refusal.detail
+            self.refused[format_name(apex)] = refusal.detail
             return
         if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
             raise ImportRefused("precondition", f"{given.zone} changed in the meantime", "import again")
@@ -122,7 +122,7 @@ class ZonesPlanner:
 def require_accepted(plan: ZoneImportPlan, conflicts: Iterable[str]) -> None:
     """Raise ``ImportRefused`` for a conflict that the client has not accepted."""
     if plan.accepted_conflicts is not None and (new := set(conflicts).difference(plan.accepted_conflicts)):
-        detail = f"{plain(plan.records.zone)} has a new conflict with the cluster: {min(new)}"
+        detail = f"{format_name(plan.records.zone)} has a new conflict with the cluster: {min(new)}"
         raise ImportRefused("precondition", detail, "import again")
 
 

@@ -23,7 +23,7 @@ from node.zone.files.zone_file import (
     parse,
 )
 from node.zone.files.zone_file_outline import iter_included_files, outline
-from node.zone.name import BadName, Name, from_text, is_wildcard, plain, to_text
+from node.zone.name import BadName, Name, format_name, from_text, is_wildcard, to_text
 from node.zone.rrset import DS, NS, RRSIG, SIGNING_STATE, SOA, RRset, type_from_text, type_to_text
 
 PROBLEMS_MAX = 100_000
@@ -100,7 +100,7 @@ def read_zones(
             preview.skipped.append(Skipped(zone.name, f"it is not a name: {error}"))
             continue
 
-        name = plain(apex)
+        name = format_name(apex)
         zone = _without_invalid_services(zone)  # noqa: PLW2901
         text = _convert(zone, apex, nameservers, preview, before_generate)
         place = zone.place or next(iter(zone.line_places), name)
@@ -189,7 +189,7 @@ def _convert(
     before_generate: Callable[[int], None],
 ) -> str | None:
     """Return the zone file to send, None if the zone cannot be read. Adds its losses and notes to the preview."""
-    name = plain(apex)
+    name = format_name(apex)
     contents, problems = _parse(zone, apex, before_generate)
     if zone.needs_soa and not (outline(zone.text).has_soa or any(iter_included_files(zone.text))):
         # Its lines are not listed as losses: it may be any file, also one with secrets.

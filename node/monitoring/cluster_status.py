@@ -34,7 +34,7 @@ from node.state.state import State, ZoneView, count_rrsets, is_served
 from node.util.cancellation import until_cancelled
 from node.util.egress import is_own_address
 from node.util.faults import faults
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.zone import sort_names
 from raft.status import CertificateStatus, PeerStatus, RaftStatus
 
@@ -222,7 +222,7 @@ def build_status(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> Clu
         pushes=pushes,
         zones=[
             ZoneSummary(
-                zone=plain(zone.name),
+                zone=format_name(zone.name),
                 serial=zone.serial,
                 rrsets=count_rrsets(state, zone),
                 is_served=is_served(state, zone.name),

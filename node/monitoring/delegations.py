@@ -30,7 +30,7 @@ from node.zone.check import ONE_SERVER_TEXT
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.dnssec.keys import DS_DIGESTS
 from node.zone.dnssec.signatures import Finding
-from node.zone.name import Name, is_within, plain
+from node.zone.name import Name, format_name, is_within
 from node.zone.rrset import DS
 from node.zone.zone import Zone
 
@@ -55,10 +55,12 @@ def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> Del
         ds_state = _ds_state(zone, frozenset(ds.rdatas if ds and not ds.disabled else ()))
         if not servers:
             # The nodes answer for the zone all the same, but a secondary that has only the parent does not.
-            detail = f"its parent {plain(above.name)} has no NS records for it"
+            detail = f"its parent {format_name(above.name)} has no NS records for it"
             return DelegationStatus("missing", ds_state, f"{detail}, so only servers with both zones find it")
         if set(servers) == set(name_servers_at(zone, zone.name)):
-            return DelegationStatus("delegated", ds_state, f"its parent {plain(above.name)} is in this cluster")
+            return DelegationStatus(
+                "delegated", ds_state, f"its parent {format_name(above.name)} is in this cluster"
+            )
         return DelegationStatus("differs", ds_state, f"the parent zone names {_listed(servers)}")
     if reason := why_internal(state, zone.name):
         return DelegationStatus("internal", "none", reason)
@@ -66,7 +68,7 @@ def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> Del
     verdict: DelegationState
     verdict, detail = ("unknown", view.error) if view.error else _compare_servers(state, zone, view)
     for server, text in islice(_iter_server_faults(zone, view, partial(own_addresses, state)), 1):
-        detail = f"the name server {plain(server)} {text}; {detail}"
+        detail = f"the name server {format_name(server)} {text}; {detail}"
         if verdict == "delegated" or (verdict == "unknown" and own_addresses(state, server)):
             verdict = "lame"
     return DelegationStatus(verdict, "unknown" if view.error else _ds_state(zone, view.ds), detail)
@@ -94,7 +96,7 @@ def _compare_servers(state: State, zone: Zone, view: ParentView) -> tuple[Delega
         if addresses is not None and (stale := sorted(set(glue) - set(addresses))):
             return (
                 "differs",
-                f"the glue of {plain(server)} at the registrar has {stale[0]}, but its records do not",
+                f"the glue of {format_name(server)} at the registrar has {stale[0]}, but its records do not",
             )
     if not leads_here:
         return "unknown", f"{named}, as the zone does, but none of them has the address of a node"
@@ -124,7 +126,7 @@ def find_ds_problems(checks: DelegationChecks, state: State) -> Iterator[StatusP
         # cluster signs may also be served by secondaries alone.
         is_elsewhere = _compare_servers(state, zone, view)[0] == "elsewhere"
         if _leads_here(state, apex, view) or (apex in state.signing and not is_elsewhere):
-            name = plain(apex)
+            name = format_name(apex)
             advice = "replace" if zone.is_signed else "remove"
             text = f"resolvers refuse {name}: the DS in its parent zone matches no key; {advice} it at the registrar"
             command = "qdns dnssec ds" if apex in state.signing else "qdns zone show"
@@ -132,7 +134,7 @@ def find_ds_problems(checks: DelegationChecks, state: State) -> Iterator[StatusP
 
 
 def _listed(names: Iterable[Name]) -> str:
-    return ", ".join(sorted(map(plain, names)))
+    return ", ".join(sorted(map(format_name, names)))
 
 
 def find_name_server_problems(
@@ -154,8 +156,8 @@ def find_name_server_problems(
     texts["note"] = {server: text for server, text in texts["note"].items() if server not in texts["warning"]}
     for severity, by_server in texts.items():
         for server in sorted(by_server, key=lambda name: (name not in shared, name))[:PROBLEMS_MAX]:
-            text = f"the name server {plain(server)} {by_server[server]}"
-            yield problem_row("name_server_dead", severity, text, "qdns find", plain(server))
+            text = f"the name server {format_name(server)} {by_server[server]}"
+            yield problem_row("name_server_dead", severity, text, "qdns find", format_name(server))
     yield from _find_exposed_defaults(checks, state)
 
 
@@ -172,8 +174,8 @@ def _find_exposed_defaults(checks: DelegationChecks, state: State) -> Iterator[S
         used = (ns for ns, zones in zones_by_server.items() if is_within(ns, source) and zones != [source])
         if name := name or next(filter(checks.has_tenant, used), None):
             text = (
-                f"a limited token, user or TSIG key may write {plain(name)}, and so redirect all zones with the name servers "
-                f"of {plain(source)}; limit it to other names or types, or give those zones other name servers with qdns zone set --ns"
+                f"a limited token, user or TSIG key may write {format_name(name)}, and so redirect all zones with the name servers "
+                f"of {format_name(source)}; limit it to other names or types, or give those zones other name servers with qdns zone set --ns"
             )
             yield problem_row("name_servers_writable", "note", text, "qdns token list")
 
@@ -201,7 +203,7 @@ def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]
     if source and source not in state.zones:
         for server, zones in servers.items():
             if is_within(server, source) and not own_addresses(state, server):
-                text = f"of {plain(min(zones))} has no address here, as the zone {plain(source)} was deleted"
+                text = f"of {format_name(min(zones))} has no address here, as the zone {format_name(source)} was deleted"
                 yield _ServerFault(server, [], text)
 
 
@@ -239,7 +241,7 @@ def _iter_dead_servers(checks: DelegationChecks, state: State, ignored: set[str]
             for fault in _iter_server_faults(state.zones[apex], view, addresses_of, ignored):
                 zones_by_fault.setdefault(fault, []).append(apex)
     for (server, text), zones in sorted(zones_by_fault.items()):
-        yield _ServerFault(server, zones, f"of {plain(min(zones))} {text}")
+        yield _ServerFault(server, zones, f"of {format_name(min(zones))} {text}")
 
 
 def drop_needless_findings(state: State, apex: Name, findings: list[Finding]) -> list[Finding]:

@@ -18,7 +18,7 @@ from node.util.cancellation import until_cancelled
 from node.util.faults import FaultSeverity
 from node.util.text import and_more, pluralize
 from node.util.times import is_in_future
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.rrset import ANY
 
 PUSH_DELAY_MS_MAX = 5_000
@@ -42,8 +42,8 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
         if names:
             first = min(names)
             more = and_more(len(names) - 1)
-            text = f"the secondary zone {plain(first)}{more} {what}: {describe_transfer_problem(troubled[first].problem)}"
-            command = f"qdns zone show {plain(first)}"
+            text = f"the secondary zone {format_name(first)}{more} {what}: {describe_transfer_problem(troubled[first].problem)}"
+            command = f"qdns zone show {format_name(first)}"
             yield problem_row(code, "critical" if what == "expired" else "warning", text, command)
 
     for row in nodes:
@@ -96,7 +96,7 @@ def _iter_dead_addresses(state: State, target: str) -> Iterator[str]:
                 has_server(row, server) if row.type == ANY else (row.name, row.server) == (fqdn, server)
                 for row in rows
             ):
-                yield f"{plain(fqdn)} {key}"
+                yield f"{format_name(fqdn)} {key}"
 
 
 def _find_failed_endpoints(state: State, publisher: Publisher) -> set[str]:

@@ -13,7 +13,7 @@ from node.state.host_explanation import describe_host, describe_report, host_sta
 from node.state.state import Publisher, ServiceState, State, entry_time_ms, iter_publishers, published_addresses
 from node.util.text import pluralize
 from node.util.times import is_in_future
-from node.zone.name import plain
+from node.zone.name import format_name
 
 PENDING_MS_MAX = 30_000
 """Time in which the nodes should have looked up a new name."""
@@ -34,7 +34,7 @@ def iter_hosts(state: State) -> Iterator[HostUse]:
     """Yield the host names of all services and ALIAS records, in any order."""
     for fqdn, stored in iter_publishers(state):
         for name, host in stored.hosts.items():
-            yield HostUse(plain(fqdn), name, host, stored)
+            yield HostUse(format_name(fqdn), name, host, stored)
 
 
 def find_host_problems(state: State, now_ms: int) -> Iterator[StatusProblem]:
@@ -57,13 +57,13 @@ def find_host_problems(state: State, now_ms: int) -> Iterator[StatusProblem]:
 def _iter_omissions(state: State) -> Iterator[StatusProblem]:
     """Yield a problem for each service and ALIAS that cannot have all addresses of its host names."""
     crowded = [stored for _, stored in iter_publishers(state) if _is_crowded(stored)]
-    for stored in sorted(crowded, key=lambda stored: plain(stored.definition.fqdn)):
-        fqdn = plain(stored.definition.fqdn)
+    for stored in sorted(crowded, key=lambda stored: format_name(stored.definition.fqdn)):
+        fqdn = format_name(stored.definition.fqdn)
         if isinstance(stored, ServiceState):
             count = ("at least " if _has_full_family(stored) else "") + pluralize(
                 stored.omitted, "address", "addresses"
             )
-            limit = f"the quota of endpoints of {plain(stored.zone)} is used up"
+            limit = f"the quota of endpoints of {format_name(stored.zone)} is used up"
             if count_endpoints(stored) >= ENDPOINTS_MAX:
                 limit = f"a service can have at most {ENDPOINTS_MAX} endpoints"
             text = f"{fqdn} leaves out {count} of its host names: {limit}"

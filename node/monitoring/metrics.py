@@ -22,7 +22,7 @@ from node.monitoring.host_problems import iter_hosts
 from node.state.host_explanation import host_status, is_outvoted
 from node.state.state import ServiceState, State
 from node.util.log_output import log_queue
-from node.zone.name import Name, plain, sort_key
+from node.zone.name import Name, format_name, sort_key
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -285,7 +285,7 @@ def _state_metrics(context: NodeContext) -> Iterator[Metric]:
     }
     text = "Objects without their own metrics, because there are too many."
     yield _gauge("metrics_omitted", text, [((kind,), number) for kind, number in omitted.items()], "kind")
-    zones = [((plain(name),), state.zones[name]) for name in _first(state.zones, ZONES_MAX)]
+    zones = [((format_name(name),), state.zones[name]) for name in _first(state.zones, ZONES_MAX)]
     yield _gauge("zone_serial", "Serial of a zone.", [(name, zone.serial) for name, zone in zones], "zone")
     yield _gauge("zone_rrsets", "RRsets of a zone.", [(name, zone.rrset_count) for name, zone in zones], "zone")
     signed = [(name, state.signing[zone.name]) for name, zone in zones if zone.name in state.signing]

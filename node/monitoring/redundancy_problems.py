@@ -24,7 +24,7 @@ from node.state.state import EndpointState, ServiceState, State, find_followers
 from node.util.cancellation import until_cancelled
 from node.util.faults import FaultSeverity
 from node.util.text import and_more, pluralize
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
 
 DISSENT_MS = 30_000
@@ -126,7 +126,7 @@ def _iter_dissents(state: State, stored: ServiceState, now_ms: int) -> Iterator[
             # After an outage, the down vote is old, but its node has had no time to notice the recovery.
             since_ms = max(vote.at_ms, min(up_times_ms))
             if now_ms - since_ms >= patience_ms:
-                endpoint = f"{plain(service.fqdn)} {key}"
+                endpoint = f"{format_name(service.fqdn)} {key}"
                 other_voters = len(voters) - len(down_votes)
                 is_limited = (health.host or key) in stored.limited
                 yield node, _Dissent(since_ms, endpoint, vote.evidence, other_voters, is_limited)
@@ -199,7 +199,7 @@ def _frozen_problems(state: State, stored: ServiceState, lost: Mapping[str, str]
     if not causes:
         return
 
-    fqdn = plain(stored.service.fqdn)
+    fqdn = format_name(stored.service.fqdn)
     first = next(iter(causes))
     text = (
         f"{fqdn}: failover is frozen: too few nodes can check {first}{and_more(len(causes) - 1)}, "
@@ -254,7 +254,7 @@ def _iter_fragile_endpoints(state: State) -> Iterator[tuple[str, str, str]]:
             continue
         for key, _, voters in _iter_probed(state, stored):
             if node := _find_needed_voter(service.rule, voters):
-                yield plain(service.fqdn), key, node
+                yield format_name(service.fqdn), key, node
 
 
 @lru_cache(maxsize=1024)

@@ -31,7 +31,7 @@ from node.state.wildcard_fallthrough import (
 )
 from node.util.cancellation import until_cancelled
 from node.util.times import is_in_future
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
 
 UNDECIDED_INTERVALS = 5
@@ -221,7 +221,7 @@ def find_wildcard_problems(state: State, has_secondaries: HasSecondaries) -> Ite
     empty.sort(key=lambda publisher: publisher.definition.fqdn)
     for publisher, wildcard in iter_fallthroughs(state, until_cancelled(empty)):
         if is_served_elsewhere(state, publisher.zone, wildcard, has_secondaries):
-            fqdn = plain(publisher.definition.fqdn)
+            fqdn = format_name(publisher.definition.fqdn)
             text = f"{fqdn}: {describe_fallthrough(publisher, wildcard)}"
             yield problem_row("wildcard_answers", "warning", text, "qdns explain", fqdn)
 
@@ -235,7 +235,7 @@ def find_denial_problems(state: State, has_secondaries: HasSecondaries) -> Itera
             texts.setdefault(lacking[fqdn].zone, text)
     for zone, text in texts.items():
         # Only a note: a name that has only IPv6 addresses lacks the others for ever.
-        command = ("qdns zone show", plain(zone)) if zone in state.zones else ("qdns push list",)
+        command = ("qdns zone show", format_name(zone)) if zone in state.zones else ("qdns push list",)
         yield problem_row("empty_answer_cached", "note", text, *command)
 
 

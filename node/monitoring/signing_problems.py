@@ -10,13 +10,13 @@ from node.monitoring.problem_rows import problem_row
 from node.monitoring.zone_problems import DAY_S, SIGNATURE_DAYS
 from node.state.state import State, ZoneSigning
 from node.zone.dnssec.signer import CLOCK_ERROR_S, VALIDITY_S
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
     """Report why resolvers refuse signed zones now or will soon, and the steps that wait for an operator."""
     for zone, signing in state.signing.items():
-        name = plain(zone)
+        name = format_name(zone)
         left_s = signing.valid_until_s - now_s
         if signing.valid_until_s and left_s < SIGNATURE_DAYS * DAY_S:
             day = (format_time(signing.valid_until_s * 1000) or "")[:10]

@@ -11,7 +11,7 @@ from node.util.faults import Fault
 from node.zone.check import MARKED_DELETED_TEXT
 from node.zone.dnssec.delegation_signer import matches_no_key
 from node.zone.dnssec.signer import read_parameters
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import DS, NS, NSEC3PARAM, RRSIG, SOA, hashing_problem, type_to_text
 from node.zone.zone import Zone
 
@@ -111,22 +111,22 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
     """Report records that make resolvers refuse a zone, even if the zone is signed elsewhere."""
     findings = checks.findings(state)
     for zone, parent in findings.undelegated:
-        text = f"resolvers refuse {plain(zone)}: the signed zone {plain(parent)} has no NS records for it"
-        yield Fault("not_delegated", "critical", text, plain(zone))
+        text = f"resolvers refuse {format_name(zone)}: the signed zone {format_name(parent)} has no NS records for it"
+        yield Fault("not_delegated", "critical", text, format_name(zone))
     for zone, parent in findings.wrong_ds:
-        text = f"no DS of {plain(zone)} in the zone {plain(parent)} matches a key of {plain(zone)}"
+        text = f"no DS of {format_name(zone)} in the zone {format_name(parent)} matches a key of {format_name(zone)}"
         if state.zones[parent].is_signed:
             text += ": resolvers refuse it; correct or delete the DS"
-            yield Fault("ds_mismatch", "critical", text, plain(zone))
+            yield Fault("ds_mismatch", "critical", text, format_name(zone))
         else:
-            text += f": resolvers will refuse it once {plain(parent)} is signed; correct or delete the DS"
-            yield Fault("ds_mismatch", "warning", text, plain(zone))
+            text += f": resolvers will refuse it once {format_name(parent)} is signed; correct or delete the DS"
+            yield Fault("ds_mismatch", "warning", text, format_name(zone))
     for zone, reason in findings.unusable_nsec3.items():
-        text = f"resolvers refuse the negative and wildcard responses of {plain(zone)}: {reason}"
-        yield Fault("nsec3_too_expensive", "critical", text, plain(zone))
+        text = f"resolvers refuse the negative and wildcard responses of {format_name(zone)}: {reason}"
+        yield Fault("nsec3_too_expensive", "critical", text, format_name(zone))
     for zone, types in findings.marked_deleted.items():
-        text = f"{plain(zone)} {' and '.join(map(type_to_text, types))} {MARKED_DELETED_TEXT}"
-        yield Fault("apex_deleted", "warning", text, plain(zone))
+        text = f"{format_name(zone)} {' and '.join(map(type_to_text, types))} {MARKED_DELETED_TEXT}"
+        yield Fault("apex_deleted", "warning", text, format_name(zone))
     for zone, end_s in checks.signature_ends(state):
         is_secondary = zone in state.secondary_zones
         left_s = end_s - now_s
@@ -139,9 +139,9 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
             if is_secondary
             else "import it with new signatures, or import its key"
         )
-        text = f"signatures of {plain(zone)} {when} and this cluster does not renew them; {advice}"
+        text = f"signatures of {format_name(zone)} {when} and this cluster does not renew them; {advice}"
         is_close = left_s < (limit_s // 4 if is_secondary else 3 * DAY_S)
-        yield Fault("foreign_signatures_end", "critical" if is_close else "warning", text, plain(zone))
+        yield Fault("foreign_signatures_end", "critical" if is_close else "warning", text, format_name(zone))
 
 
 def _find(state: State) -> ZoneFindings:

@@ -19,7 +19,7 @@ from node.probe.endpoint_probe import EndpointProbe
 from node.util.faults import Fault, faults
 from node.util.text import and_more
 from node.util.token_bucket import TokenBucket
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 PERCENT = 10
 """Default share of a zone, in percent of one processor."""
@@ -209,7 +209,7 @@ class ProbeShares:
         held_zones = []
         for zone, share in list(self._shares.items()):
             if share.is_exhausted or any(probe.due_s < late_before_s for probe in share.iter_first_waiting()):
-                held_zones.append(plain(zone))
+                held_zones.append(format_name(zone))
             elif zone not in self._turns and not share.connections and share.budget.is_full(self._clock_s()):
                 del self._shares[zone]
         if held_zones:

@@ -50,7 +50,7 @@ from node.zone.budget import can_afford, charge, scan
 from node.zone.dnssec.keys import Keyring
 from node.zone.dnssec.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.lease import LeaseKey
-from node.zone.name import NAME_BYTES_MAX, Name, from_text, is_within, plain, to_text
+from node.zone.name import NAME_BYTES_MAX, Name, format_name, from_text, is_within, to_text
 from node.zone.rrset import (
     ALIAS,
     CDNSKEY,
@@ -684,11 +684,11 @@ class Draft:
         """Refuse to change a zone that ``is_read_only``."""
         text = to_text(zone)
         if zone in self.state.secondary_zones:
-            hint = f"change it on its primary, or take it over: qdns zone promote {plain(zone)}"
+            hint = f"change it on its primary, or take it over: qdns zone promote {format_name(zone)}"
             return self.refused("conflict", f"{text} is a secondary zone", hint)
         if zone in self.state.catalogs:
             detail = f"{text} is a catalog, and the cluster writes its records"
-            return self.refused("conflict", detail, f"qdns catalog show {plain(zone)}")
+            return self.refused("conflict", detail, f"qdns catalog show {format_name(zone)}")
         detail = f"{text} is signed elsewhere, and a change here would make its signatures invalid"
         return self.refused(
             "conflict",

@@ -10,7 +10,7 @@ from node.health.fail_open import FailOpen, write_fail_open
 from node.health.service import Service
 from node.health.verdict import Rule, write_rule
 from node.util.text import and_more
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 LISTED_MAX = 4
 """Maximum number of items of a list that events store and texts show."""
@@ -80,7 +80,7 @@ def _format_value(value: Any) -> str:
     if isinstance(value, FailOpen):
         return str(write_fail_open(value))
     if isinstance(value, bytes):
-        return plain(Name(value))
+        return format_name(Name(value))
     if isinstance(value, tuple):
         return " ".join(map(_format_value, value)) or "-"
     if isinstance(value, msgspec.Struct):

@@ -26,12 +26,12 @@ from node.zone.budget import charge
 from node.zone.name import (
     NAME_BYTES_MAX,
     Name,
+    format_name,
     from_text,
     is_wildcard,
     is_within,
     iter_ancestors,
     parent,
-    plain,
 )
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import AAAA, CNAME, DNAME, NS, A, RRset
@@ -90,7 +90,7 @@ def find_target(state: State, host: str, zones: Collection[Name] | None, family:
             return HostTarget((*names, name), publisher=name, ttl=ttl)
         apex = next((above for above in iter_ancestors(name) if above in state.zones), None)
         if apex is None or (zones is not None and apex not in zones):
-            return HostTarget(tuple(names), lookup=plain(name), ttl=ttl)
+            return HostTarget(tuple(names), lookup=format_name(name), ttl=ttl)
         names.append(name)
         answer = _read_zone(state, state.zones[apex], name, family)
         ttl = lowest_ttl(ttl, answer.ttl)
@@ -108,7 +108,7 @@ def _read_zone(state: State, zone: Zone, name: Name, family: Family) -> HostTarg
     path = [above for above in iter_ancestors(name) if len(above) >= len(zone.name)]
     for above in reversed(path):
         if above != zone.name and _enabled(zone, above, NS):
-            return HostTarget(lookup=plain(name))
+            return HostTarget(lookup=format_name(name))
         if above != name and (dname := _enabled(zone, above, DNAME)):
             renamed = Name(name[: -len(above)] + dname.rdatas[0].lower())
             if len(renamed) > NAME_BYTES_MAX:

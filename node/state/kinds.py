@@ -27,7 +27,7 @@ from node.state.model.command_base import length_problem
 from node.state.model.command_types import Delete, Put, Row
 from node.state.state import TABLES, Refused, Result, State
 from node.util import stable_msgpack
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from raft.formats import FORMAT
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -310,7 +310,7 @@ DECODING_ERRORS = (msgspec.DecodeError, ValueError)
 def key_text(key: Any) -> str:
     """Return a key for people. It is a domain name, a text, or a tuple of texts."""
     if isinstance(key, bytes):
-        return plain(Name(key))
+        return format_name(Name(key))
     return key if isinstance(key, str) else " ".join(key)
 
 

@@ -15,7 +15,7 @@ from node.state.model.zone_settings import nameservers_of, zone_settings
 from node.state.state import State, has_publisher, is_loaded, is_served, parent_zone, zone_above
 from node.util.addresses import host_of
 from node.zone.field_types import NO_NAME
-from node.zone.name import Name, from_text, iter_ancestors, plain, wildcard_of
+from node.zone.name import Name, format_name, from_text, iter_ancestors, wildcard_of
 from node.zone.rrset import AAAA, CNAME, DNAME, NS, A, RRset
 from node.zone.zone import Zone
 
@@ -188,9 +188,9 @@ def zones_listing_node(state: State, node: str) -> list[Name]:
     host = node_addresses(state).get(node)
     zones: set[Name] = set()
     for server, users in all_name_servers(state).items():
-        if host in (plain(server), *(own_addresses(state, server) or ())):
+        if host in (format_name(server), *(own_addresses(state, server) or ())):
             zones.update(users)
-    return sorted(zones, key=plain)
+    return sorted(zones, key=format_name)
 
 
 def iter_node_records(state: State, servers: Iterable[Name]) -> Iterator[NodeRecord]:

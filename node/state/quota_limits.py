@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from node.state.model.quota_types import ALL, DEFAULTS
 from node.state.state import State
 from node.state.terms import QuotaKind
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 
 def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
@@ -20,4 +20,4 @@ def limits_of(state: State, kind: QuotaKind, name: str) -> dict[str, int]:
 
 def zone_limits(state: State, zone: Name) -> Mapping[str, int]:
     """Return all limits of a zone."""
-    return limits_of(state, "zone", plain(zone)) if state.whole.quotas else DEFAULTS["zone"]
+    return limits_of(state, "zone", format_name(zone)) if state.whole.quotas else DEFAULTS["zone"]

@@ -54,7 +54,7 @@ from node.state.state import (
 )
 from node.state.texts.problems import ISOLATED
 from node.util.text import format_seconds, pluralize
-from node.zone.name import ROOT, plain, sort_key, to_text
+from node.zone.name import ROOT, format_name, sort_key, to_text
 from node.zone.rrset import AAAA, A, RRset, rdata_from_text, type_to_text
 
 _LATEST_MS = 253_402_300_799_000
@@ -150,7 +150,7 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
             keys = {address}
         for endpoint in explain_publisher(state, publisher) if keys else ():
             if endpoint.address in keys:
-                first = Line(0, f"{plain(fqdn)}: {endpoint.lines[0].text}")
+                first = Line(0, f"{format_name(fqdn)}: {endpoint.lines[0].text}")
                 endpoints.append(msgspec.structs.replace(endpoint, lines=(first, *endpoint.lines[1:])))
     if not endpoints:
         lines.append(Line(0, "it is not an endpoint of any service"))
@@ -504,7 +504,7 @@ def delivery_lines(state: State, publisher: Publisher) -> Iterator[Line]:
 
 
 def _cache_text(publisher: Publisher) -> str:
-    fqdn = plain(publisher.definition.fqdn)
+    fqdn = format_name(publisher.definition.fqdn)
     ttl = publisher.ttl
     if ttl == publisher.own_ttl or not publisher.published:
         return f"resolvers may cache this answer for {fqdn} for up to {format_seconds(publisher.definition.ttl)} (TTL)"

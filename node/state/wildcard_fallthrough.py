@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 
 from node.health.selection import EndpointFacts, managed_types, record_of, select
 from node.state.state import AliasState, Publisher, State, has_publisher, iter_publishers, possible_values
-from node.zone.name import Name, iter_ancestors, parent, plain, wildcard_of
+from node.zone.name import Name, format_name, iter_ancestors, parent, wildcard_of
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import AAAA, CNAME, GENERATED_TYPES, SOA, A
 from node.zone.zone import Zone, negative_ttl
@@ -76,7 +76,9 @@ def describe_fallthrough(publisher: Publisher, wildcard: Name) -> str:
     remedy = (
         "give the service a fallback" if publisher.definition.answer == "cname" else "add a TXT record to it"
     )
-    return f"while it has no address, secondaries and push targets answer from {plain(wildcard)}; {remedy}"
+    return (
+        f"while it has no address, secondaries and push targets answer from {format_name(wildcard)}; {remedy}"
+    )
 
 
 def describe_long_denial(state: State, publisher: Publisher, has_secondaries: HasSecondaries) -> str:
@@ -87,7 +89,7 @@ def describe_long_denial(state: State, publisher: Publisher, has_secondaries: Ha
     if soa is not None and negative_ttl(soa) > publisher.ttl and has_secondaries(publisher.zone):
         longest_ttl = negative_ttl(soa)
         where = "secondaries let"
-        remedy = f"with qdns zone set {plain(publisher.zone)} --negative-ttl {publisher.ttl}"
+        remedy = f"with qdns zone set {format_name(publisher.zone)} --negative-ttl {publisher.ttl}"
     elif longest_ttl > publisher.ttl:
         # A client that is limited to zones does not learn the names of push targets.
         where = f"the push target {target} lets" if state is state.whole else "a push target lets"
@@ -95,7 +97,7 @@ def describe_long_denial(state: State, publisher: Publisher, has_secondaries: Ha
     else:
         return ""
     return (
-        f"{plain(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, {where} resolvers cache that "
+        f"{format_name(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, {where} resolvers cache that "
         f"for {longest_ttl} s, not for {publisher.ttl} s; you can lower the negative TTL {remedy}"
     )
 

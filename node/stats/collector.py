@@ -23,7 +23,7 @@ from node.stats.dnstap import DnstapSender
 from node.stats.memory import RECORD, STOP, CaptureMemory
 from node.stats.samples import NO_ZONE, PROTOCOLS, RCODES, Counts, Sample
 from node.stats.store import Store, StoreError
-from node.zone.name import Name, is_canonical, is_within, plain
+from node.zone.name import Name, format_name, is_canonical, is_within
 
 MESSAGE_BYTES_MAX = 65_536
 _COLLECT_INTERVAL_S = 0.4
@@ -53,7 +53,7 @@ _ZONES_PER_ROUND_MAX = 1 << 17
 
 @lru_cache(maxsize=4096)
 def _name_text(wire: bytes) -> str | None:
-    return plain(Name(wire)) if is_canonical(wire) else None
+    return format_name(Name(wire)) if is_canonical(wire) else None
 
 
 def _network_text(address: bytes) -> str:

@@ -21,7 +21,7 @@ class Sample(NamedTuple):
     time_s: float
     """Seconds since 1970."""
     name: str
-    """In lower case and without the last dot, like ``node.zone.name.plain``: only printable ASCII, with escapes."""
+    """In lower case and without the last dot, like ``node.zone.name.format_name``: only printable ASCII, with escapes."""
     type: int
     rcode: str
     """One of ``RCODES``."""

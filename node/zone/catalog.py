@@ -10,7 +10,7 @@ from node.util.text import Glob, split_list
 from node.util.validation import Listed, Text
 from node.zone.budget import scan
 from node.zone.field_types import DomainName, ServerAddress
-from node.zone.name import NAME_BYTES_MAX, Name, parent, plain, try_encode_labels
+from node.zone.name import NAME_BYTES_MAX, Name, format_name, parent, try_encode_labels
 from node.zone.rrset import PTR, TXT, RRset
 from node.zone.zone import Replacement, Zone
 
@@ -106,7 +106,7 @@ class Catalog(Spec, frozen=True):
 
     def selects(self, zone: Name) -> bool:
         """Return whether the patterns include a zone."""
-        text = plain(zone)
+        text = format_name(zone)
         for pattern in reversed(self.zones):
             if _glob(pattern.removeprefix("!")).matches(text):
                 return not pattern.startswith("!")
@@ -115,7 +115,7 @@ class Catalog(Spec, frozen=True):
     def group_of(self, zone: Name) -> str:
         """Return the group of a member; empty for none."""
         for pattern, group in reversed(self.groups):
-            if _glob(pattern).matches(plain(zone)):
+            if _glob(pattern).matches(format_name(zone)):
                 return group
         return ""
 
@@ -144,12 +144,12 @@ def read_members(catalog: Zone) -> dict[Name, bytes]:
     expected = version_rrset(catalog.name)
     version = catalog.get(expected.name, TXT)
     if version is None or version.rdatas != expected.rdatas:
-        raise ValueError(f'it needs the one record {plain(expected.name)} TXT "2"')
+        raise ValueError(f'it needs the one record {format_name(expected.name)} TXT "2"')
     members: dict[Name, bytes] = {}
     labels = set()
     for name, label in iter_members(catalog):
         if name in members or label in labels:
-            raise ValueError(f"{plain(name)} is in it twice, or shares its label")
+            raise ValueError(f"{format_name(name)} is in it twice, or shares its label")
         members[name] = label
         labels.add(label)
     return members

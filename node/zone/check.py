@@ -15,7 +15,7 @@ from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.dnssec.signatures import Finding, Level, SignatureCheck
 from node.zone.dnssec.signer import RENEWAL_S
 from node.zone.mail_records import has_dmarc_record, iter_mail_findings
-from node.zone.name import ROOT, Name, is_within, iter_ancestors, iter_labels, parent, plain, to_text
+from node.zone.name import ROOT, Name, format_name, is_within, iter_ancestors, iter_labels, parent, to_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -371,7 +371,7 @@ class _ZoneCheck:
             if home is not None:
                 yield from _StoredZoneCheck(home, self.pause, self.zones).check_host(rrset, target)
             elif _IPV4_NAME.fullmatch(target):
-                text = f"{plain(target)} is an address, but the target must be a host name"
+                text = f"{format_name(target)} is an address, but the target must be a host name"
                 yield Finding("warning", rrset.name, rrset.type, text)
 
     def _target(self, rrset: RRset, target: Name) -> Iterator[Finding]:
@@ -482,7 +482,7 @@ class _StoredZoneCheck(_ZoneCheck):
         if CNAME in (self._types_at(target) or {}):
             yield _alias_finding(rrset, target)
         elif rrset.type != NS and not self._has_address(target):  # the status reports name servers
-            text = f"{to_text(target)} has no address in the zone {plain(self.origin)}"
+            text = f"{to_text(target)} has no address in the zone {format_name(self.origin)}"
             yield Finding("warning", rrset.name, rrset.type, text)
 
     def _exists(self, name: Name) -> bool:

@@ -5,7 +5,7 @@ from typing import Annotated
 from node.util.addresses import parse_server
 from node.util.fields import Typed
 from node.util.validation import Text
-from node.zone.name import Name, from_text, plain, to_text
+from node.zone.name import Name, format_name, from_text, to_text
 from node.zone.rrset import type_from_text, type_to_text
 
 NO_NAME = Name(b"")
@@ -20,7 +20,7 @@ def parse_key_name(text: str) -> str:
     return name
 
 
-DomainName = Annotated[Name, Text(from_text, lambda name: plain(name) if name else ""), Typed("NAME")]
+DomainName = Annotated[Name, Text(from_text, lambda name: format_name(name) if name else ""), Typed("NAME")]
 RecordType = Annotated[int, Text(type_from_text, type_to_text), Typed("TYPE")]
 KeyName = Annotated[str, Text(parse_key_name, str), Typed("KEY")]
 KeyNameOrEmpty = Annotated[str, Text(lambda text: text and parse_key_name(text), str), Typed("KEY")]

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import takewhile, zip_longest
 
-from node.zone.name import Name, from_labels, from_text, iter_ancestors, iter_labels, plain
+from node.zone.name import Name, format_name, from_labels, from_text, iter_ancestors, iter_labels
 from node.zone.rrset import DS, NS, type_from_text, type_to_text
 
 
@@ -22,7 +22,7 @@ class Grant:
 
     def __str__(self) -> str:
         """Return the text that ``grant_from_text`` reads."""
-        return " ".join((plain(from_labels([*self.pattern])), *map(type_to_text, sorted(self.types))))
+        return " ".join((format_name(from_labels([*self.pattern])), *map(type_to_text, sorted(self.types))))
 
     @cached_property
     def domain(self) -> Name:

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from node.zone.dnssec.signatures import Finding, Level
-from node.zone.name import iter_labels, plain
+from node.zone.name import format_name, iter_labels
 from node.zone.rrset import TXT, RRset
 
 SPF_LOOKUPS_MAX = 10
@@ -85,7 +85,7 @@ def has_dmarc_record(rrset: RRset) -> bool:
 def _iter_problems(rrset: RRset) -> _Problems:
     texts = list(map(_join_strings, rrset.rdatas))
     labels = list(iter_labels(rrset.name))
-    yield from _check_spf(texts, plain(rrset.name))
+    yield from _check_spf(texts, format_name(rrset.name))
     if labels[:1] == [b"_dmarc"]:
         yield from _check_dmarc(texts)
     elif b"_domainkey" in labels[1:]:

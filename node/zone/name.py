@@ -140,7 +140,7 @@ def _parent_text(name: Name) -> str:
     return "".join(f"{_label_text(label)}." for label in iter_labels(name))
 
 
-def plain(name: Name) -> str:
+def format_name(name: Name) -> str:
     """Write a name without its final dot, but ``.`` for the root."""
     return to_text(name).removesuffix(".") or "."
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from node.zone.name import plain
+from node.zone.name import format_name
 from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import accepted
 from tests.node.state.conftest import Cluster
@@ -11,7 +11,7 @@ from tests.node.state.conftest import Cluster
 def test_the_configurations_seed_a_cluster(tmp_path: Path) -> None:
     config = accepted("".join(blocks(ROOT / "docs" / "reference" / "secondaries.md", "toml")), base=tmp_path)
     state = Cluster().do(config.seed()).state
-    assert [plain(name) for name in (*state.catalogs, *state.secondary_zones)] == [
+    assert [format_name(name) for name in (*state.catalogs, *state.secondary_zones)] == [
         "catalog.invalid",
         "example.net",
     ]

@@ -12,7 +12,7 @@ from node.probe.result import ProbeResult
 from node.state.model.command import ClearVotes, Command
 from node.state.state import Accepted, EndpointState
 from node.util.egress import EgressPolicy
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from tests.failover.settings import HOST_NAMES, SERVERS, ClusterSettings
 from tests.node.probe.virtual_time import REFUSED, World
 from tests.support.probe.resolvers import StubResolver
@@ -37,7 +37,7 @@ class Row(NamedTuple):
     voters: tuple[str, ...]
 
     def __str__(self) -> str:
-        return f"{self.server} of {plain(self.service.fqdn)}"
+        return f"{self.server} of {format_name(self.service.fqdn)}"
 
     @property
     def majority(self) -> int:

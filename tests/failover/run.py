@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.health.service import AUTO_RESPONSE_S, Service, parse_endpoint
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetOverrides
 from node.state.state import Accepted
-from node.zone.name import plain
+from node.zone.name import format_name
 from tests.failover.cluster import (
     BrokenPromise,
     FailoverCluster,
@@ -127,7 +127,7 @@ class FailoverRun:
         listed = dict(self._cluster.state.services[service.fqdn].endpoints)
         server = self._random.choice([server for server in SERVERS if server not in listed])
         endpoint = replace(service.endpoints[0], address=parse_endpoint(self._settings.endpoint_for(server)))
-        self._note(f"add {server} to {plain(service.fqdn)}")
+        self._note(f"add {server} to {format_name(service.fqdn)}")
         self._cluster.save(replace(service, endpoints=(*service.endpoints, endpoint)))
         if self._random.random() < 0.7:
             await self._wait_until_all_are_up()
@@ -256,7 +256,9 @@ class FailoverRun:
             def is_down(fqdn=fqdn) -> bool:
                 return dict(cluster.state.services[fqdn].endpoints)[server].verdict == "down"
 
-            await self._wait(is_down, deadline_s, f"the failed server {server} of {plain(fqdn)} is not down")
+            await self._wait(
+                is_down, deadline_s, f"the failed server {server} of {format_name(fqdn)} is not down"
+            )
 
     def _has_enough_nodes(self, row: Row) -> bool:
         return len(self._cluster.probers.keys() & set(row.voters)) >= row.majority
@@ -326,7 +328,7 @@ class FailoverRun:
 def _describe(service: Service) -> str:
     timing = ("interval_ms", "timeout_ms", "recheck_ms", "rise", "fall")
     words = [
-        plain(service.fqdn),
+        format_name(service.fqdn),
         *(endpoint.key for endpoint in service.endpoints),
         *service.endpoints[0].probe_from,
     ]

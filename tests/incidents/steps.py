@@ -18,7 +18,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, ServiceState
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from tests.incidents.cluster import OBSERVED, Cluster, now_s, wall_ms
 from tests.support.state.hosts import LB, NODES, pool
 
@@ -74,7 +74,7 @@ class ServiceSteps:
 
     def _commit(self, command: Command, text: str) -> str | None:
         is_accepted = isinstance(self._cluster.commit(command), Accepted)
-        return f"{plain(self._fqdn)}: {text}" if is_accepted else None
+        return f"{format_name(self._fqdn)}: {text}" if is_accepted else None
 
     def _pick_endpoint(self) -> EndpointKey:
         return EndpointKey(self._fqdn, self._random.choice(self._stored.endpoints)[0])
@@ -93,7 +93,7 @@ class ServiceSteps:
         }
         if endpoints == (LB,):
             settings["answer"] = choice(("addresses", "addresses", "cname"))
-        definition = pool(plain(self._fqdn), *endpoints, **settings).service
+        definition = pool(format_name(self._fqdn), *endpoints, **settings).service
         command = PutService(definition, first_addresses=((LB, self._lb_addresses),))
         return self._commit(command, f"define {endpoints} {settings}")
 
@@ -175,7 +175,7 @@ class ServiceSteps:
         count = self._random.choice((0, 1, 1, 1, 2))
         self._lb_addresses = tuple(sorted(self._random.sample(LB_ADDRESSES, count)))
         self._report_addresses(self._fqdn)
-        return f"{plain(self._fqdn)}: {LB} has {self._lb_addresses}"
+        return f"{format_name(self._fqdn)}: {LB} has {self._lb_addresses}"
 
     def _report_addresses(self, fqdn: Name) -> None:
         for node in self._cluster.majority:

@@ -11,7 +11,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import ApplySchedule, DeleteRRset, PutRRset
 from node.state.state import State
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.rrset import ALIAS, A, make_rrset
 from tests.sim.records import ZONE, name_of
 from tests.support.state.hosts import put_alias
@@ -26,7 +26,7 @@ def host_name_command(rng: random.Random, state: State, now_ms: int) -> Command:
     fqdn = rng.choice(ALIASES)
     node = rng.choice([member.name for member in state.members] or ["stranger"])
     addresses = rng.choice([None, (), ("192.0.2.1",), ("192.0.2.2", "2001:db8::1")])
-    target = rng.choice([OUTSIDE, plain(ORIGIN), plain(rng.choice(ALIASES))])
+    target = rng.choice([OUTSIDE, format_name(ORIGIN), format_name(rng.choice(ALIASES))])
     commands: list[Command] = [
         put_alias(fqdn, ZONE, target),
         ReportAddresses(node, tuple(AddressReport(name, OUTSIDE, addresses) for name in ALIASES)),

@@ -37,7 +37,7 @@ from node.state.state import Accepted, State
 from node.zone.catalog import Catalog
 from node.zone.dnssec.keys import ALGORITHMS
 from node.zone.grant import grant_from_text
-from node.zone.name import ROOT, Name, from_text, plain
+from node.zone.name import ROOT, Name, format_name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from raft.proposal import Committed
 from tests.node.api.conftest import KEYRING, NOW_MS, SEED, Api, FakeCluster
@@ -182,7 +182,7 @@ class TenantCluster(FakeCluster):
             update = read_update(message.to_wire(max_size=65_535), zone, access, _TSIG_KEY)
         except (BadUpdate, dns.exception.TooBig):
             return False
-        return isinstance(self.do(update.command, f"tsig:{plain(_TSIG_KEY)}"), Accepted)
+        return isinstance(self.do(update.command, f"tsig:{format_name(_TSIG_KEY)}"), Accepted)
 
     def _transfer(self, request: Transfer) -> bool:
         name = from_text(request.zone)

@@ -10,7 +10,7 @@ from enum import Enum
 from functools import cache
 from typing import NamedTuple
 
-from node.zone.name import plain
+from node.zone.name import format_name
 from tests.visitors.messages import ADDRESS_TYPES, Record, type_of
 from tests.visitors.nodes import RESOLVERS, Resolver
 from tests.visitors.secondary import Secondary
@@ -112,7 +112,7 @@ class Oracle:
 
     def _is_down_endpoint(self, pool: Pool, key: str) -> bool:
         """Return whether an endpoint is down whatever its probes find."""
-        is_still_down = (plain(pool.service.fqdn), key) in self._world.still_down
+        is_still_down = (format_name(pool.service.fqdn), key) in self._world.still_down
         return is_still_down or (not is_address(key) and self._is_down(key))
 
     def _is_all_down(self, name: str) -> bool:

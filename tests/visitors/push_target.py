@@ -7,7 +7,7 @@ import dns.rdata
 from node.push import desired_rrsets
 from node.state.model.command_types import Target
 from node.state.state import State
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from tests.visitors.messages import Record, iter_records
 from tests.visitors.world import ZONES
 
@@ -29,7 +29,7 @@ class PushTarget:
             return False
         for plan in desired_rrsets.desired_rrsets(state, SPEC, self._index):
             for desired in plan.rrsets:
-                key = plain(desired.name), desired.type
+                key = format_name(desired.name), desired.type
                 _, rdatas = self._rrsets.get(key, (0, set()))
                 self._rrsets[key] = desired.ttl, rdatas.difference(desired.owned).union(desired.rdatas)
         self._index = desired_rrsets.latest_change_index(state, SPEC)

@@ -9,7 +9,7 @@ from node.state.endpoints import iter_voted_endpoints
 from node.state.model.command import AddressReport, CastVotes, Command, HealthVote, ReportAddresses
 from node.state.model.command_types import ApplySchedule
 from node.state.state import Accepted, Refused, State, iter_publishers
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from tests.visitors.lagging_node import LaggingNode
 from tests.visitors.nodes import Nodes
 from tests.visitors.observer import Observer
@@ -111,7 +111,7 @@ class Run:
         """Start and stop probing as a prober does: the State says what to probe."""
         world = self._world
         world.still_down = {
-            (plain(fqdn), key)
+            (format_name(fqdn), key)
             for fqdn, publisher in iter_publishers(self._nodes.state)
             for key, host in publisher.hosts.items()
             if host.is_down and host.unresolved_ms and host.addresses

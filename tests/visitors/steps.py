@@ -37,7 +37,7 @@ from node.state.model.command_types import (
     SignZone,
 )
 from node.util.fields import to_data
-from node.zone.name import ROOT, from_text, plain
+from node.zone.name import ROOT, format_name, from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text, type_from_text
 from tests.visitors.messages import ADDRESS_TYPES, type_of
 from tests.visitors.nodes import KEYRING, RESOLVERS
@@ -378,7 +378,7 @@ class Steps:
             settings += [
                 {
                     "when_down": "fallback",
-                    "fallback": (parse_endpoint(f"198.51.100.{PUBLISHERS.index(plain(service.fqdn))}"),),
+                    "fallback": (parse_endpoint(f"198.51.100.{PUBLISHERS.index(format_name(service.fqdn))}"),),
                 },
                 choose([{"max_answers": choose([0, 1, 2])}, {"separate_families": self._is_chosen(0.7)}]),
             ]

@@ -22,7 +22,7 @@ from node.state.model.command import BatchCommand, Command, DeleteService, PutEn
 from node.state.model.command_types import AddUserToken, ApiToken, Put, PutUser, SealedTable
 from node.state.state import State
 from node.zone.grant import Grant
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 
 def with_author(identity: Identity, command: Command) -> Command:
@@ -40,7 +40,7 @@ def require_permitted_checks(context: ApiContext, identity: Identity, command: C
     for service, endpoint in _iter_new_probes(command, state):
         reason = _refusal(context, service.check, endpoint)
         if reason is not None:
-            raise Problem("forbidden", f"{plain(service.fqdn)}: {reason}")
+            raise Problem("forbidden", f"{format_name(service.fqdn)}: {reason}")
 
 
 def _require_harmless_rights(context: ApiContext, command: Command, state: State) -> None:
@@ -53,7 +53,7 @@ def _require_harmless_rights(context: ApiContext, command: Command, state: State
         fqdn, host, reason = loss
         raise Problem(
             "conflict",
-            f"this would stop the failover of {plain(fqdn)}: a client without the scope admin could choose "
+            f"this would stop the failover of {format_name(fqdn)}: a client without the scope admin could choose "
             f"the addresses of {host}, and {reason}",
             "limit the scope or grant to other names, or allow the network on all nodes first",
         )

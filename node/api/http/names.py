@@ -16,11 +16,11 @@ from node.zone.name import (
     BadName,
     Name,
     encode_labels,
+    format_name,
     from_labels,
     from_text,
     iter_ancestors,
     iter_labels,
-    plain,
     sort_key,
     to_text,
 )
@@ -56,7 +56,7 @@ def require_zone_name(state: State, apex: Name) -> None:
     if apex in state.zones:
         return
     # The advice is part of the detail, because fields of forms show no hints.
-    text = plain(apex)
+    text = format_name(apex)
     if network := _as_network(text.partition("%")[0]):
         first, *others = reverse_zones(network)
         zones = f"the zones {first} to {others[-1]}" if others else f"the zone {first}"
@@ -139,10 +139,10 @@ def named_zone(state: State, text: str, name: Name | None = None) -> Zone:
     if zone is None:
         above = closest_zone(state, apex)
         if above:
-            hint = f"it is in the zone {plain(above.name)}: qdns record show {plain(apex)}"
+            hint = f"it is in the zone {format_name(above.name)}: qdns record show {format_name(apex)}"
         else:
             hint = _zones_hint(state)
-        raise Problem("not_found", f"there is no zone {plain(apex)}", hint)
+        raise Problem("not_found", f"there is no zone {format_name(apex)}", hint)
     return zone
 
 
@@ -158,15 +158,15 @@ def no_zone_problem(state: State, name: Name) -> Problem:
     """Return the problem for a name in none of our zones."""
     return Problem(
         "not_found",
-        f"{plain(name)} is not in any zone of this cluster",
+        f"{format_name(name)} is not in any zone of this cluster",
         _zones_hint(state),
     )
 
 
 def _zones_hint(state: State) -> str:
-    names = [plain(name) for name in sorted(nsmallest(_SHOWN_ZONES_MAX, state.zones), key=sort_key)]
+    names = [format_name(name) for name in sorted(nsmallest(_SHOWN_ZONES_MAX, state.zones), key=sort_key)]
     if isinstance(state, ZoneView):
-        return f"your scopes are only for: {', '.join(sorted(map(plain, state.readable)))}"
+        return f"your scopes are only for: {', '.join(sorted(map(format_name, state.readable)))}"
     if not names:
         return "there are no zones yet; create one: qdns zone create NAME"
     more = len(state.zones) - len(names)

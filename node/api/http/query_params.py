@@ -19,7 +19,7 @@ from node.api.http.routes import LIMIT_MAX
 from node.api.http.spec_rows import SPEC_IN_ROW
 from node.util.fields import keys_of
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
-from node.zone.name import Name, plain, sort_key
+from node.zone.name import Name, format_name, sort_key
 from node.zone.zone import sort_names
 from raft.proposal import Committed
 
@@ -47,7 +47,7 @@ def page_of_names(names: Iterable[Name], request: Request, limit: int) -> tuple[
     after = request.query.get("after")
     start = 0 if after is None else bisect_right(ordered, sort_key(read_name(after)), key=sort_key)
     page = ordered[start : start + limit]
-    return page, plain(page[-1]) if start + limit < len(ordered) else None
+    return page, format_name(page[-1]) if start + limit < len(ordered) else None
 
 
 _DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,3})?)(ms|s|m|h)?")

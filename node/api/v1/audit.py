@@ -30,7 +30,7 @@ from node.state.texts.sentences import describe_request
 from node.state.zone_view import find_newer_zones, find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
 from node.util.text import pluralize
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 
 PAGE_CHANGES_MAX = 2_000
 """A page ends after this number of changes, whatever its limit is."""
@@ -239,7 +239,7 @@ def _check_earlier_zones(state: State, entry: AuditEntry, request: Request) -> N
     """Refuse an undo from an earlier zone of the same name to the zone's customer, and warn other clients."""
     text = "this change was made before the zone {} was last created"
     if taken_over := find_zones_taken_over(state, entry, request.identity):
-        raise Problem("forbidden", text.format(plain(taken_over[0])), "ask an administrator to undo it")
+        raise Problem("forbidden", text.format(format_name(taken_over[0])), "ask an administrator to undo it")
     for zone in find_newer_zones(state, entry, map(from_text, entry.zones)):
         risk = "if it has a new owner, the undo gives them the former records and the secrets of health checks"
-        request.warnings.append(f"{text.format(plain(zone))}; {risk}")
+        request.warnings.append(f"{text.format(format_name(zone))}; {risk}")

@@ -59,7 +59,7 @@ from node.state.zone_view import with_followers
 from node.util.cancellation import raise_if_cancelled, until_cancelled
 from node.util.fields import Spec, hide_secrets, to_data
 from node.zone.budget import describe_excess, steps_max
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.rrset import RRset, rdata_to_text
 
 DESIRED_BYTES_MAX = 32 * 1024 * 1024
@@ -484,5 +484,5 @@ def _read(request: Request) -> wire.PlanRequest:
     for service in until_cancelled(plan_request.desired.services):
         check_fields(msgspec.to_builtins(service, builtin_types=(bytes,)))
         if host_names(service) and (problem := service_problem(service)):
-            raise Problem("invalid", f"{plain(service.fqdn)}: {problem}")
+            raise Problem("invalid", f"{format_name(service.fqdn)}: {problem}")
     return plan_request

@@ -15,13 +15,13 @@ from node.api_types.field_types import Row
 from node.api_types.secondaries import CatalogStatus, SecondaryLag
 from node.state.apply.catalogs import CATALOG, members_of
 from node.state.state import State
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 
 def _iter_statuses(_context: ApiContext, state: State, keys: Sequence[Name]) -> Iterator[CatalogStatus]:
     """Yield the members and the serial of each catalog."""
     for name in keys:
-        members = sorted(map(plain, members_of(state, name)))
+        members = sorted(map(format_name, members_of(state, name)))
         yield CatalogStatus(members, state.zones[name].serial)
 
 

@@ -39,7 +39,7 @@ from node.state.zone_defaults import default_ttl
 from node.util.addresses import read_plain
 from node.util.text import Glob
 from node.zone import class_map
-from node.zone.name import plain, to_text
+from node.zone.name import format_name, to_text
 from node.zone.rrset import make_rrset, rdata_to_text, type_to_text, with_comments_of
 
 RRSET_PATH = "/v1/zones/{zone}/rrsets/{name}/{type}/for/{class}"
@@ -158,9 +158,9 @@ def rrset_rows(state: State, rrsets: Iterable[ClassRRset]) -> list[ClassRRsetRow
     """Show RRsets of classes, sorted by name."""
     rows = [
         ClassRRsetRow(
-            key=f"{classes.describe_key(stored.key)} in {plain(stored.zone)}",
+            key=f"{classes.describe_key(stored.key)} in {format_name(stored.zone)}",
             class_name=stored.class_name,
-            zone=plain(stored.zone),
+            zone=format_name(stored.zone),
             name=to_text(stored.rrset.name),
             type=type_to_text(stored.rrset.type),
             ttl=stored.rrset.ttl,
@@ -202,7 +202,7 @@ def list_rrsets(context: ApiContext, request: Request) -> Reply:
             zone in (None, class_rrset.zone)
             and type_ in (None, class_rrset.rrset.type)
             and name in (None, class_rrset.class_name)
-            and pattern.matches(plain(class_rrset.rrset.name))
+            and pattern.matches(format_name(class_rrset.rrset.name))
         )
 
     rows = rrset_rows(state, filter(is_wanted, classes.iter_class_rrsets(state)))

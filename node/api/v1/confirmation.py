@@ -13,7 +13,7 @@ from node.api.http.routes import Route
 from node.api.waiting.caches import confirm
 from node.api_types.confirmations import Confirmation
 from node.state.state import State, iter_publishers
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 
 @Route(
@@ -50,5 +50,5 @@ def _read_zones(state: State, request: Request) -> set[Name] | None:
     if unknown:  # the zone of a service may exist on a push target only
         unknown -= {publisher.zone for _, publisher in iter_publishers(state)}
     if unknown:
-        raise Problem("not_found", f"there is no zone {plain(min(unknown))}", "qdns zone list")
+        raise Problem("not_found", f"there is no zone {format_name(min(unknown))}", "qdns zone list")
     return zones

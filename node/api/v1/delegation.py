@@ -9,7 +9,7 @@ from node.state.model.zone_settings import zone_settings
 from node.state.name_servers import node_rrset
 from node.state.state import State, parent_zone
 from node.util.addresses import host_of, is_host_name
-from node.zone.name import BadName, Name, from_text, is_within, plain
+from node.zone.name import BadName, Name, format_name, from_text, is_within
 from node.zone.rrset import AAAA, A, RRset, rdata_to_text
 from node.zone.zone import Zone
 
@@ -47,11 +47,11 @@ def _enter_name_servers(reason: str) -> Problem:
 
 def delegation_of(state: State, zone: Zone) -> Delegation:
     """Return the name servers of a zone with their glue, and its DS records."""
-    servers = [NameServer(plain(name), _glue_of(zone, name)) for name in zone_settings(zone).nameservers]
+    servers = [NameServer(format_name(name), _glue_of(zone, name)) for name in zone_settings(zone).nameservers]
     servers.sort(key=lambda server: server.name)
     delegation = Delegation(servers, ds_texts(state, zone.name) if zone.name in state.signing else [])
     if parent := parent_zone(state, zone.name):
-        delegation.parent = plain(parent.name)
+        delegation.parent = format_name(parent.name)
         delegation.is_delegated = zone_for_ds(state, zone.name) is not None
     return delegation
 

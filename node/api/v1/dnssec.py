@@ -28,7 +28,7 @@ from node.state.state import Accepted, State, ZoneSigning
 from node.zone.check import iter_signing_findings
 from node.zone.dnssec.key_algorithms import RSA_ALGORITHMS
 from node.zone.dnssec.keys import ALGORITHMS, CannotSign, Keyring, ZoneKey
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import NSEC3PARAM
 from node.zone.zone import sort_names
 
@@ -127,8 +127,10 @@ def sign_with_keys(context: ApiContext, zone: Name, body: SignBody) -> tuple[Sig
     """Return the command to sign a zone with the keys of the body, and warnings. Slow for RSA; raises ``Problem``."""
     state = context.state()
     if zone in state.signing:
-        raise Problem("conflict", f"{plain(zone)} is already signed", f"qdns dnssec status {plain(zone)}")
-    present = named_zone(state, plain(zone))
+        raise Problem(
+            "conflict", f"{format_name(zone)} is already signed", f"qdns dnssec status {format_name(zone)}"
+        )
+    present = named_zone(state, format_name(zone))
     given = [GivenKey(file.name, file.private_key, file.public_key) for file in body.keys]
     with translate_import_refusal():
         with _usable_keyring(context) as keyring:
@@ -153,7 +155,7 @@ def unsign(context: ApiContext, zone: Name, *, force: bool = False) -> UnsignZon
     if zone in context.signed_by_file:
         raise Problem(
             "conflict",
-            f"the configuration signs {plain(zone)}: [[zones]] dnssec",
+            f"the configuration signs {format_name(zone)}: [[zones]] dnssec",
             "remove dnssec there on all nodes and restart them",
         )
     return UnsignZone(zone, _now_s(context), force)
@@ -175,16 +177,18 @@ def propose_roll(context: ApiContext, request: Request) -> Proposal:
     algorithm = signing.keys[-1].algorithm
     if body.algorithm:
         if ALGORITHMS[body.algorithm] == algorithm and signing.step == "signed":
-            hint = f"to replace only the key: qdns dnssec roll {plain(zone)}"
-            raise Problem("conflict", f"{plain(zone)} already uses the algorithm {body.algorithm}", hint)
+            hint = f"to replace only the key: qdns dnssec roll {format_name(zone)}"
+            raise Problem("conflict", f"{format_name(zone)} already uses the algorithm {body.algorithm}", hint)
         algorithm = ALGORITHMS[body.algorithm]
     # An RSA key takes seconds, in threads that all clients share, and emergency roll-overs can be repeated at once.
     if algorithm in RSA_ALGORITHMS and request.identity.is_limited:
-        hint = f"ask an administrator, or change to P-256: qdns dnssec roll {plain(zone)} --algorithm p256"
-        raise Problem("forbidden", f"a new RSA key for {plain(zone)} needs the scope admin", hint)
+        hint = (
+            f"ask an administrator, or change to P-256: qdns dnssec roll {format_name(zone)} --algorithm p256"
+        )
+        raise Problem("forbidden", f"a new RSA key for {format_name(zone)} needs the scope admin", hint)
     # Applying checks this, too, but only after the key is made.
     if problem := roll_problem(zone, signing, is_emergency=body.emergency):
-        raise Problem("conflict", problem, f"qdns dnssec status {plain(zone)}")
+        raise Problem("conflict", problem, f"qdns dnssec status {format_name(zone)}")
     with _usable_keyring(context, needs_all=False) as keyring:
         # The new key signs everything, so it gets the size of the ZSK: that of the KSK would be slower.
         key = keyring.new_key(zone, algorithm, signing.keys[0].bits)
@@ -210,7 +214,7 @@ def get_keys(context: ApiContext, request: Request) -> Response:
         name, public, private = export_key(context, zone, key)
         items.append(PrivateKey(name=name, tag=key.tag, public_key=public, private_key=private))
     return json_response(
-        PrivateKeys(zone=plain(zone), keys=items), state.index, headers={"Cache-Control": "no-store"}
+        PrivateKeys(zone=format_name(zone), keys=items), state.index, headers={"Cache-Control": "no-store"}
     )
 
 
@@ -243,9 +247,11 @@ def _signed_zone(state: State, request: Request) -> tuple[Name, ZoneSigning]:
     if signing is not None:
         return zone, signing
     if present.is_signed:
-        text = f"{plain(zone)} is signed elsewhere; to sign it here, import its key"
-        raise Problem("not_found", text, f"qdns dnssec import {plain(zone)} K{plain(zone)}.*.private")
-    raise Problem("not_found", f"{plain(zone)} is not signed", f"qdns dnssec sign {plain(zone)}")
+        text = f"{format_name(zone)} is signed elsewhere; to sign it here, import its key"
+        raise Problem(
+            "not_found", text, f"qdns dnssec import {format_name(zone)} K{format_name(zone)}.*.private"
+        )
+    raise Problem("not_found", f"{format_name(zone)} is not signed", f"qdns dnssec sign {format_name(zone)}")
 
 
 def _now_s(context: ApiContext) -> int:

@@ -23,7 +23,7 @@ from node.state.zone_view import update_view
 from node.util.cancellation import until_cancelled
 from node.util.fields import hide_secrets, to_data
 from node.zone.grant import Grant
-from node.zone.name import plain
+from node.zone.name import format_name
 
 _UNREADABLE_KEY_WARNING = (
     "this node cannot read the grants of all TSIG keys, so qdns apply may revert their updates; "
@@ -54,7 +54,7 @@ def get_export(context: ApiContext, request: Request) -> Response:
         check = to_data(stored.service.check)
         if hide_secrets(Check, check) != check and not request.identity.may_change(stored.service):
             problem = missing_scope(request.identity, Need("services:write", stored.zone))
-            problem.detail += f", which it needs to read the whole check of {plain(stored.service.fqdn)}"
+            problem.detail += f", which it needs to read the whole check of {format_name(stored.service.fqdn)}"
             raise problem
     key_rights, warnings = _read_key_rights(context, state.whole)
     exported = export(state, (*key_rights, *_iter_token_rights(context, state.whole, request.identity)))

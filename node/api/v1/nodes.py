@@ -35,7 +35,7 @@ from node.util import logs
 from node.util.addresses import parse_node_address
 from node.util.text import pluralize
 from node.util.threads import run_in_own_thread
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from raft.proposal import Committed, NotCommitted, Outcome
 
 NAME_CHARACTERS_MAX = 63
@@ -229,7 +229,7 @@ async def delete_node(context: ApiContext, request: Request) -> Response:
 
 
 def _describe_listing_zones(node: str, zones: Sequence[Name]) -> str:
-    names = [plain(zone) for zone in zones]
+    names = [format_name(zone) for zone in zones]
     return (
         f"{node} is a name server of {pluralize(len(names), 'zone')} ({format_some(names)}), so resolvers keep asking it; "
         f"list only other name servers at the registrar, and with qdns zone set {names[0]} --ns NAME"

@@ -41,7 +41,7 @@ from node.state.state import Accepted, EndpointState, ServiceState, State, addre
 from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX, Glob
 from node.util.validation import Require
-from node.zone.name import plain, try_encode_labels
+from node.zone.name import format_name, try_encode_labels
 from node.zone.zone import sort_names
 
 DURATION_S_MAX = 366 * 86_400
@@ -198,7 +198,7 @@ def _split_pattern(pattern: str) -> tuple[Glob, str]:
 def _matching(services: Iterable[ServiceState], pattern: str) -> Iterator[EndpointKey]:
     service_glob, endpoint_pattern = _split_pattern(pattern)
     for stored in until_cancelled(services):
-        if service_glob.matches(plain(stored.service.fqdn)):
+        if service_glob.matches(format_name(stored.service.fqdn)):
             yield from (
                 EndpointKey(stored.service.fqdn, key) for key in _matching_keys(stored, endpoint_pattern)
             )
@@ -332,7 +332,7 @@ def _find_missed(state: State, keys: Sequence[EndpointKey], patterns: list[str])
         services = [
             stored
             for fqdn, stored in until_cancelled(state.services.items())
-            if service_glob.matches(plain(fqdn))
+            if service_glob.matches(format_name(fqdn))
         ]
         addresses: set[str] = set()
         for key in _matching(services, pattern):
@@ -342,7 +342,7 @@ def _find_missed(state: State, keys: Sequence[EndpointKey], patterns: list[str])
                 EndpointKey(stored.service.fqdn, address) for address in addresses & _keys_in_use(stored)
             )
     missed = set(without_covered(state, [*keys, *same_servers])).difference(keys)
-    return sorted(f"{plain(key.fqdn)}/{key.address}" for key in missed)
+    return sorted(f"{format_name(key.fqdn)}/{key.address}" for key in missed)
 
 
 def _keys_in_use(stored: ServiceState) -> set[str]:
@@ -408,7 +408,7 @@ def _find_failover_targets(stored: ServiceState, rows: dict[str, EndpointState],
 
     service = stored.service
     listing = ", ".join(f"{endpoint.key} {endpoint.name}".strip() for endpoint in service.endpoints)
-    detail = f"{plain(service.fqdn)} has no endpoint {pattern}; it has {listing or 'none'}"
+    detail = f"{format_name(service.fqdn)} has no endpoint {pattern}; it has {listing or 'none'}"
     raise Problem("not_found", detail, "qdns service show NAME")
 
 
@@ -425,7 +425,7 @@ def _split_for_failover(
     for key, override in stored.overrides:
         if override.kind == "drain" and key in partly_chosen:  # ending it would bring back all its addresses
             detail = f"{pattern} is an address of {key}, which is drained as a whole"
-            raise Problem("conflict", detail, f"qdns endpoint undrain {plain(stored.service.fqdn)}/{key}")
+            raise Problem("conflict", detail, f"qdns endpoint undrain {format_name(stored.service.fqdn)}/{key}")
         if override.kind == "down" and key in rows and rows[key].host in targets:
             chosen.add(key)
 
@@ -510,7 +510,7 @@ def post_refresh(context: ApiContext, request: Request) -> Response:
         for name in find_service_targets(state, stored)
         if context.main_loop.call(context.pusher.refresh, name)
     ]
-    return json_response(RefreshedTargets(service=plain(stored.service.fqdn), targets=names), state.index)
+    return json_response(RefreshedTargets(service=format_name(stored.service.fqdn), targets=names), state.index)
 
 
 def _optional(model: type[Model], request: Request) -> Model:
@@ -521,7 +521,7 @@ def _read_endpoint(context: ApiContext, request: Request) -> EndpointKey:
     stored = find_service(context.state(), request.values["fqdn"])
     address = read_address(request)
     if address not in dict(stored.endpoints):
-        detail = f"{plain(stored.service.fqdn)} has no endpoint {address}"
+        detail = f"{format_name(stored.service.fqdn)} has no endpoint {address}"
         raise Problem("not_found", detail, "qdns endpoint list")
     return EndpointKey(stored.service.fqdn, address)
 
@@ -561,7 +561,7 @@ def find_unready(state: State, commands: Sequence[Command]) -> dict[str, str]:
         steps += command.steps if isinstance(command, BatchCommand) else (command,)
     keys = (key for step in steps if isinstance(step, ClearOverrides) for key in step.endpoints)
     return {
-        f"endpoint {plain(key.fqdn)}/{key.address}": "it is not up yet"
+        f"endpoint {format_name(key.fqdn)}/{key.address}": "it is not up yet"
         for key in keys
         if key.fqdn in state.services and key.address in unhealthy_keys(state.services[key.fqdn])
     }
@@ -570,7 +570,7 @@ def find_unready(state: State, commands: Sequence[Command]) -> dict[str, str]:
 def _maintenance_proposal(command: SetMaintenance) -> Proposal:
     def answer(state: State, accepted: Accepted) -> Response:
         stored = services_after_write(state, accepted.index, {command.fqdn}).get(command.fqdn)
-        row: Row = {"service": plain(command.fqdn), "maintenance": None}
+        row: Row = {"service": format_name(command.fqdn), "maintenance": None}
         if stored is not None:
             counted = counted_states(stored)
             published = [key for key in stored.published if key in counted or key not in stored.hosts]
@@ -583,8 +583,8 @@ def _maintenance_proposal(command: SetMaintenance) -> Proposal:
 
 def _changed_endpoint(stored: ServiceState | None, key: EndpointKey) -> ChangedEndpoint:
     if stored is None:
-        return ChangedEndpoint(plain(key.fqdn), key.address, published=False, ttl=None, override=None)
+        return ChangedEndpoint(format_name(key.fqdn), key.address, published=False, ttl=None, override=None)
     override = override_row(effective_overrides(stored).get(key.address))
     is_published = key.address in stored.published
     name = endpoint_name(stored.service, key.address)
-    return ChangedEndpoint(plain(key.fqdn), key.address, is_published, stored.ttl, override, name)
+    return ChangedEndpoint(format_name(key.fqdn), key.address, is_published, stored.ttl, override, name)

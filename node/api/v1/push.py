@@ -22,7 +22,7 @@ from node.state.apply.sealed_tables import PUSH_TOKEN
 from node.state.model.command import BatchCommand
 from node.state.model.command_types import ControlPush, Target
 from node.state.state import State
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import RRset, rdata_to_text, type_to_text
 
 
@@ -86,13 +86,13 @@ async def read_diff(context: ApiContext, target: Target) -> PushDiff:
 
 def _show_other_addresses(zone: Name, rrset: RRset) -> OtherAddresses:
     addresses = [rdata_to_text(rrset.type, rdata) for rdata in rrset.rdatas]
-    return OtherAddresses(plain(zone), plain(rrset.name), type_to_text(rrset.type), addresses)
+    return OtherAddresses(format_name(zone), format_name(rrset.name), type_to_text(rrset.type), addresses)
 
 
 def _show_change(zone: Name, change: PushReplacement) -> PushChange:
     return PushChange(
-        zone=plain(zone),
-        name=plain(change.name),
+        zone=format_name(zone),
+        name=format_name(change.name),
         type=type_to_text(change.type) if change.type else "",
         before=_show_records(change.before),
         after=_show_records(change.after),

@@ -24,7 +24,7 @@ from node.state.quota_limits import limits_of
 from node.state.shares import client_of
 from node.state.state import State
 from node.state.terms import QuotaKind
-from node.zone.name import plain, try_encode_labels
+from node.zone.name import format_name, try_encode_labels
 
 _Limit = Annotated[int, Meta(ge=0, le=LIMIT_MAX)]
 
@@ -89,7 +89,7 @@ def put_client_quota(_context: ApiContext, request: Request) -> Proposal:
 
 def _zone_name(request: Request) -> str:
     text = request.values["zone"]
-    return ALL if text == ALL else plain(read_name(text))
+    return ALL if text == ALL else format_name(read_name(text))
 
 
 def _client_name(request: Request) -> str:

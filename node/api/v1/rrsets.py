@@ -30,7 +30,7 @@ from node.state.state import Accepted, State, current_ttl
 from node.state.zone_defaults import default_ttl
 from node.util.text import Glob
 from node.zone.lease import LeaseKey
-from node.zone.name import BadName, Name, from_text, plain, to_text
+from node.zone.name import BadName, Name, format_name, from_text, to_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -87,7 +87,7 @@ def _challenge_record(context: ApiContext, request: Request) -> tuple[Name, RRse
     if not may_write and not CHALLENGES.covers(name, TXT):
         raise Problem(
             "forbidden",
-            f"{plain(name)} is not the name of a challenge; the client has probably followed a CNAME to it",
+            f"{format_name(name)} is not the name of a challenge; the client has probably followed a CNAME to it",
             "for a wildcard CNAME, run lego or Traefik with LEGO_DISABLE_CNAME_SUPPORT=true; "
             "let a CNAME at _acme-challenge point to a name that also begins with _acme-challenge",
         )
@@ -121,7 +121,9 @@ def rrset_row(state: State, rrset: RRset, index: int) -> RRsetRow:
         comment=rrset.comments if isinstance(rrset.comments, str) else None,
         disabled=rrset.disabled,
         disabled_rdatas=[rdata_to_text(rrset.type, rdata) for rdata in rrset.disabled_rdatas] or UNSET,
-        managed_by=plain(rrset.name) if rrset.type in SERVICE_TYPES and rrset.name in state.services else None,
+        managed_by=format_name(rrset.name)
+        if rrset.type in SERVICE_TYPES and rrset.name in state.services
+        else None,
         index=index,
     )
     if row.comment is None:
@@ -332,7 +334,7 @@ def patch_rrset(context: ApiContext, request: Request) -> Proposal:
     added = [LeaseKey(zone, name, type_, rdata) for rdata in changes[-1].rrset.rdatas] if body.add else []
     leases = () if body.lease_s is None else tuple(LeaseRequest(key, body.lease_s) for key in added)
     if not leases and any(key in context.state().leases for key in added):
-        request.warnings.append(f"{plain(name)}: a record that had a lease no longer expires")
+        request.warnings.append(f"{format_name(name)}: a record that had a lease no longer expires")
     return _propose(context, request, ChangeZone(zone, changes, leases=leases), name, type_)
 
 

@@ -31,8 +31,8 @@ from node.util.cancellation import until_cancelled
 from node.util.text import PATTERN_CHARACTERS_MAX, has_any
 from node.zone.name import (
     Name,
+    format_name,
     iter_labels,
-    plain,
     search_spellings,
     sort_key,
     to_text,
@@ -214,7 +214,7 @@ def search(context: ApiContext, query: SearchQuery) -> Iterator[SearchMatch]:
     zones = [state.zones[name] for name in sort_names(until_cancelled(state.zones))]
     if query.network is None and query.type is None:
         for zone in zones:
-            if query.matches(plain(zone.name)):
+            if query.matches(format_name(zone.name)):
                 yield _row("zone", zone.name, zone.name, "", f"serial {zone.serial}")
     for zone in zones:
         yield from _record_rows(context, state, zone, query)
@@ -242,7 +242,7 @@ def _service_rows(stored: ServiceState, query: SearchQuery) -> Iterator[SearchMa
         type_ = query.type if query.type is not None and query.type in types else min(types, default=A)
 
         text = " ".join(
-            (plain(service.fqdn), endpoint.key, health.host, endpoint.name, *endpoint.tags, *addresses)
+            (format_name(service.fqdn), endpoint.key, health.host, endpoint.name, *endpoint.tags, *addresses)
         )
         is_in_network = query.network is None or any(
             _overlaps(_read_network(address), query.network) for address in addresses
@@ -297,7 +297,7 @@ def _rrset_rows(
 def _row(
     kind: MatchKind, zone: Name, name: Name, type_: str, data: str, note: str = "", ttl: int | None = None
 ) -> SearchMatch:
-    return SearchMatch(kind, plain(zone), plain(name), type_, ttl, data, note)
+    return SearchMatch(kind, format_name(zone), format_name(name), type_, ttl, data, note)
 
 
 def find_rows(context: ApiContext, text: str, limit: int) -> tuple[list[SearchMatch], bool]:

@@ -17,7 +17,7 @@ from node.api.v1.responses import propose_write, write_response
 from node.api_types.builders.zones import source_row
 from node.state.apply.secondary_zones import SECONDARY_ZONE
 from node.state.model.secondary_types import PromoteZone, RequestRefresh, SecondaryZone
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 @Route(
@@ -31,7 +31,7 @@ def put_source(context: ApiContext, request: Request) -> Proposal:
     """Create a secondary zone, or change its primaries."""
     name = read_name(request.values["zone"])
     require_zone_name(context.state(), name)
-    source = read_data(SecondaryZone, read_named(request, plain(name)))
+    source = read_data(SecondaryZone, read_named(request, format_name(name)))
     if source.tsig and source.tsig not in {key.name for key in context.tsig_keys()}:
         raise invalid_body([("/tsig", f"there is no TSIG key {source.tsig[:80]}; create it: qdns tsig create")])
     command = SECONDARY_ZONE.put(source, force=bool(read_flag(request, "replace")))
@@ -54,7 +54,7 @@ def refresh_zone(context: ApiContext, request: Request) -> Proposal:
     """Let the leader ask the primaries of a secondary zone now."""
     name = named_zone(context.state(), request.values["zone"]).name
     if name not in context.state().secondary_zones:
-        raise Problem("conflict", f"{plain(name)} is not a secondary zone", "qdns zone list")
+        raise Problem("conflict", f"{format_name(name)} is not a secondary zone", "qdns zone list")
     return Proposal(RequestRefresh((name,), request.query.get("force") == "true"), write_response)
 
 

@@ -32,7 +32,7 @@ from node.probe.result import ProbeResult
 from node.probe.trials import Trial
 from node.state.model.command import Command, PutService
 from node.util.text import format_seconds
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 LIMITED_ENDPOINTS_MAX = 16
 """Maximum number of endpoints in a test of a client without the scope ``admin``."""
@@ -72,7 +72,7 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
     state = context.state().whole
     if command is None:
         # The view of a client hides where the addresses of host names come from, and the egress policy needs that.
-        stored = state.services[find_service(context.state(), plain(fqdn)).service.fqdn]
+        stored = state.services[find_service(context.state(), format_name(fqdn)).service.fqdn]
         require_allowed(identity, PutService(stored.service), state)
     else:
         require_allowed(identity, command, state)
@@ -94,7 +94,7 @@ def plan_trial(context: ApiContext, request: Request, fqdn: Name, command: Comma
 async def run_trial(context: ApiContext, request: Request, trial: Trial) -> ServiceTestRow:
     """Run a trial on all voters. Raises ``Problem`` if the client or the node has too many."""
     actor = request.identity.name
-    fqdn = plain(trial.service.fqdn)
+    fqdn = format_name(trial.service.fqdn)
     if request.identity.is_limited:
         client, now_s = actor.partition("/")[0], time.monotonic()  # a user and all own tokens count as one
         if wait_s := context.trial_counts.wait_s(client, now_s, TESTS_PER_MINUTE):

@@ -50,7 +50,7 @@ from node.util.cancellation import lift_time_limit
 from node.zone.check import FINDINGS_MAX, check_zone, iter_signing_findings
 from node.zone.dnssec.signatures import Finding
 from node.zone.files.zone_file import iter_lines
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import AAAA, ALIAS, SOA, A, RRset, served_rrset, type_to_text
 from node.zone.zone import Zone, free_gradually
 
@@ -98,7 +98,7 @@ def get_file(context: ApiContext, request: Request) -> Download:
         if zone_usage(state, zone.name)["services"]:
             yield _SERVICES_COMMENT
 
-    file_name = f"{plain(zone.name) if len(zone.name) > 1 else 'root'}.zone"
+    file_name = f"{format_name(zone.name) if len(zone.name) > 1 else 'root'}.zone"
     return Download(pieces, ZONE_FILE_TYPE, file_name, state.index)
 
 
@@ -150,7 +150,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     return [
         FindingRow(
             level=finding.level,
-            name=plain(finding.name),
+            name=format_name(finding.name),
             type=type_to_text(finding.type) if finding.type else None,
             text=finding.text,
         )
@@ -210,7 +210,7 @@ async def put_file(context: ApiContext, request: Request) -> Response:
                 now = "does not exist" if plan.base_serial is None else f"has serial {plan.base_serial}"
                 raise Problem(
                     "precondition",
-                    f"{plain(apex)} {now}, not {if_serial}",
+                    f"{format_name(apex)} {now}, not {if_serial}",
                     "check the current version, then try again",
                 )
             if read_flag(request, "dry_run"):

@@ -42,7 +42,7 @@ from node.state.apply.zone_import import IMPORTS_MAX
 from node.state.model.command import BatchCommand, Purpose, StageImport
 from node.state.state import Refused, State
 from node.util.cancellation import raise_if_cancelled
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 FOLLOW_WAIT_S = 30.0
@@ -163,7 +163,7 @@ def _try_all(
                 passed.append(plan)
         except Problem as problem:
             hint = f" ({problem.hint})" if problem.code == "worse_answer" else ""
-            refused[plain(plan.records.zone)] = problem.detail + hint
+            refused[format_name(plan.records.zone)] = problem.detail + hint
     changed = select_changed(passed)
     if len(changed) > 1 and sum(len(plan.records.differences) for plan in changed) <= TRIED_CHANGES_MAX:
         request.warnings.clear()  # alone, a zone may seem to lose names that another one takes over

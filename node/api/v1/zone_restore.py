@@ -31,7 +31,7 @@ from node.state.memory import MEMORY_HINT, zone_bytes
 from node.state.model.command import BatchCommand, FirstHealth, Purpose, PutService, Step
 from node.state.state import Refused, State, addresses_of, parent_zone
 from node.zone.dnssec.delegation_signer import matches_no_key
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import DS
 
 PROBING_S = 30.0
@@ -59,7 +59,7 @@ async def put_backup(context: ApiContext, request: Request) -> Response:
         if refusal := context.cluster.memory_use().refusal(zone_bytes(zone)):
             raise Problem("conflict", refusal, MEMORY_HINT)
         body = ZoneRestored(
-            zone=plain(apex),
+            zone=format_name(apex),
             records=await asyncio.to_thread(count_records, state, zone),
             services=sum(isinstance(step, PutService) for step in restore.steps),
             key_tags=[key.tag for key in state.signing[apex].keys] if apex in state.signing else [],
@@ -94,7 +94,7 @@ def _plan(context: ApiContext, request: Request, apex: Name) -> ZoneRestore:
             "invalid", f"the body cannot be used: {error}", "use the same version of qdns as the node"
         ) from None
     if backup.zone != apex:
-        raise Problem("invalid", f"the body is not a backup of {plain(apex)}")
+        raise Problem("invalid", f"the body is not a backup of {format_name(apex)}")
     if backup.signing is not None and not context.cluster.status().clock.is_agreed:
         raise Problem("conflict", NO_AGREED_TIME)
     if backup.signing is not None and (problem := context.cluster.signing_problem(needs_all=False)):
@@ -151,7 +151,7 @@ async def _with_verdicts(context: ApiContext, restore: ZoneRestore) -> tuple[Ste
             )
         if unknown := [endpoint.key for endpoint in step.service.endpoints if endpoint.key not in verdicts]:
             restore.problems.append(
-                f"{plain(step.service.fqdn)}: the health of {format_some(unknown)} is taken from the backup "
+                f"{format_name(step.service.fqdn)}: the health of {format_some(unknown)} is taken from the backup "
                 "until the nodes have a verdict; an endpoint without a verdict in the backup is treated as new"
             )
         return msgspec.structs.replace(step, first_health=tuple(health.values()))
@@ -171,10 +171,10 @@ def _iter_lost_holds(state: State, restore: ZoneRestore) -> Iterator[str]:
             }
             for key, row in stored.endpoints:
                 if key in holds and row.verdict == "up" and key in stored.published:
-                    yield f"{plain(step.service.fqdn)}/{key} {texts[holds[key]]}"
+                    yield f"{format_name(step.service.fqdn)}/{key} {texts[holds[key]]}"
                 elif key in holds and row.verdict == "undecided" and not addresses_of(stored, key):
                     # Holds belong to the addresses, and those that come later start without one.
-                    yield f"{plain(step.service.fqdn)}/{key} has no address yet, so it is no longer on hold"
+                    yield f"{format_name(step.service.fqdn)}/{key} has no address yet, so it is no longer on hold"
 
 
 async def _probe(context: ApiContext, restore: ZoneRestore, fqdn: Name) -> dict[str, bool]:

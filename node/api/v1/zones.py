@@ -43,7 +43,7 @@ from node.util.addresses import is_host_name
 from node.zone.check import is_host
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.lease import without_record
-from node.zone.name import BadName, Name, from_text, plain, relative_text
+from node.zone.name import BadName, Name, format_name, from_text, relative_text
 from node.zone.rrset import (
     NS,
     SOA,
@@ -83,7 +83,7 @@ def list_zones(context: ApiContext, request: Request) -> Reply:
 
 def _page(context: ApiContext, state: State, request: Request) -> Response:
     names, after = page_of_names(
-        filter_by_name(request, state.zones, plain), request, read_limit(request, 1_000)
+        filter_by_name(request, state.zones, format_name), request, read_limit(request, 1_000)
     )
     if read_flag(request, "recheck"):
         context.delegations.recheck(state, names, RECHECK_WAIT_S)
@@ -121,7 +121,9 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
     require_zone_name(state, apex)
     is_new = apex not in state.zones or "if-none-match" in request.headers
     if body.sign and not is_new:
-        raise Problem("conflict", f"{plain(apex)} already exists", f"qdns dnssec sign {plain(apex)}")
+        raise Problem(
+            "conflict", f"{format_name(apex)} already exists", f"qdns dnssec sign {format_name(apex)}"
+        )
     given = {key: getattr(body, key) for key in _TIMES if getattr(body, key) is not None}
     if body.contact:
         given["contact"] = read_contact(body.contact, apex)
@@ -161,7 +163,7 @@ def put_zone(context: ApiContext, request: Request) -> Proposal:
 def _read_name_server(state: State, text: str, apex: Name) -> Name:
     """Read a host name, or any name server that the zone has already. Raises ``Problem``."""
     name = read_host(text, apex)
-    if not (is_host_name(plain(name)) and is_host(name)) and name not in zone_name_servers(state, apex):
+    if not (is_host_name(format_name(name)) and is_host(name)) and name not in zone_name_servers(state, apex):
         raise invalid_body([("/nameservers", f"{text} is not a host name, such as ns1.example.com")])
     return name
 
@@ -174,14 +176,16 @@ def _copy_template(
     Names in the template move to the new zone, and ``{zone}`` in records becomes its name.
     """
     if apex in state.zones:
-        raise Problem("conflict", f"{plain(apex)} already exists; a template can only be used for a new zone")
+        raise Problem(
+            "conflict", f"{format_name(apex)} already exists; a template can only be used for a new zone"
+        )
     template = named_zone(state, text)
     settings = zone_settings(template)
     # The number of RRsets is known at once, so the records of a large zone are never counted.
     is_long = template.rrset_count > TEMPLATE_RECORDS_MAX
     own = () if is_long else (rrset for rrset in template.iter_rrsets() if rrset.type not in SIGNING_TYPES)
     if is_long or sum(len(rrset.rdatas) for rrset in own) > TEMPLATE_RECORDS_MAX:
-        detail = f"{plain(template.name)} has more than {TEMPLATE_RECORDS_MAX} records, too many for a template"
+        detail = f"{format_name(template.name)} has more than {TEMPLATE_RECORDS_MAX} records, too many for a template"
         raise Problem("invalid", detail)
 
     def move(name: Name) -> Name:
@@ -189,7 +193,7 @@ def _copy_template(
 
     def copy_rdata(type_: int, rdata: bytes) -> bytes:
         record_text = rdata_to_text(type_, rdata, template.name)
-        return rdata_from_text(type_, record_text.replace("{zone}", plain(apex)), apex)
+        return rdata_from_text(type_, record_text.replace("{zone}", format_name(apex)), apex)
 
     def copy(rrset: RRset) -> RRset:
         enabled, disabled = ([copy_rdata(rrset.type, rdata) for rdata in part] for part in split_records(rrset))
@@ -204,7 +208,9 @@ def _copy_template(
         servers = tuple(name if name in default_servers else move(name) for name in settings.nameservers)
         return replace(settings, nameservers=servers, contact=move(settings.contact)), rrsets
     except (BadName, BadRdata) as error:
-        raise Problem("invalid", f"{plain(template.name)} does not fit {plain(apex)}: {error}") from None
+        raise Problem(
+            "invalid", f"{format_name(template.name)} does not fit {format_name(apex)}: {error}"
+        ) from None
 
 
 def _iter_copied(state: State, template: Zone) -> Iterator[RRset]:

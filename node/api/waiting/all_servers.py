@@ -33,7 +33,7 @@ from node.state.state import Delivery, State, ZoneView, iter_publishers
 from node.state.terms import UNWRITABLE
 from node.state.texts.problems import describe_delivery, failure_text
 from node.util.capacity import Holder
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from node.zone.serial import is_newer
 
 WAIT_S = 10.0
@@ -72,7 +72,9 @@ async def confirm(
         for name in nodes.confirmed:
             nodes.unconfirmed[name] = "some services and ALIAS records have yet to follow the change"
         nodes.confirmed.clear()
-    nodes.unconfirmed |= {f"service {plain(row.service.fqdn)}": describe_replacement(row) for row in replacing}
+    nodes.unconfirmed |= {
+        f"service {format_name(row.service.fqdn)}": describe_replacement(row) for row in replacing
+    }
     if context.has_zone_view:
         secondaries = _without_names(secondaries)
         targets = _without_names(targets)

@@ -26,7 +26,7 @@ from node.state.model.command import Command
 from node.state.state import FormerRecord, ServiceState, State, find_publisher
 from node.state.write_caches import WriteScope, find_scope, find_write_records
 from node.util.capacity import Holder
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import AAAA, ANY, A, type_to_text
 from raft.consensus.clocks import AGREEMENT_S, OFFSET_S_MAX
 from raft.proposal import Committed
@@ -83,7 +83,8 @@ def _measure(
     until_ms = max((end_ms for end_ms, _ in ends_ms.values()), default=0)
     cached = sorted((-end_ms, *key, ttl) for key, (end_ms, ttl) in ends_ms.items() if end_ms > now_ms)
     records = [
-        ServedRecord(plain(name), type_to_text(type_), ttl) for _, name, type_, ttl in cached[:RECORDS_MAX]
+        ServedRecord(format_name(name), type_to_text(type_), ttl)
+        for _, name, type_, ttl in cached[:RECORDS_MAX]
     ]
     return CacheWait(max(0, ceil((until_ms - now_ms) / 1000)), format_time(until_ms), records)
 
@@ -104,20 +105,26 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     rows = [row for row in exposure.former if row.index > after_index]
     folded_zones = {row.name for row in exposure.former if row.type == ANY}
     hosts = {
-        plain(row.name) for row in published if row.type in (A, AAAA) and not find_publisher(state, row.name)
+        format_name(row.name)
+        for row in published
+        if row.type in (A, AAAA) and not find_publisher(state, row.name)
     }
 
     return ServerUse(
         str(parse_endpoint(server)) if server else "",
         state.index,
-        [ServedRecord(plain(row.name), type_to_text(row.type), row.ttl) for row in published],
+        [ServedRecord(format_name(row.name), type_to_text(row.type), row.ttl) for row in published],
         len(exposure.published),
         any(row.type != ANY for row in rows),
         _measure(context, rows),
         exposure.own_addresses,
-        sorted(map(plain, exposure.zones | folded_zones)) if exposure.zones else [],
-        {host: plain(fqdn) for fqdn, keys in services for host in keys & hosts},
-        {plain(fqdn): reason for fqdn, keys in services if (reason := why_needed(state.services[fqdn], keys))},
+        sorted(map(format_name, exposure.zones | folded_zones)) if exposure.zones else [],
+        {host: format_name(fqdn) for fqdn, keys in services for host in keys & hosts},
+        {
+            format_name(fqdn): reason
+            for fqdn, keys in services
+            if (reason := why_needed(state.services[fqdn], keys))
+        },
         exposure.twins,
         _describe_unchecked(context),
     )
@@ -234,10 +241,10 @@ def _find_remaining(state: State, scope: WriteScope) -> tuple[dict[str, str], li
     for server, publications in sorted(find_publications(state, addresses).items()):
         address = addresses[server]
         names = sorted({row.name for row in publications})
-        others = [plain(name) for name in names if (name, address) not in withdrawn]
+        others = [format_name(name) for name in names if (name, address) not in withdrawn]
         for name in names:
             if (name, address) in withdrawn:
-                unconfirmed[f"service {plain(name)}"] = f"it still publishes {address}"
+                unconfirmed[f"service {format_name(name)}"] = f"it still publishes {address}"
         if others:
             warnings.append(f"{address} is still published at {format_some(others)}")
     return unconfirmed, warnings

@@ -24,7 +24,7 @@ from node.state.state import State, iter_publishers
 from node.util.addresses import host_of
 from node.util.egress import is_own_address
 from node.util.text import describe_halt
-from node.zone.name import ROOT, Name, plain
+from node.zone.name import ROOT, Name, format_name
 from node.zone.rrset import SOA
 from raft.status import PeerStatus
 
@@ -152,7 +152,7 @@ def _find_difference(state: State, zones: Collection[Name], serials: Mapping[Nam
     """Return how the answers of a node with these serials may be outdated; an empty text if they are not."""
     for name, serial in serials.items():
         if name in state.zones and serial is not None and serial != state.zones[name].serial:
-            return f"with serial {serial} of {plain(name)}; the cluster has {state.zones[name].serial}"
+            return f"with serial {serial} of {format_name(name)}; the cluster has {state.zones[name].serial}"
     has_all_serials = bool(zones) and all(
         name in state.zones and serials.get(name) is not None for name in zones
     )

@@ -8,7 +8,7 @@ from node.state.apply.signing import find_own_rrset, format_minute, zone_for_ds
 from node.state.state import State, ZoneSigning
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey, key_tag
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import CDS, DNSKEY, DS, rdata_to_text
 from node.zone.zone import Zone
 from raft.status import RaftStatus
@@ -19,7 +19,7 @@ def signing_row(state: State, zone: Name, warnings: Sequence[str] = ()) -> Signe
     signing = state.signing[zone]
     others = find_own_rrset(state, state.zones[zone], zone, DNSKEY)
     return SignedZone(
-        zone=plain(zone),
+        zone=format_name(zone),
         step=signing.step,
         text=_describe(state, state.zones[zone]),
         progress=_signing_progress(signing, state.zones[zone]),
@@ -68,7 +68,9 @@ def _describe(state: State, zone: Zone) -> str:
         return f"{describe_step(signing)}: {progress.signed_names:,} of {progress.total_names:,} names are done"
     is_waiting = signing.step == "signed" and signing.next_s and not signing.ds_tags
     if is_waiting and above is not None:
-        return f"signed; the nodes add the DS to {plain(above.name)} after {_minute_after(signing.next_s)}"
+        return (
+            f"signed; the nodes add the DS to {format_name(above.name)} after {_minute_after(signing.next_s)}"
+        )
     return describe_step(signing)
 
 

@@ -11,7 +11,7 @@ import msgspec
 from node.api_types.events import RecordChange
 from node.state.changes.older_events import iter_kept_events
 from node.state.state import Event, State, has_gap
-from node.zone.name import Name, from_text, plain, to_text
+from node.zone.name import Name, format_name, from_text, to_text
 from node.zone.rrset import GENERATED_TYPES, SOA, RRset, iter_record_texts, type_to_text
 from node.zone.zone import Delta
 
@@ -62,7 +62,7 @@ def entry_details(state: State, index: int) -> EntryDetails:
         if deltas:
             records.append(_record_change(zone_name, deltas))
         else:
-            notes.append(f"the changed records of {plain(zone_name)} are no longer kept")
+            notes.append(f"the changed records of {format_name(zone_name)} are no longer kept")
     first = events[0]
     return EntryDetails(index, first.at_ms, first.actor, first.reason, events, tuple(records), tuple(notes))
 
@@ -92,7 +92,7 @@ def _record_change(zone: Name, deltas: list[Delta]) -> RecordChange:
     shown_added = tuple(added[:RECORDS_SHOWN_MAX])
     more = len(removed) + len(added) - len(shown_removed) - len(shown_added)
     return RecordChange(
-        plain(zone), deltas[0].serial_from, deltas[-1].serial_to, shown_removed, shown_added, more
+        format_name(zone), deltas[0].serial_from, deltas[-1].serial_to, shown_removed, shown_added, more
     )
 
 

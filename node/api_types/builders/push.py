@@ -10,7 +10,7 @@ from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import RecordFailure
 from node.state.state import Delivery, State
 from node.state.texts.problems import describe_delivery
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.rrset import type_to_text
 
 
@@ -53,4 +53,6 @@ def iter_target_statuses(
 
 def _show_failure(failure: RecordFailure) -> PushFailure:
     type_text = type_to_text(failure.type) if failure.type else ""
-    return PushFailure(plain(failure.zone), plain(failure.name), type_text, failure.code, failure.detail)
+    return PushFailure(
+        format_name(failure.zone), format_name(failure.name), type_text, failure.code, failure.detail
+    )

@@ -7,7 +7,7 @@ from node.api_types.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, is_read_only, iter_events_after, why_read_only
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import SOA, rdata_to_text
 from node.zone.serial import MODULUS, add, is_newer
 from node.zone.zone import Zone, soa_with_serial
@@ -29,7 +29,7 @@ Serial = int | Literal["missing", "unsigned", "unreachable"]
 def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: int) -> SecondaryLag:
     """Compare the answer of a secondary (``ip:port``) with a zone of the State."""
     zone = state.zones[name]
-    text = plain(name)
+    text = format_name(name)
     if serial == zone.serial:
         return SecondaryLag(text, secondary, "current", zone.serial, zone.serial)
     if serial == "unreachable":
@@ -57,7 +57,7 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
 
 def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:
     """Say how to make a secondary with this serial transfer the zone. Its answer may be forged, so the operator decides."""
-    name = plain(zone.name)
+    name = format_name(zone.name)
     force = f"force a transfer on the secondary; with BIND: rndc retransfer {shlex.quote(name)}"
     if is_read_only(state, zone):
         return f"The zone is {why_read_only(state, zone.name)}, so {force}"

@@ -26,15 +26,15 @@ from node.state.endpoints import current_selection, effective_overrides, iter_en
 from node.state.host_explanation import describe_host, describe_report, host_status, is_outvoted
 from node.state.state import ServiceState, addresses_of
 from node.util.fields import hide_secrets, to_data
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 def service_row(stored: ServiceState) -> ServiceSummary:
     """Show a service with its endpoints and their votes."""
     service = stored.service
     return ServiceSummary(
-        fqdn=plain(service.fqdn),
-        zone=plain(service.zone),
+        fqdn=format_name(service.fqdn),
+        zone=format_name(service.zone),
         types=_record_types(stored),
         ttl=service.ttl,
         ttl_now=stored.ttl,

@@ -11,7 +11,7 @@ from node.state.model.command import ZoneSettings
 from node.state.model.zone_settings import settings_index, zone_settings
 from node.state.state import State, count_rrsets, is_catalog, is_served
 from node.state.texts.problems import describe_transfer_problem
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from node.zone.zone import Zone
 
 
@@ -21,7 +21,7 @@ def zone_row(state: State, zone: Zone) -> ZoneRow:
     source = source_row(state, zone.name)
     kind: ZoneKind = "secondary" if source else "primary"
     return ZoneRow(
-        zone=plain(zone.name),
+        zone=format_name(zone.name),
         serial=zone.serial,
         rrsets=count_rrsets(state, zone),
         is_served=is_served(state, zone.name),
@@ -29,7 +29,7 @@ def zone_row(state: State, zone: Zone) -> ZoneRow:
         serial_policy=state.serial_policies.get(zone.name, "increment"),
         kind="catalog" if is_catalog(state, zone.name) else kind,
         source=source,
-        catalog=plain(catalog.name) if catalog else None,
+        catalog=format_name(catalog.name) if catalog else None,
         **settings_row(zone_settings(zone)),
     )
 
@@ -44,7 +44,7 @@ def source_row(state: State, name: Name) -> ZoneSource | None:
         tsig=stored.spec.tsig,
         tls=stored.spec.tls,
         is_catalog=stored.spec.is_catalog,
-        catalog=plain(stored.catalog) if stored.catalog else None,
+        catalog=format_name(stored.catalog) if stored.catalog else None,
         status=stored.status,
         is_pending=bool(stored.requested),
         refreshed_at=format_time(stored.refreshed_ms),

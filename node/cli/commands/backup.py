@@ -210,7 +210,7 @@ def restore_zone(session: Session, file: Path, zone: str, cluster: str | None) -
     from node.cli.decoding import decode
     from node.imports.errors import ImportRefused
     from node.imports.zone_backup import extract_zone
-    from node.zone.name import BadName, from_text, plain
+    from node.zone.name import BadName, format_name, from_text
 
     with open_backup(file) as reader, show_progress("Reading the backup"):
         try:
@@ -229,7 +229,7 @@ def restore_zone(session: Session, file: Path, zone: str, cluster: str | None) -
         raise usage(
             f"{file} is from the cluster {origin}, not {expected}", f"to use it, add --cluster {origin}"
         )
-    path = f"/v1/zones/{segment(plain(saved.zone))}/backup"
+    path = f"/v1/zones/{segment(format_name(saved.zone))}/backup"
     params = {"dry_run": "true"} if session.settings.dry_run else {}
     with show_progress("Restoring the zone") as progress:
         reply = session.client.upload(

@@ -20,7 +20,7 @@ from node.cli.terminal import printable
 from node.cli.times import grouped
 from node.cli.writes import change_line, show_answers, show_refused, write_options
 from node.util.text import and_more, pluralize
-from node.zone.name import plain
+from node.zone.name import format_name
 
 if TYPE_CHECKING:
     from node.config.model import Config
@@ -149,7 +149,7 @@ def _require_no_differences(session: Session, exported: ExportedFile) -> None:
 
 def _note_replacing_services(session: Session, config: "Config") -> None:
     """Let a repeated ``apply --wait`` fail like the first, while the new endpoints of a service are not up."""
-    names = {plain(service.fqdn) for service in config.services}
+    names = {format_name(service.fqdn) for service in config.services}
     for row in session.client.read_items(ServiceRow, "/v1/services"):
         if row.fqdn in names and any(endpoint.presence == "replaced" for endpoint in row.endpoints):
             session.unconfirmed[f"service {row.fqdn}"] = "no new endpoint is up yet"

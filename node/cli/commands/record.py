@@ -27,7 +27,7 @@ from node.cli.output import Column, Json, Printer, field_column, report, write_s
 from node.cli.session import Session
 from node.cli.writes import write_options
 from node.util.text import format_seconds, format_wait
-from node.zone.name import BadName, fold_name, from_text, iter_labels, plain
+from node.zone.name import BadName, fold_name, format_name, from_text, iter_labels
 
 if TYPE_CHECKING:
     from node.api_types.classes import ClassRRsetRow
@@ -446,7 +446,7 @@ def _full_name(text: str, zone: str | None) -> str:
         # In example.org, www.exmaple.org is a mistake, and not short for www.exmaple.org.example.org.
         if text != "@" and list(iter_labels(from_text(text)))[-1:] == list(iter_labels(apex))[-1:]:
             return text
-        return plain(from_text(text, apex))
+        return format_name(from_text(text, apex))
     except BadName as error:
         raise usage(f"{text} is not a valid name in {zone}: {error}") from None
 

@@ -21,7 +21,7 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import AddRdatas, Change, DeleteRRset, Prerequisite, PutRRset, RemoveRdatas
 from node.state.state import State
 from node.state.zone_defaults import default_ttl
-from node.zone.name import Name, is_within, plain, to_text
+from node.zone.name import Name, format_name, is_within, to_text
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -75,9 +75,7 @@ def build_command(
         seen.add((name, type_, change_type))
 
         if _belongs_to_service(state, zone, name, type_):
-            text = (
-                f"{_title(rrset_change)} belongs to the service {plain(name)}, which this API does not change"
-            )
+            text = f"{_title(rrset_change)} belongs to the service {format_name(name)}, which this API does not change"
             if _edits_records(state, zone, rrset_change):
                 raise Problem("invalid", text, "add, delete or drain its endpoints with qdns endpoint")
             warnings.append(text)

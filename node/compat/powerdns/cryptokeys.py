@@ -21,7 +21,7 @@ from node.compat.powerdns.rows import Row
 from node.state.state import Accepted, State
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import DNSKEY, rdata_to_text
 
 _ALGORITHMS = {
@@ -126,7 +126,7 @@ def delete_cryptokey(context: ApiContext, request: Request) -> Proposal:
     zone = find_zone(state, request).name
     if _key(state, zone, request) not in state.signing[zone].ksks:
         raise Problem(
-            "invalid", "the ZSK signs the zone", f"to replace both keys: qdns dnssec roll {plain(zone)}"
+            "invalid", "the ZSK signs the zone", f"to replace both keys: qdns dnssec roll {format_name(zone)}"
         )
     return Proposal(unsign(context, zone), no_content)
 

@@ -16,7 +16,7 @@ from node.compat.powerdns.contents import record_content
 from node.health.service import Service
 from node.state.apply.signing import own_rrsets
 from node.state.state import ServiceState, State
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from node.zone.rrset import (
     AAAA,
     COMMENT_CHARACTERS_MAX,
@@ -111,7 +111,7 @@ def _is_of(address: str, type_: int) -> bool:
 
 def _service_comment(service: Service) -> str:
     """Return the comment of a service's RRsets."""
-    return f"decided by the health of the service {plain(service.fqdn)}"
+    return f"decided by the health of the service {format_name(service.fqdn)}"
 
 
 def _service_rows(stored: ServiceState) -> Iterator[Row]:

@@ -21,7 +21,7 @@ from node.compat.powerdns.handlers import no_content, powerdns_route, render_pow
 from node.compat.powerdns.rows import SERVER, Row
 from node.compat.powerdns.zone_settings import read_id, zone_id
 from node.state.apply.sealed_tables import TSIG_KEY
-from node.zone.name import plain
+from node.zone.name import format_name
 
 _KEYS = f"{SERVER}/tsigkeys"
 _KEY = f"{_KEYS}/{{key}}"
@@ -56,7 +56,7 @@ def post_tsigkey(context: ApiContext, request: Request) -> Proposal:
     body = read_model(TsigKeyBody, request)
     if not body.name or not body.algorithm:
         raise Problem("invalid", "a TSIG key needs a name and an algorithm")
-    name = plain(read_name(body.name))
+    name = format_name(read_name(body.name))
     if name in TSIG_KEY.rows(context.state()) or context.tables.is_in_file("tsig", name):
         raise Problem("exists", "Conflict")
     secret = body.key or base64.b64encode(secrets.token_bytes(_SECRET_BYTES)).decode()
@@ -68,7 +68,7 @@ def put_tsigkey(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: give a TSIG key another secret; its permissions stay."""
     present = _find_key(context, request)
     body = read_model(TsigKeyBody, request)
-    if body.name and plain(read_name(body.name)) != present.name:
+    if body.name and format_name(read_name(body.name)) != present.name:
         raise Problem("invalid", "a TSIG key cannot be renamed", "create another one")
     key = TsigKey(present.name, _algorithm(body) or present.algorithm, present.grant, present.transfer)
     if not body.key:
@@ -101,7 +101,7 @@ def _propose_key(context: ApiContext, key: TsigKey, secret: str, index: int) -> 
 
 
 def _find_key(context: ApiContext, request: Request) -> TsigKey:
-    name = plain(read_id(request.values["key"]))
+    name = format_name(read_id(request.values["key"]))
     for key in context.tsig_keys():
         if key.name == name:
             return key

@@ -20,7 +20,7 @@ from node.state.model.command import SetZoneMetadata, Step
 from node.state.model.secondary_types import PromoteZone, SecondaryZone
 from node.state.state import State
 from node.util.addresses import parse_endpoint
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from node.zone.rrset import NSEC3PARAM, rdata_to_text
 from node.zone.serial import Policy
 from node.zone.zone import Zone
@@ -162,12 +162,12 @@ def _source_steps(context: ApiContext, zone: Name, changed: Row) -> list[Step]:
     masters = changed.get("masters", [] if present is None else list(present.primaries))
     if not masters:
         raise Problem("invalid", "a zone of kind Slave needs masters")
-    source = read_data(SecondaryZone, {"name": plain(zone), "primary": masters})
+    source = read_data(SecondaryZone, {"name": format_name(zone), "primary": masters})
     if present is not None:
         source = replace(present, primaries=source.primaries)
 
     if "slave_tsig_key_ids" in changed:
-        keys = [plain(read_id(key_id)) for key_id in changed["slave_tsig_key_ids"]]
+        keys = [format_name(read_id(key_id)) for key_id in changed["slave_tsig_key_ids"]]
         if len(keys) > 1:
             raise Problem("invalid", "a secondary zone has only one key in slave_tsig_key_ids")
         # A client of one zone must not learn which keys exist. It is refused for its scopes later.

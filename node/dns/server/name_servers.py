@@ -24,7 +24,7 @@ from node.dns.tsig import SharedKey
 from node.state.state import State, is_loaded
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
-from node.zone.name import Name, from_wire, iter_ancestors, plain
+from node.zone.name import Name, format_name, from_wire, iter_ancestors
 from node.zone.rrset import AAAA, NS, SOA, A
 from node.zone.zone import Zone
 
@@ -233,17 +233,17 @@ class NameServerNotifier:
             return
         if left_out:
             self._left_out[zone] = left_out
-            logger.warning("notify.left_out", zone=plain(zone), detail=left_out)
+            logger.warning("notify.left_out", zone=format_name(zone), detail=left_out)
         else:
             del self._left_out[zone]
         if not self._left_out:
             faults.end("notify_limited")
             return
         first, reason = next(iter(self._left_out.items()))
-        text = f"some name servers of {plain(first)} get no NOTIFY: {reason}"
+        text = f"some name servers of {format_name(first)} get no NOTIFY: {reason}"
         if len(self._left_out) > 1:
             text += f' ({len(self._left_out)} such zones; see "notify.left_out" in its log)'
-        faults.begin(Fault("notify_limited", "note", text, plain(first)))
+        faults.begin(Fault("notify_limited", "note", text, format_name(first)))
 
     def _start_sending(self) -> None:
         if self._task is None or self._task.done():
@@ -290,7 +290,9 @@ class NameServerNotifier:
             self._repeat_after(notification, timing.retries_s[notification.retries])
             notification.retries += 1
         else:
-            logger.warning("notify.abandoned", zone=plain(notification.zone), target=str(notification.target))
+            logger.warning(
+                "notify.abandoned", zone=format_name(notification.zone), target=str(notification.target)
+            )
             self._finish(notification)
 
     def _repeat_after(self, notification: _Notification, pause_s: float) -> None:

@@ -31,7 +31,7 @@ from node.dns.tsig import SharedKey
 from node.state.apply.catalogs import catalog_of
 from node.state.state import State, is_loaded
 from node.util.egress import EgressPolicy
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import SOA
 from node.zone.zone import Zone
 
@@ -280,7 +280,7 @@ class NotifySender:
                 secondary.reminders.add(name)
                 secondary.plan(name, now_s + self.settings.reminder_s, 0)
             elif ignored[name] >= self.settings.ignored_max and any(answered):
-                logger.warning("notify.abandoned", zone=plain(name), target=str(target))
+                logger.warning("notify.abandoned", zone=format_name(name), target=str(target))
             elif any(answered):
                 pause_s = self.settings.retry_first_s * 2.0 ** min(ignored[name], 30)
                 secondary.plan(name, now_s + min(pause_s, self.settings.ignored_max_s), ignored[name] + 1)

@@ -49,7 +49,7 @@ from node.util.text import one_line
 from node.util.timers import next_period
 from node.util.times import is_in_future
 from node.zone.catalog import new_owner, read_members
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.zone import Replacement, with_served_rrsets
 from raft.proposal import Committed, Outcome
 
@@ -261,7 +261,7 @@ class Refresher:
             return False
         except Exception as error:
             if not isinstance(error, TransferFailed):
-                logger.exception("transfer.failed", zone=plain(name))
+                logger.exception("transfer.failed", zone=format_name(name))
             try:
                 await self._write_confirmations([name])  # the zone expires counted from there
                 await self._write(replace(result, staged=import_id, problem=str(error) or type(error).__name__))
@@ -362,7 +362,7 @@ class Refresher:
         zone = state.zones[secondary.spec.name]
         key = None
         if source.tsig:
-            key = next((key for name, key in self._keys().items() if plain(name) == source.tsig), None)
+            key = next((key for name, key in self._keys().items() if format_name(name) == source.tsig), None)
             if key is None:
                 raise TransferFailed(f"the leader has no TSIG key {source.tsig}")
         if primary in self._unreachable:
@@ -384,7 +384,7 @@ def _client_of(secondary: SecondaryState) -> str:
 
 
 def _force_hint(secondary: SecondaryState) -> str:
-    return f"if that is intended: qdns zone refresh {plain(secondary.spec.name)} --force"
+    return f"if that is intended: qdns zone refresh {format_name(secondary.spec.name)} --force"
 
 
 def _plan_members(
@@ -419,5 +419,5 @@ def _plan_members(
         if problem is None:
             members.append((name, label))
         elif new_owner(zone, label) is None:
-            left_out.append(f"{plain(name)} ({problem})")
+            left_out.append(f"{format_name(name)} ({problem})")
     return members, f"left out: {format_some(left_out)}" if left_out else ""

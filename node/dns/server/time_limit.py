@@ -22,7 +22,7 @@ from node.dns.zone_steps import AXFR, IXFR
 from node.util.faults import Fault, faults
 from node.util.token_bucket import TokenBucket
 from node.zone.budget import Budget, OverBudget
-from node.zone.name import NAME_BYTES_MAX, ROOT, Name, plain
+from node.zone.name import NAME_BYTES_MAX, ROOT, Name, format_name
 
 EXPENSIVE_S = 0.002
 """A query that takes more processor time is expensive. A plain one takes about 0.1 ms."""
@@ -98,7 +98,7 @@ def _find_zone(packet: bytes, view: View) -> Name | None:
 def _refuse(packet: bytes, zone: Name, view: View) -> Send:
     """Return SERVFAIL, and report the zone as a problem."""
     query = parse(packet)
-    subject = plain(zone)
+    subject = format_name(zone)
     assert query is not None
     assert query.question is not None
     text = f"queries for {subject} take too much processor time, so some get SERVFAIL"

@@ -13,7 +13,7 @@ from node.state.memory import NO_LIMIT, MemoryUse, data_bytes, zone_bytes
 from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.quota_types import DEFAULTS
 from node.util.addresses import host_of, port_of
-from node.zone.name import Name, is_within, plain
+from node.zone.name import Name, format_name, is_within
 from node.zone.rrset import (
     GENERATED_TYPES,
     RRSIG,
@@ -197,7 +197,7 @@ class IncomingTransfer:
             self._rrsets[place] = min(ttl, record.ttl) if is_lowest else record.ttl, rdatas
         elif rdatas.pop(key, None) is None:
             raise BadTransferResponse(
-                f"it deletes a record of {plain(record.name)} {type_to_text(record.type)} that is not there"
+                f"it deletes a record of {format_name(record.name)} {type_to_text(record.type)} that is not there"
             )
 
     def iter_changes(self) -> Iterator[Change]:

@@ -12,7 +12,7 @@ whose blocks depend on nothing. CNAMEs from other zones do not count: their resp
 from dataclasses import dataclass, field
 
 from node.util.faults import ANSWERS_SLOW, Fault, faults
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 CHANGE_STEPS_MAX = 500_000
 """Steps of a ``Budget`` after which a change defers all further names with variants."""
@@ -53,7 +53,7 @@ class _Target:
     @property
     def fault_key(self) -> str:
         """A key that differs from that of a zone, as the target may be an apex."""
-        return f"{_FAULT_PREFIX}CNAME {plain(self.zone)} {plain(self.name)}"
+        return f"{_FAULT_PREFIX}CNAME {format_name(self.zone)} {format_name(self.name)}"
 
 
 class VariantLimits:
@@ -124,7 +124,7 @@ class VariantLimits:
         if zone in self._crowded_out:
             _discard(self._crowded_out, zone, name)
             if zone not in self._crowded_out:
-                faults.end(ANSWERS_SLOW, _FAULT_PREFIX + plain(zone))
+                faults.end(ANSWERS_SLOW, _FAULT_PREFIX + format_name(zone))
             elif self._zone_bytes[zone] < ZONE_BYTES_MAX:
                 self.deferred.setdefault(zone, {})[next(iter(self._crowded_out[zone]))] = None
 
@@ -143,7 +143,7 @@ class VariantLimits:
         for target in self._targets.pop(zone, {}).values():
             faults.end(ANSWERS_SLOW, target.fault_key)
         if self._crowded_out.pop(zone, None):
-            faults.end(ANSWERS_SLOW, _FAULT_PREFIX + plain(zone))
+            faults.end(ANSWERS_SLOW, _FAULT_PREFIX + format_name(zone))
 
     def report_full_zones(self) -> None:
         """Replace the problems that an earlier table has reported with those of this one."""
@@ -197,15 +197,15 @@ def _discard(names_by_zone: dict[Name, dict[Name, None]], zone: Name, name: Name
 
 def _report_full(zone: Name) -> None:
     text = (
-        f"some names of {plain(zone)} are answered slowly: "
+        f"some names of {format_name(zone)} are answered slowly: "
         f"its answers by class or weight need more than {ZONE_BYTES_MAX // 2**20} MiB"
     )
-    faults.begin(Fault(ANSWERS_SLOW, "warning", text, plain(zone)), _FAULT_PREFIX + plain(zone))
+    faults.begin(Fault(ANSWERS_SLOW, "warning", text, format_name(zone)), _FAULT_PREFIX + format_name(zone))
 
 
 def _report_full_target(target: _Target) -> None:
     text = (
-        f"some CNAMEs to {plain(target.name)} are answered slowly: "
+        f"some CNAMEs to {format_name(target.name)} are answered slowly: "
         "its answers vary by class or weight, and too many names of its zone lead to it"
     )
-    faults.begin(Fault(ANSWERS_SLOW, "warning", text, plain(target.name)), target.fault_key)
+    faults.begin(Fault(ANSWERS_SLOW, "warning", text, format_name(target.name)), target.fault_key)

@@ -26,7 +26,7 @@ from node.state.state import State, find_publisher, get_publisher, has_publisher
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.util.text import and_more
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import AAAA, A
 
 INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
@@ -371,7 +371,7 @@ class HostLookups:
             addresses = [address for address in addresses if self._egress.registration_refusal(address) is None]
 
         if self._leads_back(host, fqdn):
-            result = HostResult((), f"its CNAME records lead back to {plain(fqdn)}")
+            result = HostResult((), f"its CNAME records lead back to {format_name(fqdn)}")
         elif host.is_loop and not is_limited:
             result = HostResult((), "its CNAME records form a loop or too long a chain")
         elif is_conclusive and is_writable and not addresses:
@@ -394,7 +394,9 @@ class HostLookups:
         state = self._state()
         names = list(dict.fromkeys((host.name, *host.cnames)))
         for name in islice(names, _LOOP_NAMES_MAX):  # the list grows
-            publisher = name if has_publisher(state, name) else find_target(state, plain(name), None).publisher
+            publisher = (
+                name if has_publisher(state, name) else find_target(state, format_name(name), None).publisher
+            )
             if fqdn in (name, publisher):
                 return True
             if publisher is None:

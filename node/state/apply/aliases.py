@@ -28,7 +28,7 @@ from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.model.secondary_types import PromoteZone
 from node.state.state import Accepted, AliasState, Refused, Result, State, find_publisher
 from node.zone.budget import charge, scan
-from node.zone.name import Name, plain, to_text
+from node.zone.name import Name, format_name, to_text
 from node.zone.rrset import ALIAS, RRset
 from node.zone.zone import Replacement
 
@@ -49,7 +49,7 @@ class _Author(NamedTuple):
 
 def target_of(alias: RRset) -> str:
     """Return the target of an ALIAS in lower case, without the final dot."""
-    return plain(Name(alias.rdatas[0].lower()))
+    return format_name(Name(alias.rdatas[0].lower()))
 
 
 def read_alias(zone: Name, rrset: RRset) -> Alias | None:
@@ -84,7 +84,7 @@ def refuse_service_command(draft: Draft, command: Command) -> Refused | None:
         return None
     for fqdn in command.own_services():
         if fqdn in draft.state.aliases:
-            hint = f"change it with qdns record set, or replace it: qdns service create {plain(fqdn)} --replace"
+            hint = f"change it with qdns record set, or replace it: qdns service create {format_name(fqdn)} --replace"
             return draft.refused("conflict", f"{to_text(fqdn)} is an ALIAS record, not a service", hint)
     return None
 
@@ -148,7 +148,7 @@ def _disable(draft: Draft, apex: Name, aliases: list[RRset]) -> None:
     )
     draft.changed_alias_records.clear()
     text = to_text(apex)
-    names = list_values("names", [plain(alias.name) for alias in aliases])
+    names = list_values("names", [format_name(alias.name) for alias in aliases])
     draft.add_event("zone.aliases_disabled", text, zone=text, **names)
 
 
@@ -174,7 +174,7 @@ def _put_alias(draft: Draft, author: _Author, zone: Name, before: RRset | None, 
         hint = "give a name such as lb.example.net, without scheme or port; for an address, use A or AAAA"
         return draft.refused("invalid", f"{text} ALIAS: {target} is not a host name", hint)
     if before is None and find_publisher(draft.state, fqdn) is not None:
-        hint = f"qdns endpoint add {plain(fqdn)}/{target}"
+        hint = f"qdns endpoint add {format_name(fqdn)}/{target}"
         return draft.refused("conflict", f"{text} is a service, and cannot have an ALIAS", hint)
     charge(_PUT_STEPS + (len(fqdn) + len(target)) // 2)
     if not 1 <= alias.ttl <= TTL_MAX:

@@ -25,7 +25,7 @@ from node.zone.catalog import (
     read_pattern,
     version_rrset,
 )
-from node.zone.name import ROOT, Name, plain
+from node.zone.name import ROOT, Name, format_name
 from node.zone.rrset import STRING_BYTES_MAX, TTL_MAX
 from node.zone.serial import MODULUS
 from node.zone.zone import Replacement, new_zone
@@ -62,8 +62,8 @@ def catalog_problem(catalog: Catalog) -> str | None:
         return f"the name of a catalog must have 1 to {CATALOG_NAME_BYTES_MAX - 2} characters"
     if not 0 < len(catalog.zones) <= PATTERNS_MAX or len(catalog.groups) > PATTERNS_MAX:
         return f"a catalog must have 1 to {PATTERNS_MAX} zone patterns, and at most as many group patterns"
-    if plain(catalog.name) in catalog.zones:
-        return f"the catalog {plain(catalog.name)} cannot be its own member"
+    if format_name(catalog.name) in catalog.zones:
+        return f"the catalog {format_name(catalog.name)} cannot be its own member"
     if not all(0 < len(group.encode()) <= STRING_BYTES_MAX for _, group in catalog.groups):
         return f"the name of a group must have 1 to {STRING_BYTES_MAX} bytes"
     if len(catalog.secondaries) > SECONDARIES_MAX or not all(map(is_server, catalog.secondaries)):
@@ -102,7 +102,7 @@ def _apply(draft: Draft, edit: Edit[Catalog]) -> Refused | None:
 def _name_problem(draft: Draft, name: Name) -> Refused | None:
     if name in draft.state.zones:
         return draft.refused(
-            "conflict", f"{plain(name)} is already a zone", "choose another name, such as catalog.invalid"
+            "conflict", f"{format_name(name)} is already a zone", "choose another name, such as catalog.invalid"
         )
     return shadow_problem(draft, name)
 
@@ -112,8 +112,8 @@ def _delete(draft: Draft, edit: Edit[Catalog]) -> Refused | None:
     name = edit.key
     count = len(members_of(draft.state, name))
     if count and not edit.force:
-        detail = f"{plain(name)} lists {pluralize(count, 'zone')}, which secondaries may delete with it"
-        return draft.refused("conflict", detail, f"qdns catalog delete {plain(name)} --force")
+        detail = f"{format_name(name)} lists {pluralize(count, 'zone')}, which secondaries may delete with it"
+        return draft.refused("conflict", detail, f"qdns catalog delete {format_name(name)} --force")
     draft.drop_zone(name)
     draft.catalogs[name] = True
     store(draft, edit)
@@ -156,9 +156,9 @@ def update_members(draft: Draft) -> Refused | None:
         charge(5 + sum(len(row.spec.zones) for row in state.catalogs.values()))
         selecting = _selecting(state, name)
         if len(selecting) > 1:
-            both = " and ".join(sorted(plain(change.name) for change in selecting))
-            hint = f"add the pattern !{plain(name)} to one of them"
-            return draft.refused("conflict", f"{plain(name)} would be in the catalogs {both}", hint)
+            both = " and ".join(sorted(format_name(change.name) for change in selecting))
+            hint = f"add the pattern !{format_name(name)} to one of them"
+            return draft.refused("conflict", f"{format_name(name)} would be in the catalogs {both}", hint)
         owners[name] = selecting[0] if selecting else None
 
     # New zones are in no catalog yet, so their cost does not grow with the number of members.
@@ -213,7 +213,7 @@ def _selection_problem(
     """Refuse patterns that look like a mistake, unless the command forces them."""
     if draft.catalogs.get(catalog.name, True):
         return None
-    text = plain(catalog.name)
+    text = format_name(catalog.name)
     lost = sum(owners[name] is None and name not in draft.deleted for name in before)
     if 2 * lost > len(before):
         detail = f"secondaries would delete {lost} of {pluralize(len(before), 'zone')} of {text}"

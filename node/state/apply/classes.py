@@ -41,7 +41,7 @@ from node.zone.address_hints import SVCB_TYPES, auto_keys
 from node.zone.budget import charge, scan
 from node.zone.class_map import CLASSES_MAX, MAPS_MAX
 from node.zone.dnssec.signer import SIGNING_TYPES
-from node.zone.name import Name, is_canonical, is_within, plain, to_text
+from node.zone.name import Name, format_name, is_canonical, is_within, to_text
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import (
     ALIAS,
@@ -330,7 +330,7 @@ def find_class_rrset(state: State, key: ClassRRsetKey) -> ClassRRset | None:
 
 def describe_key(key: ClassRRsetKey) -> str:
     """Return name, type and class of an RRset."""
-    return f"{plain(key[1])} {type_to_text(key[2])} for {key[3]}"
+    return f"{format_name(key[1])} {type_to_text(key[2])} for {key[3]}"
 
 
 def zone_conflict(zone: Zone, rrset: RRset, *, has_keys: bool) -> str | None:
@@ -358,7 +358,7 @@ def unserved_reason(state: State, class_rrset: ClassRRset) -> str | None:
     zone = state.zones[class_rrset.zone]
     charge(5)
     if hider := find_hiding_rrset(zone, class_rrset.rrset.name):
-        return f"{plain(hider.name)} {type_to_text(hider.type)} hides it"
+        return f"{format_name(hider.name)} {type_to_text(hider.type)} hides it"
     if conflict := zone_conflict(zone, class_rrset.rrset, has_keys=zone.name in state.signing):
         return conflict
     # While such a service publishes nothing, the zone has no CNAME. But the next failover would hide the RRset.
@@ -412,7 +412,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
         types = {other.rrset.type for other in rrsets if other.zone == zone}
         if problem := unserved_reason(state, new) or _cname_conflict(types):
             return draft.refused(
-                "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record show {plain(name)}"
+                "conflict", f"{describe_key(command.key)}: {problem}", f"qdns record show {format_name(name)}"
             )
 
     draft.put_class_rrsets(name, rrsets)
@@ -485,9 +485,7 @@ def refuse_unserved(draft: Draft, names: Iterable[Name]) -> Refused | None:
             reason = unserved_reason(draft.state, row)
             # An RRset that was out of answers before this entry does not block it.
             if reason and (row.index == draft.index or not unserved_reason(draft.base, row)):
-                hint = (
-                    f"qdns record remove {plain(name)} {type_to_text(row.rrset.type)} --class {row.class_name}"
-                )
+                hint = f"qdns record remove {format_name(name)} {type_to_text(row.rrset.type)} --class {row.class_name}"
                 return draft.refused("conflict", f"there is {describe_key(row.key)}: {reason}", hint)
     return None
 

@@ -22,7 +22,7 @@ from node.state.model.command import (
 from node.state.model.command_types import Delete, Put
 from node.state.model.secondary_types import FollowCatalog, PromoteZone
 from node.state.state import Refused, State, find_publisher, zone_above
-from node.zone.name import Name, is_within, iter_ancestors, parent, plain
+from node.zone.name import Name, format_name, is_within, iter_ancestors, parent
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import CDNSKEY, CDS, DS, GENERATED_TYPES, NS, type_to_text
 from node.zone.zone import Zone
@@ -45,8 +45,10 @@ def refuse_foreign_changes(draft: Draft) -> Refused | None:
     for name in draft.changed_zones:
         change = None if name in own else _find_forbidden_change(draft, name, own)
         if change is not None:
-            detail = f"this would also change {change} in the zone {plain(name)}"
-            return draft.refused("forbidden", detail, f"ask someone who is allowed to change {plain(name)}")
+            detail = f"this would also change {change} in the zone {format_name(name)}"
+            return draft.refused(
+                "forbidden", detail, f"ask someone who is allowed to change {format_name(name)}"
+            )
     return None
 
 
@@ -100,7 +102,7 @@ def _find_forbidden_change(draft: Draft, apex: Name, own: set[Name]) -> str | No
                 continue
             if type_ in (CDS, CDNSKEY) and _is_own_signal(apex, name, own):
                 continue
-            return f"{plain(name)} {type_to_text(type_)}"
+            return f"{format_name(name)} {type_to_text(type_)}"
     return None
 
 

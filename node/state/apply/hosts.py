@@ -81,7 +81,7 @@ from node.state.state import (
 )
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, Budget, can_afford, charge, scan, try_charge
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 REPORTS_MAX = 10_000
 PROBLEM_CHARACTERS_MAX = 200
@@ -207,7 +207,7 @@ def refuse_loops(draft: Draft) -> Refused | None:
                 continue
             problem = _chain_problem(draft, fqdn, key, host)
             if problem is not None:
-                detail = f"{plain(fqdn)} cannot point to {key}: {problem}"
+                detail = f"{format_name(fqdn)} cannot point to {key}: {problem}"
                 return draft.refused("invalid", detail, "point to a name at the end of the chain")
     return None
 
@@ -225,7 +225,7 @@ def _chain_problem(draft: Draft, fqdn: Name, key: str, host: HostState) -> str |
     level = [] if target.publisher is None else [target.publisher]
     for _ in range(LEVELS_MAX):
         if fqdn in level:
-            return f"that would create a loop back to {plain(fqdn)}"
+            return f"that would create a loop back to {format_name(fqdn)}"
         if not level:
             return None
         hosts = (row for name in level for row in get_publisher(state, name).hosts.items())
@@ -244,7 +244,7 @@ def _refuse_longer_chains(draft: Draft) -> Refused | None:
         is_own = writable_zones is None or get_publisher(draft.state, fqdn).zone in writable_zones
         if is_own and new.problem == TOO_DEEP != old.problem:
             levels = f"more than {LEVELS_MAX} levels of services and ALIAS records"
-            detail = f"{plain(fqdn)} points to {key}, and then it leads into a loop, or through {levels}"
+            detail = f"{format_name(fqdn)} points to {key}, and then it leads into a loop, or through {levels}"
             return draft.refused("invalid", detail, "point to a name at the end of the chain")
     return None
 

@@ -20,7 +20,7 @@ from node.state.model.quota_types import DEFAULTS, LIMIT_MAX, Quota
 from node.state.quota_limits import zone_limits
 from node.state.state import Refused, State
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.zone import Zone
 
 QUOTAS_MAX = 20_000
@@ -43,12 +43,12 @@ class Excess(NamedTuple):
     def detail(self) -> str:
         """The limit, the amount, and who can raise it."""
         what = f"{self.amount:,} {self.limit.replace('_', ' ')}"
-        return f"{plain(self.zone)} would have {what}, but its quota is {self.allowed:,}; an administrator can raise it"
+        return f"{format_name(self.zone)} would have {what}, but its quota is {self.allowed:,}; an administrator can raise it"
 
     @property
     def hint(self) -> str:
         """The command that raises it."""
-        return f"qdns quota set --zone {plain(self.zone)} --{self.limit.replace('_', '-')} NUMBER"
+        return f"qdns quota set --zone {format_name(self.zone)} --{self.limit.replace('_', '-')} NUMBER"
 
 
 def quota_problem(quota: Quota) -> str | None:

@@ -8,7 +8,7 @@ from node.state.kinds import Edit, Kind, store, write_row
 from node.state.model.command_types import SealedKind, SealedTable
 from node.state.state import Refused
 from node.util.text import is_printable
-from node.zone.name import plain
+from node.zone.name import format_name
 
 TABLES_MAX = 1_000
 NAME_CHARACTERS_MAX = 255
@@ -65,7 +65,7 @@ def _apply_key(draft: Draft, edit: Edit[SealedTable]) -> Refused | None:
             return draft.refused("conflict", f"the push target {min(targets)} uses this key", "qdns push list")
         zones = [name for name, row in state.secondary_zones.items() if row.spec.tsig == edit.key]
         if zones:
-            detail = f"the secondary zone {plain(min(zones))} uses this key"
+            detail = f"the secondary zone {format_name(min(zones))} uses this key"
             return draft.refused("conflict", detail, "qdns zone list")
         for row in state.settings.values():
             if any(key == edit.key for _, key in row.spec.secondaries):

@@ -34,7 +34,7 @@ from node.util.text import one_line
 from node.util.times import is_in_future
 from node.zone.budget import LIMITED_STEPS_MAX, scan
 from node.zone.catalog import CATALOG_NAME_BYTES_MAX, INVALID, new_owner
-from node.zone.name import ROOT, Name, is_within, parent, plain, to_text
+from node.zone.name import ROOT, Name, format_name, is_within, parent, to_text
 from node.zone.serial import is_newer
 from node.zone.zone import Delta, Replacement, Zone, with_serial
 
@@ -102,7 +102,7 @@ def _apply(draft: Draft, edit: Edit[SecondaryZone]) -> Refused | None:
     if edit.before is None:
         refusal = _own_zone_refusal(draft, source, may_replace=edit.force) or _add(draft, source)
     elif edit.before.is_catalog != source.is_catalog:
-        detail = f"{plain(name)} is {'a' if edit.before.is_catalog else 'no'} catalog"
+        detail = f"{format_name(name)} is {'a' if edit.before.is_catalog else 'no'} catalog"
         refusal = draft.refused("conflict", detail, "delete the zone first")
     else:
         refusal = _member_refusal(draft, draft.state.secondary_zones[name])
@@ -164,7 +164,7 @@ SECONDARY_ZONE = Kind(
 def _own_zone_refusal(draft: Draft, source: SecondaryZone, *, may_replace: bool) -> Refused | None:
     state = draft.state
     name = source.name
-    text = plain(name)
+    text = format_name(name)
     if name not in state.zones:
         return None
     if name in state.catalogs or source.is_catalog:
@@ -184,7 +184,7 @@ def _own_zone_refusal(draft: Draft, source: SecondaryZone, *, may_replace: bool)
 def _member_refusal(draft: Draft, secondary: SecondaryState) -> Refused | None:
     if secondary.catalog is None:
         return None
-    detail = f"{plain(secondary.spec.name)} comes from the catalog {plain(secondary.catalog)}"
+    detail = f"{format_name(secondary.spec.name)} comes from the catalog {format_name(secondary.catalog)}"
     return draft.refused("conflict", detail, "change the catalog on its primary")
 
 
@@ -227,7 +227,9 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
     """End the transfers and keep the records, also expired ones: the primary may be lost."""
     secondary = draft.state.secondary_zones.get(command.zone)
     if secondary is None:
-        return draft.refused("not-found", f"there is no secondary zone {plain(command.zone)}", "qdns zone list")
+        return draft.refused(
+            "not-found", f"there is no secondary zone {format_name(command.zone)}", "qdns zone list"
+        )
     error = zones.check_index(draft, "zone", command.if_index, secondary.index)
     if error:
         return error
@@ -235,7 +237,7 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
     for name in (command.zone, *names):
         if draft.state.secondary_zones[name].status == "empty":
             return draft.refused(
-                "conflict", f"{plain(name)} was never transferred", f"qdns zone show {plain(name)}"
+                "conflict", f"{format_name(name)} was never transferred", f"qdns zone show {format_name(name)}"
             )
     for name in names:
         draft.put_row("secondary_zones", name, None)
@@ -270,7 +272,7 @@ def _unchanged(draft: Draft, command: FinishRefresh | FollowCatalog) -> Secondar
         or secondary.index > command.since
         or draft.state.zones[command.zone].serial != command.if_serial
     ):
-        return draft.refused("precondition", f"{plain(command.zone)} changed during its transfer")
+        return draft.refused("precondition", f"{format_name(command.zone)} changed during its transfer")
     return secondary
 
 
@@ -455,16 +457,16 @@ def member_problem(
             secondary.catalog,
             new_owner(state.zones[secondary.catalog], secondary.label),
         )
-        return None if is_given else f"it is in the catalog {plain(secondary.catalog)}"
+        return None if is_given else f"it is in the catalog {format_name(secondary.catalog)}"
     if name in state.zones:
         is_followed = secondary is not None and secondary.spec == _member_source(catalog, name)
         return None if is_followed else "it already exists"
 
     above = zone_above(state, name)
     if above is not None and not _is_member(state, catalog.name, above.name):
-        return f"it is inside {plain(above.name)}"
+        return f"it is inside {format_name(above.name)}"
     if name in enclosing:
-        return f"it contains {plain(enclosing[name])}"
+        return f"it contains {format_name(enclosing[name])}"
 
     if any(name in row.spec.zones for row in state.targets.values()):
         return "it is pushed to a push target"

@@ -10,20 +10,20 @@ from node.state.model.command_types import SealedTable
 from node.state.model.settings_types import ClusterSettings, FirstZone, Oidc
 from node.state.state import Refused, State
 from node.util.fields import find_problem
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 def _settings_values(settings: ClusterSettings) -> dict[str, str]:
     values = {"also_notify": ", ".join(settings.also_notify)[:200]}
     if settings.nameservers_from:
-        values["nameservers_from"] = plain(settings.nameservers_from)
+        values["nameservers_from"] = format_name(settings.nameservers_from)
     return values
 
 
 def _describe_settings(settings: ClusterSettings) -> str:
     text = f"also notify {', '.join(settings.also_notify) or 'nobody'}"[:200]
     source = settings.nameservers_from
-    return f"new zones get the name servers of {plain(source)}; {text}" if source else text
+    return f"new zones get the name servers of {format_name(source)}; {text}" if source else text
 
 
 SETTINGS = SingleKind(
@@ -49,10 +49,12 @@ FIRST_ZONE = SingleKind(
     spec=FirstZone,
     table="first_zone",
     list_command="qdns zone list",
-    describe=lambda first: plain(first.zone),
+    describe=lambda first: format_name(first.zone),
     problem=find_problem,
     apply=store_setting,
-    event_values=lambda first: {"tenant_zone" if first.has_had_tenant else "first_zone": plain(first.zone)},
+    event_values=lambda first: {
+        "tenant_zone" if first.has_had_tenant else "first_zone": format_name(first.zone)
+    },
     read_scope="read",
     write_scope="cluster:admin",
     needs_confirmation=(),

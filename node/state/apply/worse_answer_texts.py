@@ -7,7 +7,7 @@ from node.health.selection import WITHDRAWN
 from node.health.terms import ALLOW_EMPTY_OPTION, AddressFamily, Reason
 from node.state.event_values import format_some
 from node.state.state import ServiceState
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 class WorseAnswer(NamedTuple):
@@ -21,7 +21,9 @@ def explain_down(new: ServiceState, down: Sequence[str]) -> WorseAnswer:
     """Say that the service would publish these endpoints, which are down."""
     verb, pronoun = ("is", "it") if len(down) == 1 else ("are", "them")
     effect = "fail open and publish" if new.fail_open or not new.is_in_maintenance else "publish"
-    detail = f"this would make {plain(new.service.fqdn)} {effect} {format_some(list(down))}, which {verb} down"
+    detail = (
+        f"this would make {format_name(new.service.fqdn)} {effect} {format_some(list(down))}, which {verb} down"
+    )
     return WorseAnswer(detail, f"repair or drain {pronoun} first, or add {ALLOW_EMPTY_OPTION}")
 
 
@@ -33,7 +35,7 @@ def explain_loss(
     ``obstacles`` has the reason why each other endpoint cannot take over.
     """
     noun = f"{family} endpoint" if family else "endpoint"
-    detail = f"this would leave {plain(old.service.fqdn)} without a healthy {noun}"
+    detail = f"this would leave {format_name(old.service.fqdn)} without a healthy {noun}"
     if obstacles:
         texts = [_describe_obstacle(key, reason) for key, reason in obstacles.items()]
         detail += f": {format_some(texts)}"

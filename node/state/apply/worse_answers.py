@@ -38,7 +38,7 @@ from node.state.endpoints import (
 from node.state.model.command import Entry, named_services
 from node.state.state import Publisher, Refused, ServiceState, State, find_publisher
 from node.zone.budget import try_charge
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 Answer = Mapping[str, HealthVerdict]
 """The published endpoints and fallbacks, with their verdicts."""
@@ -75,7 +75,7 @@ def find_worse_answers(
 ) -> list[WorseAnswer]:
     """Return all reasons to refuse an entry. ``changed`` has the services and ALIAS records that it changed."""
     worse: list[WorseAnswer] = []
-    for fqdn in sorted(_checked_publishers(after, entry, changed), key=plain):
+    for fqdn in sorted(_checked_publishers(after, entry, changed), key=format_name):
         old = before.services.get(fqdn)
         new = after.services.get(fqdn)
         if old is not None and new is not None:

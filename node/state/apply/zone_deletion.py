@@ -5,7 +5,7 @@ from node.state.event_values import format_some
 from node.state.name_servers import all_name_servers, own_addresses
 from node.state.state import Refused, is_loaded, zone_above
 from node.zone.budget import scan
-from node.zone.name import plain
+from node.zone.name import format_name
 
 
 def refuse_lost_name_servers(draft: Draft) -> Refused | None:
@@ -21,11 +21,11 @@ def refuse_lost_name_servers(draft: Draft) -> Refused | None:
         if not is_loaded(draft.base, home.name) or own_addresses(draft.base, server) == []:
             continue  # the name does not resolve here anyway
         # A limited client must not learn the names of other zones.
-        names = "other zones" if draft.entry.has_small_budget else format_some(sorted(map(plain, users)))
+        names = "other zones" if draft.entry.has_small_budget else format_some(sorted(map(format_name, users)))
         return draft.refused(
             "conflict",
-            f"the zone {plain(home.name)} has the address of {plain(server)}, a name server of {names}",
-            f"give them other name servers with qdns zone set ZONE --ns NAME; if {plain(home.name)} has moved "
-            f"to other servers, first delete the records for {plain(server)} here",
+            f"the zone {format_name(home.name)} has the address of {format_name(server)}, a name server of {names}",
+            f"give them other name servers with qdns zone set ZONE --ns NAME; if {format_name(home.name)} has moved "
+            f"to other servers, first delete the records for {format_name(server)} here",
         )
     return None

@@ -28,7 +28,7 @@ from node.state.state import (
 from node.zone.address_hints import SVCB_TYPES, auto_targets
 from node.zone.budget import charge, scan
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, is_wildcard, is_within, iter_ancestors, plain, to_text
+from node.zone.name import Name, format_name, is_wildcard, is_within, iter_ancestors, to_text
 from node.zone.name_tree import NO_NODE, node_steps
 from node.zone.rrset import (
     AAAA,
@@ -125,7 +125,9 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
         return None  # only its primary can correct it
     if overlay.get((zone.name, DS)) is not None:
         above = parent_zone(draft.state, zone.name)
-        hint = "give it to your registrar" if above is None else f"add it there: --zone {plain(above.name)}"
+        hint = (
+            "give it to your registrar" if above is None else f"add it there: --zone {format_name(above.name)}"
+        )
         return draft.refused(
             "invalid", f"{to_text(zone.name)} DS: this record belongs in the parent zone", hint
         )
@@ -136,7 +138,7 @@ def _ds_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
             if (name, DS) in overlay:
                 hint = "add the NS records first"
             else:
-                hint = f"qdns record remove {text} DS --zone {plain(zone.name)}"
+                hint = f"qdns record remove {text} DS --zone {format_name(zone.name)}"
             return draft.refused("conflict", f"{text} cannot have a DS without NS records", hint)
     return None
 
@@ -179,7 +181,7 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
             return draft.refused(
                 "conflict",
                 f"{text} {type_to_text(type_)} belongs to the service {text}",
-                f"change its addresses with qdns endpoint add, remove or drain {plain(name)}/ADDRESS",
+                f"change its addresses with qdns endpoint add, remove or drain {format_name(name)}/ADDRESS",
             )
         # This also holds while the service publishes nothing, or its CNAME could not come back.
         if service_state.service.answer == "cname" and rrset is not None and type_ not in BESIDE_CNAME:
@@ -487,8 +489,10 @@ def shadow_problem(draft: Draft, name: Name) -> Refused | None:
 
 def refuse_takeover(draft: Draft, name: Name, above: Name, use: str) -> Refused:
     """Refuse a new zone to a client that may not change the zone above; ``use`` says how that uses the names."""
-    detail = f"the zone {plain(name)} would take over names of the zone {plain(above)}, which {use}"
-    return draft.refused("forbidden", detail, f"ask an administrator to run: qdns zone create {plain(name)}")
+    detail = f"the zone {format_name(name)} would take over names of the zone {format_name(above)}, which {use}"
+    return draft.refused(
+        "forbidden", detail, f"ask an administrator to run: qdns zone create {format_name(name)}"
+    )
 
 
 @applies(SetZoneMetadata)

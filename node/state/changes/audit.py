@@ -41,7 +41,7 @@ from node.state.state import (
 from node.util import stable_msgpack
 from node.zone.budget import can_afford, try_charge
 from node.zone.dnssec.signer import SIGNING_TYPES
-from node.zone.name import Name, from_text, is_within, plain, sort_key, to_text
+from node.zone.name import Name, format_name, from_text, is_within, sort_key, to_text
 from node.zone.name_tree import NO_NODE
 from node.zone.rrset import DS, SOA, RRset, unserved_bytes, written_rrset
 from node.zone.zone import Zone, serial_of, soa_with_serial
@@ -143,7 +143,7 @@ def object_changes(audited: AuditedChanges) -> list[Change[Any]]:
 
 def is_about(entry: AuditEntry, name: Name) -> bool:
     """Return whether an entry changed an object with this name, or anything at or below this domain name."""
-    text = plain(name)
+    text = format_name(name)
     subjects = (event.subject.partition(" ")[0].rstrip(".") for event in entry.events)
     if any(subject == text or subject.endswith(f".{text}") for subject in subjects):
         return True

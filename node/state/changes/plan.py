@@ -50,7 +50,7 @@ from node.state.state import State, has_publisher, is_signed_elsewhere
 from node.util.text import and_more, pluralize
 from node.zone.grant import Grant, GrantSet, grant_from_text
 from node.zone.lease import SUBTREE
-from node.zone.name import Name, is_within, iter_ancestors, iter_labels, plain, sort_key
+from node.zone.name import Name, format_name, is_within, iter_ancestors, iter_labels, sort_key
 from node.zone.rrset import (
     AAAA,
     NS,
@@ -186,7 +186,7 @@ def _require_cheap_patterns(ignore: Iterable[tuple[Name, str]], pause: Callable[
         counts[zone, domain] += 1
         if counts[zone, domain] > PATTERNS_PER_DOMAIN_MAX:
             raise BadPlanRequest(
-                f"ignore has more than {PATTERNS_PER_DOMAIN_MAX} patterns whose fixed part is {plain(domain)}; "
+                f"ignore has more than {PATTERNS_PER_DOMAIN_MAX} patterns whose fixed part is {format_name(domain)}; "
                 "combine some with *"
             )
 
@@ -279,7 +279,7 @@ class PlanBuilder:
         text = prefix + describe_check(service.check) + suffix
         private_text = prefix + describe_check(service.check, with_path=True) + suffix
         self.append(
-            PlanDifference("added", SERVICE.label, plain(service.fqdn), text, None, service, private_text)
+            PlanDifference("added", SERVICE.label, format_name(service.fqdn), text, None, service, private_text)
         )
 
     def keeps_unnamed(self, kind: Any, name: str, present: Definition | None) -> bool:
@@ -399,7 +399,7 @@ def _plan_zone(builder: PlanBuilder, desired: PutZone, ignore: GrantSet) -> None
     zone = builder.state.zones.get(desired.zone)
     if zone is None:
         builder.add(
-            "zone", plain(desired.zone), None, desired.settings, pluralize(len(desired.rrsets), "RRset")
+            "zone", format_name(desired.zone), None, desired.settings, pluralize(len(desired.rrsets), "RRset")
         )
         builder.steps.append(msgspec.structs.replace(desired, if_index=0))
         return
@@ -505,7 +505,7 @@ def _plan_unnamed_zones(builder: PlanBuilder, secondary_zones: Iterable[Name]) -
     named |= {name for name, row in builder.state.secondary_zones.items() if row.catalog is not None}
     for name in sorted(builder.state.zones, key=sort_key):
         settings = zone_settings(builder.state.zones[name])
-        if name not in named and not builder.keeps_unnamed("zone", plain(name), settings):
+        if name not in named and not builder.keeps_unnamed("zone", format_name(name), settings):
             builder.steps.append(DeleteZone(name))
 
 
@@ -519,7 +519,7 @@ def _plan_unnamed_services(builder: PlanBuilder) -> list[Step]:
     return [
         DeleteService(fqdn, services[fqdn].index)
         for fqdn in sorted(services, key=sort_key)
-        if fqdn not in named and not builder.keeps_unnamed("service", plain(fqdn), services[fqdn].service)
+        if fqdn not in named and not builder.keeps_unnamed("service", format_name(fqdn), services[fqdn].service)
     ]
 
 
@@ -584,4 +584,4 @@ def _rrset_text(rrset: RRset) -> str:
 
 def record_name(name: Name, type_: int) -> str:
     """Return the name and type of an RRset as plans show them."""
-    return f"{plain(name)} {type_to_text(type_)}"
+    return f"{format_name(name)} {type_to_text(type_)}"

@@ -11,7 +11,7 @@ from node.state.changes.plan import Plan, PlanBuilder, record_name
 from node.state.state import State, is_read_only, why_read_only
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
-from node.zone.name import Name, plain, sort_key
+from node.zone.name import Name, format_name, sort_key
 from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, rdata_to_text, with_rdatas
 from node.zone.zone import Zone, sort_names
 
@@ -75,7 +75,7 @@ def plan_change(
     pattern = Glob(selected.names)
 
     def is_named(name: Name) -> bool:
-        return not selected.names or pattern.matches(plain(name))
+        return not selected.names or pattern.matches(format_name(name))
 
     _keep_services(builder, selected, is_named)
     for apex in sort_names(state.zones) if selected.zone is None else (selected.zone,):
@@ -121,4 +121,4 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
         service = builder.state.services[fqdn].service
         has_address = address is None or any(endpoint.key == address for endpoint in service.endpoints)
         if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
-            builder.keep("service", plain(fqdn), f"change it with: qdns service edit {plain(fqdn)}")
+            builder.keep("service", format_name(fqdn), f"change it with: qdns service edit {format_name(fqdn)}")

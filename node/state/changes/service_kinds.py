@@ -19,7 +19,7 @@ from node.state.model.command import DeleteService, PutService, SetServiceDefaul
 from node.state.model.command_types import ClearOverrides, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import State
 from node.util.text import pluralize
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 
 DEFAULTS_KEY = "services"
 """The key of the only object of the kind ``DEFAULTS``."""
@@ -80,7 +80,7 @@ class _OverrideKind(BaseKind[Override]):
         return tuple[Name, str]
 
     def name_of(self, key: tuple[Name, str]) -> str:
-        return f"{plain(key[0])}/{key[1]}"
+        return f"{format_name(key[0])}/{key[1]}"
 
     def find(self, state: State, key: tuple[Name, str], /) -> Override | None:
         fqdn, address = key

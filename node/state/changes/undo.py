@@ -58,7 +58,7 @@ from node.state.model.command_types import (
 )
 from node.state.state import AuditEntry, Delivery, State, has_publisher
 from node.util.text import pluralize
-from node.zone.name import Name, plain, sort_key
+from node.zone.name import Name, format_name, sort_key
 from node.zone.rrset import (
     AAAA,
     ALIAS,
@@ -93,7 +93,7 @@ class _ChangeBuilder(RecordPlanBuilder):
             policy_text = f"serial policy {before.serial_policy} -> {after.serial_policy}"
             text = f"{text}, {policy_text}" if text else policy_text
         rrsets = after.rrsets if after is not None else ()
-        self.add("zone", plain(name), old, new, pluralize(len(rrsets), "RRset") if rrsets else text)
+        self.add("zone", format_name(name), old, new, pluralize(len(rrsets), "RRset") if rrsets else text)
         if after is None:
             self.steps.append(DeleteZone(name))
         else:
@@ -119,7 +119,7 @@ class _ChangeBuilder(RecordPlanBuilder):
 
 
 def _metadata_name(zone: Name, key: str) -> str:
-    return f"{plain(zone)} metadata {key}"
+    return f"{format_name(zone)} metadata {key}"
 
 
 def _join_overrides(steps: list[Step]) -> list[Step]:
@@ -196,7 +196,9 @@ def _keep_missing(builder: _ChangeBuilder, entry: AuditEntry, changes: AuditedCh
         builder.keep("record", entry.request.subject, f"the previous records cannot be restored, because {why}")
     for owner, type_ in entry.rrsets if entry.lost_changes else ():
         builder.keep(
-            "record", f"{plain(owner)} {type_to_text(type_)}", "was changed; the values are no longer kept"
+            "record",
+            f"{format_name(owner)} {type_to_text(type_)}",
+            "was changed; the values are no longer kept",
         )
 
 
@@ -454,24 +456,28 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         if old is None and present is not None:
             aliases = (rrset.name for _, rrset in pairs if rrset is not None and rrset.type == ALIAS)
             if alias := next((name for name in aliases if _why_name_stays(state, apex, name, index)), None):
-                reason = f"a push target may have had {plain(alias)} before, and would lose it"
+                reason = f"a push target may have had {format_name(alias)} before, and would lose it"
                 builder.keep(
-                    "zone", plain(apex), f"{reason}; to delete it anyway: qdns zone delete {plain(apex)}"
+                    "zone",
+                    format_name(apex),
+                    f"{reason}; to delete it anyway: qdns zone delete {format_name(apex)}",
                 )
                 continue
             has_service = apex in with_services
             if has_service or _has_later_records(builder, state.zones[apex], index, pairs):
-                reason = f"its records have changed since; to delete it anyway: qdns zone delete {plain(apex)}"
+                reason = (
+                    f"its records have changed since; to delete it anyway: qdns zone delete {format_name(apex)}"
+                )
                 if has_service:
                     reason = "it has services; delete them first, then undo again"
-                builder.keep("zone", plain(apex), reason)
+                builder.keep("zone", format_name(apex), reason)
                 continue
 
         if new is None and changes.missing:
             continue  # the records of the deleted zone were not kept, and an empty zone would deny them
         rrsets = tuple(_former_rrset(rrset) for rrset, _ in pairs if rrset is not None) if new is None else ()
         former = None if old is None else replace(old, rrsets=rrsets)
-        _undo(builder, "zone", plain(apex), former, new, present, partial(builder.change_zone, apex))
+        _undo(builder, "zone", format_name(apex), former, new, present, partial(builder.change_zone, apex))
         if old is not None and new is not None:
             records[apex] = pairs  # the zone was only changed, so its records are merged below
 
@@ -479,7 +485,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         if apex in state.zones:
             _undo_records(builder, state.zones[apex], records[apex], index)
         else:
-            builder.keep("zone", plain(apex), "it has been deleted since")
+            builder.keep("zone", format_name(apex), "it has been deleted since")
 
 
 def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: list[Pair]) -> bool:

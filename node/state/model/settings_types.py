@@ -10,7 +10,7 @@ from node.util.fields import BadSpecKey, Key, Spec, Typed
 from node.util.text import split_lines
 from node.util.validation import Listed, Parse, Text
 from node.zone.field_types import NO_NAME, parse_key_name
-from node.zone.name import Name, from_text, is_canonical, plain
+from node.zone.name import Name, format_name, from_text, is_canonical
 
 SECRET_COMMAND = "qdns oidc set --client-secret-file FILE"  # noqa: S105
 _KEY = "key:"
@@ -62,7 +62,7 @@ class ClusterSettings(Spec, frozen=True):
     ] = ()
     nameservers_from: Annotated[
         Name,
-        Text(lambda text: from_text(text) if text else NO_NAME, lambda name: plain(name) if name else ""),
+        Text(lambda text: from_text(text) if text else NO_NAME, lambda name: format_name(name) if name else ""),
         Typed("ZONE"),
         Key(
             "existing zone from which new zones copy their name servers, instead of your first zone",

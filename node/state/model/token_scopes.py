@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from node.zone.grant import Grant, grant_from_text
-from node.zone.name import Name, from_text, plain, try_encode_labels
+from node.zone.name import Name, format_name, from_text, try_encode_labels
 from node.zone.rrset import TXT, type_from_text, type_to_text
 
 CHARACTERS_MAX = 300
@@ -50,8 +50,8 @@ class Need:
     type: int | None = None
 
     def __str__(self) -> str:
-        zone = f" zone={plain(self.zone)}" if self.zone is not None else ""
-        name = f" name={plain(self.name)}" if self.name is not None else ""
+        zone = f" zone={format_name(self.zone)}" if self.zone is not None else ""
+        name = f" name={format_name(self.name)}" if self.name is not None else ""
         type_ = f" type={type_to_text(self.type)}" if self.type is not None else ""
         return f"{self.word}{zone}{name}{type_}"
 

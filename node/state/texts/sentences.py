@@ -25,7 +25,7 @@ from node.state.texts.events import (
 )
 from node.state.texts.titles import find_service
 from node.util.text import pluralize
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import RRset, split_records, type_to_text
 
 CHANGES_BYTES_MAX = 16_384
@@ -146,7 +146,7 @@ def describe_request(entry: AuditEntry, state: State | None = None) -> str:
     if request.kind == "zone.changed" and entry.rrsets and more is None:
         # The records are too many, or no longer kept. The entry still names the first ones.
         if len(entry.rrsets) == RRSETS_MAX:
-            return f"{sentence}, including records at {plain(entry.rrsets[0][0])}"
+            return f"{sentence}, including records at {format_name(entry.rrsets[0][0])}"
         return f"{entry.actor} changed records at {_list_names(name for name, _ in entry.rrsets)}"
 
     if more is None:
@@ -213,5 +213,5 @@ def _list_names(names: Iterable[Name]) -> str:
     """Return one or two names, or the first one and the number of the others."""
     first, *others = dict.fromkeys(names)
     if len(others) > 1:
-        return f"{plain(first)} and {len(others)} other names"
-    return " and ".join(map(plain, (first, *others)))
+        return f"{format_name(first)} and {len(others)} other names"
+    return " and ".join(map(format_name, (first, *others)))

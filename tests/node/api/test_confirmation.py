@@ -15,7 +15,7 @@ from node.probe.permissions import CheckPermissions
 from node.state.apply import tokens
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from node.state.name_servers import source_zone
-from node.zone.name import plain
+from node.zone.name import format_name
 from raft.proposal import Unknown
 from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.cluster_tables import Node
@@ -227,7 +227,7 @@ def test_session_that_the_log_does_not_take_is_valid_on_one_node(api: Api) -> No
 def test_first_zone_needs_no_confirmation_but_secondaries_do(api: Api) -> None:
     headers = bearer(session_of(api))
     assert api.put("/v1/zones/first.example", json={}, headers=headers).status_code == 200
-    assert plain(source_zone(api.cluster.state)) == "first.example"
+    assert format_name(source_zone(api.cluster.state)) == "first.example"
     assert api.put("/v1/settings", json={"also_notify": ["192.0.2.9"]}, headers=headers).status_code == 403
 
 

@@ -22,7 +22,7 @@ from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted, Refused, State
 from node.state.texts.events import event_text
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
 from node.zone.zone import Replacement, Zone
 from tests.node.api.conftest import SETTINGS, Api, FakeCluster
@@ -232,7 +232,7 @@ def test_an_administrator_allows_a_member_inside_another_zone() -> None:
     primaries = cluster.state.secondary_zones[catalog].spec.primaries
     accept(cluster, secondary_zones.SECONDARY_ZONE.put(SecondaryZone(from_text(members[0]), primaries)))
     assert cluster.send(catalog_transfer(*members))
-    assert [members[0]] == [plain(name) for name in followed_members(cluster.state, catalog)]
+    assert [members[0]] == [format_name(name) for name in followed_members(cluster.state, catalog)]
 
 
 # --- shared stores ----------------------------------------------------------------------------------

@@ -21,7 +21,7 @@ from node.state.state import Accepted, State, ZoneView
 from node.state.zone_view import update_view
 from node.util.cancellation import NeedsThread, run_briefly
 from node.zone import check
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import CNAME, DNAME, NS, A, RRset, make_rrset
 from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api import forms, plans, tokens
@@ -241,7 +241,7 @@ def test_only_readable_names_are_listed(cluster: FakeCluster) -> None:
 
 @pytest.mark.parametrize("fields", [{"nameservers": "ns.example.net"}, {"file": "@ NS ns.example.net."}])
 def test_the_form_asks_first(api: Api, fields: dict[str, str]) -> None:
-    preview = send(api, "/new-zone", name=plain(TEAM), **fields)
+    preview = send(api, "/new-zone", name=format_name(TEAM), **fields)
     assert LOST_WIKI in text(preview.text)
     assert TEAM not in api.cluster.state.zones
 

@@ -10,7 +10,7 @@ from node.state.changes import staging
 from node.state.model.command import BatchCommand, ChangeZone, PutZone
 from node.state.model.command_types import LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from node.zone.rrset import A, make_rrset
 from tests.node.api.conftest import KEYRING, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden, send
@@ -28,7 +28,7 @@ def _api(cluster: FakeCluster) -> Api:
     """Three zones whose www has the same address; that of the first one has another, too."""
     for zone in ZONES:
         cluster.do(PutZone(zone, SETTINGS))
-        cluster.do(ChangeZone(zone, (PutRRset(rrset(f"www.{plain(zone)}", "A", OLD, "rack 4")),)))
+        cluster.do(ChangeZone(zone, (PutRRset(rrset(f"www.{format_name(zone)}", "A", OLD, "rack 4")),)))
     both = make_rrset(from_text("www.customer0.test"), A, 60, [bytes((192, 0, 2, last)) for last in (80, 90)])
     cluster.do(ChangeZone(ZONES[0], (PutRRset(both),)))
     return Api(cluster)
@@ -62,7 +62,7 @@ def undo_plan(api: Api, index: int) -> Any:
 
 def records(api: Api) -> list[str]:
     """Return the address records of www in all zones."""
-    found = [api.get(f"/v1/zones/-/rrsets/www.{plain(zone)}/A").json() for zone in ZONES]
+    found = [api.get(f"/v1/zones/-/rrsets/www.{format_name(zone)}/A").json() for zone in ZONES]
     return [f"{row['ttl']} {' '.join(row['rdatas'])}" for row in found]
 
 

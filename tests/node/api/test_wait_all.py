@@ -37,7 +37,7 @@ from node.state.model.command_types import (
 from node.state.node_tags import NodeTags
 from node.state.state import Accepted
 from node.util.egress import EgressPolicy
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from node.zone.rrset import A
 from raft.membership import RaftMember
 from tests.node.api.conftest import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, Peer, service
@@ -69,7 +69,7 @@ class SerialServer:
         self._thread.start()
 
     def transfer(self) -> None:
-        self.serials = {plain(name): zone.serial for name, zone in self._cluster.state.zones.items()}
+        self.serials = {format_name(name): zone.serial for name, zone in self._cluster.state.zones.items()}
 
     def close(self) -> None:
         self._is_running = False

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from node.state.name_servers import zone_name_servers
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from node.zone.rrset import SOA, A
 from tests.node.api.conftest import FakeCluster
 from tests.node.cli.conftest import RunCommands
@@ -25,7 +25,7 @@ SET_DEFAULT = (
 
 
 def servers_of(cluster: FakeCluster) -> list[str]:
-    return [plain(name) for name in zone_name_servers(cluster.state, APEX)]
+    return [format_name(name) for name in zone_name_servers(cluster.state, APEX)]
 
 
 @pytest.mark.parametrize("command", ["import", "zone import", "zone import new.test"])

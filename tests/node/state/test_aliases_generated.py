@@ -41,7 +41,7 @@ from node.state.model.command_types import (
 from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, State, find_publisher, get_publisher, record_values
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNAME, NS, SOA, A, RRset, rdata_to_text
 from node.zone.zone import Zone
 from tests.support.state import signing
@@ -68,12 +68,12 @@ class _Commands:
     def rrset(self, zone: Name) -> RRset:
         choice = self.random.choice
         type_ = choice(("ALIAS",) * 8 + ("A", "A", "AAAA", "CNAME", "NS", "DNAME", "TXT", "HTTPS"))
-        own_target = plain(self.name(choice(ZONES))).replace("*", "any")
+        own_target = format_name(self.name(choice(ZONES))).replace("*", "any")
         target = choice(
             ("one.example.net", "one.example.net", "two.example.net", "none.example.net", own_target)
         )
         text = {"A": "192.0.2.1", "AAAA": "2001:db8::80", "HTTPS": "1 . ipv4hint=auto"}.get(type_, target)
-        (change,) = record(plain(self.name(zone)), type_, text).changes
+        (change,) = record(format_name(self.name(zone)), type_, text).changes
         is_disabled = self.random.random() < 0.1
         return replace(change.rrset, ttl=choice((60, 60, 30)), comments=WRITTEN, disabled=is_disabled)
 
@@ -93,18 +93,18 @@ class _Commands:
         name = self.name(zone)
         changes = self.changes(zone)
         lease = LeaseRequest(self.random.choice((LeaseKey(zone, name), LeaseKey(zone, name, A))), 5)
-        staged = self.cluster.state.imports.get(plain(zone))
+        staged = self.cluster.state.imports.get(format_name(zone))
         parts = 0 if staged is None else staged.parts
         create = None if zone in self.cluster.state.zones else SETTINGS
-        service = replace(pool(plain(name), "192.0.2.2").service, zone=zone)
+        service = replace(pool(format_name(name), "192.0.2.2").service, zone=zone)
         weights = {
             ChangeZone(zone, changes, first_addresses=OUTSIDE): 16,
             ChangeZone(zone, changes, leases=(lease,), first_addresses=OUTSIDE): 2,
             PutZone(zone, SETTINGS, (self.rrset(zone),), first_addresses=OUTSIDE): 4,
             DeleteZone(zone): 1,
-            StageImport(plain(zone), zone, parts, changes, create=create): 10,
-            CommitImport(zone, plain(zone), parts, first_addresses=OUTSIDE): 5,
-            replace(pool(plain(name)), service=service): 1,
+            StageImport(format_name(zone), zone, parts, changes, create=create): 10,
+            CommitImport(zone, format_name(zone), parts, first_addresses=OUTSIDE): 5,
+            replace(pool(format_name(name)), service=service): 1,
             DeleteService(name): 2,
             SECONDARY_ZONE.put(SecondaryZone(COM, ("192.0.2.53:53",))): 2,
             PromoteZone(COM): 2,

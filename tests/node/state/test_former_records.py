@@ -19,7 +19,7 @@ from node.state.model.command import (
 from node.state.model.command_types import DeleteRRset, PutRRset, SignZone
 from node.state.state import State, ZoneView
 from node.state.zone_view import update_view
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from node.zone.rrset import ANY, A, type_to_text
 from tests.node.state.conftest import rrset
 from tests.support.state import signing
@@ -53,7 +53,9 @@ def put(name: str, *addresses: str, ttl: int = 60) -> ChangeZone:
 
 
 def published(state: State, server: str = SERVER) -> list[str]:
-    return [f"{plain(row.name)} {type_to_text(row.type)}" for row in find_exposure(state, server).published]
+    return [
+        f"{format_name(row.name)} {type_to_text(row.type)}" for row in find_exposure(state, server).published
+    ]
 
 
 def cached_s(log: HostCluster, server: str = SERVER) -> float:
@@ -146,14 +148,16 @@ def test_new_service_remembers_the_wildcard_that_answered(
     log.do(put("*", SERVER))
     log.do(record(f"{existing}.example.org", "TXT", "text"))
     log.do(pool(WWW, OTHER))
-    assert ([WWW] if is_covered else []) == [plain(row.name) for row in find_exposure(log.state, SERVER).former]
+    assert ([WWW] if is_covered else []) == [
+        format_name(row.name) for row in find_exposure(log.state, SERVER).former
+    ]
 
 
 def test_many_names_below_a_large_wildcard_make_few_rows(log: HostCluster) -> None:
     log.do(put("*", *(f"10.0.0.{number}" for number in range(200))))
     log.do(ChangeZone(ORG, tuple(alias(f"a{number}.example.org", LB).changes[0] for number in range(9))))
     rows = log.state.former_records[ORG].rows
-    assert {(plain(row.name), row.type, row.ttl) for row in rows} == {
+    assert {(format_name(row.name), row.type, row.ttl) for row in rows} == {
         ("a0.example.org", A, 60),
         ("example.org", ANY, 60),
     }

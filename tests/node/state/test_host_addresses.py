@@ -46,7 +46,7 @@ from node.state.state import ServiceState, State, answering_publisher, newest_ev
 from node.state.texts.sentences import describe_event
 from node.state.write_caches import find_scope, find_write_records
 from node.zone.budget import LIMITED_STEPS_MAX
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from node.zone.rrset import A
 from tests.node.notify.world import HOOK
 from tests.support.state.hosts import LB, NODES, ORG, HostCluster, pool, record, unchecked
@@ -598,7 +598,7 @@ def test_an_entry_has_votes_on_few_large_services():
     cluster.register(FRA, *many(ENDPOINTS_MAX))
     fqdns = [from_text(f"s{number}.example.org") for number in range(40)]
     for fqdn in fqdns:
-        cluster.do(pool(plain(fqdn), FRA))
+        cluster.do(pool(format_name(fqdn), FRA))
     limit = _EntryLimit(cluster.state)
     votes = tuple(HealthVote(fqdn, "10.0.0.1", False) for fqdn in fqdns if limit.take(fqdn))
     assert 0 < cluster.do(CastVotes("ns1", votes)).steps < LIMITED_STEPS_MAX * 3 // 4

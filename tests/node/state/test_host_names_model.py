@@ -28,7 +28,7 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.state import AliasState, State, get_publisher, has_publisher, iter_publishers
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import AAAA, CNAME, A, make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.support.state.hosts import COM, LB, NODES, SETTINGS, HostCluster, alias, pool, record, unchecked
@@ -111,7 +111,7 @@ class Model:
                 return name
             answer = lookup(self.zones, name, CNAME)
             if answer.kind in (AnswerKind.OUTSIDE, AnswerKind.REFERRAL):
-                return {outside_address(plain(name))}
+                return {outside_address(format_name(name))}
             cname = next((rrset for rrset in answer.answer if rrset.type == CNAME), None)
             if cname is not None:
                 name = Name(cname.rdatas[0])
@@ -178,7 +178,7 @@ def settled(cluster: HostCluster) -> HostCluster:
     for fqdn, stored in sorted(iter_publishers(cluster.state)):
         for host in stored.hosts.values():
             if host.lookup:
-                cluster.agree(plain(fqdn), outside_address(host.lookup), host.lookup)
+                cluster.agree(format_name(fqdn), outside_address(host.lookup), host.lookup)
     cluster.wait(3600)
     return cluster
 
@@ -191,7 +191,7 @@ def assert_records_equal_the_model(cluster: HostCluster) -> None:
         if stored.zone in later.state.zones:
             chosen, published, _ = model.service(fqdn)
             expected = set(chosen) if stored.definition.answer == "cname" else published
-            assert set(later.answer(plain(fqdn)).split()) == expected, plain(fqdn)
+            assert set(later.answer(format_name(fqdn)).split()) == expected, format_name(fqdn)
 
 
 def assert_host_names_equal_the_model(state: State) -> None:

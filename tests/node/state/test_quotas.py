@@ -38,7 +38,7 @@ from node.state.quota_limits import zone_limits
 from node.state.shares import owner_of
 from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey
-from node.zone.name import from_text, plain
+from node.zone.name import format_name, from_text
 from node.zone.rrset import TXT, RRset
 from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.node.state.examples import _ZONE_KEY, KEYRING
@@ -111,13 +111,13 @@ def test_full_zone_shrinks_and_fails_over(cluster: Cluster) -> None:
 
 
 def test_default_and_quota_outlive_the_zone(cluster: Cluster) -> None:
-    accept(cluster, quota(ALL, records=2, leases=7), quota(plain(SHOP), records=3))
+    accept(cluster, quota(ALL, records=2, leases=7), quota(format_name(SHOP), records=3))
     one, two = (rrset(f"{name}.shop.example.", "TXT", "a") for name in "ab")
     accept(cluster, PutZone(SHOP, SETTINGS, (one,)), DeleteZone(SHOP))
     refuse(cluster, PutZone(SHOP, SETTINGS, (one, two)))
     assert zone_limits(cluster.state, SHOP)["records"] == 3
     assert zone_limits(cluster.state, SHOP)["leases"] == 7
-    accept(cluster, quota(plain(SHOP)))
+    accept(cluster, quota(format_name(SHOP)))
     refuse(cluster, PutZone(SHOP, SETTINGS, (one,)))
 
 
@@ -139,9 +139,9 @@ def test_usage_and_quotas_survive_snapshots_and_backups(cluster: Cluster) -> Non
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), ChangeZone(ZONE, puts("b", 5)))
     for is_sorted in (True, False):
         state = snapshot.load(snapshot.dump(cluster.state, is_sorted=is_sorted))
-        assert (zone_usage(cluster.state, ZONE), QUOTA.find(cluster.state, ("zone", plain(ZONE)))) == (
+        assert (zone_usage(cluster.state, ZONE), QUOTA.find(cluster.state, ("zone", format_name(ZONE)))) == (
             zone_usage(state, ZONE),
-            QUOTA.find(state, ("zone", plain(ZONE))),
+            QUOTA.find(state, ("zone", format_name(ZONE))),
         )
 
 

@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from node.probe.hosts.resolver import AddressAnswer, Resolver
-from node.zone.name import Name, plain
+from node.zone.name import Name, format_name
 from node.zone.rrset import AAAA, A
 
 SERVFAIL = AddressAnswer(error="192.0.2.53:53: SERVFAIL")
@@ -33,8 +33,8 @@ class StubResolver(Resolver):
         self.answers[name, A] = self.answers[name, AAAA] = answer
 
     async def look_up(self, name: Name, type_: int, timeout_s: float) -> AddressAnswer:
-        self.queries[plain(name), type_] += 1
-        answer = self.answers.get((plain(name), type_), AddressAnswer(is_nxdomain=True))
+        self.queries[format_name(name), type_] += 1
+        answer = self.answers.get((format_name(name), type_), AddressAnswer(is_nxdomain=True))
         self.running += 1
         self.running_max = max(self.running_max, self.running)
         try:

@@ -37,7 +37,7 @@ from node.zone.catalog import Catalog
 from node.zone.dnssec.key_algorithms import BY_NUMBER
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.lease import LeaseKey
-from node.zone.name import Name, from_text, plain
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from raft.consensus.pysyncobj_adapter import REGULAR
 from tests.support.kind_examples import EXAMPLES
@@ -231,7 +231,7 @@ class Generator:
         kind = KINDS[self._pick([*sorted(KINDS), "secondary-zone", "catalog", "quota", "token", "class"])]
         spec = self._pick((EXAMPLES[kind.name].spec, EXAMPLES[kind.name].other_spec))
         if isinstance(spec, Quota):
-            owner, name = self._pick((("zone", plain(self._zone)), ("zone", "*"), ("client", "ci")))
+            owner, name = self._pick((("zone", format_name(self._zone)), ("zone", "*"), ("client", "ci")))
             limits = [
                 (key, self._pick((3, 12, 60, 900, 90_000))) for key in sorted(self._some(DEFAULTS[owner]))
             ]
@@ -374,7 +374,7 @@ class Generator:
             "ttl_s": lambda: pick((None, 0, 5, 30, 30, 600)),
             "now_s": lambda: self.now_ms // 1000,
             "day": lambda: self.now_ms // 86_400_000 + pick((-2, 0, 1, 2)),
-            "id": lambda: "import-" + plain(self._zone).replace(".", "-"),
+            "id": lambda: "import-" + format_name(self._zone).replace(".", "-"),
             "part": lambda: self._import_parts() - pick((0, 0, 0, 1)),
             "parts": self._import_parts,
             "rise": lambda: pick((1, 3)),

@@ -26,7 +26,7 @@ from node.state.model.command import (
 from node.state.model.command_types import ApplySchedule, DeleteRRset, PutRRset
 from node.state.state import Accepted, Applied, Refused, State, get_publisher
 from node.zone.dnssec.keys import Keyring
-from node.zone.name import Name, from_text, iter_ancestors, plain
+from node.zone.name import Name, format_name, from_text, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, make_rrset, rdata_from_text, type_from_text
 
 NODES = ("ns1", "ns2", "ns3")
@@ -149,7 +149,7 @@ class HostCluster:
         texts = []
         for rrset in filter(None, (zone.get(owner, type_) for type_ in (A, AAAA, CNAME))):
             if rrset.type == CNAME:
-                texts.append(plain(Name(rrset.rdatas[0])))
+                texts.append(format_name(Name(rrset.rdatas[0])))
             else:
                 texts += [str(ip_address(rdata)) for rdata in rrset.rdatas]
         return " ".join(texts)

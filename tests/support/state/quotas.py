@@ -3,9 +3,9 @@
 from node.state.apply.quotas import QUOTA
 from node.state.model.command_types import Put
 from node.state.model.quota_types import Quota
-from node.zone.name import plain
+from node.zone.name import format_name
 from tests.node.state.conftest import ZONE
 
 
-def quota(name: str = plain(ZONE), **limits: int) -> Put:
+def quota(name: str = format_name(ZONE), **limits: int) -> Put:
     return QUOTA.put(Quota("zone", name, tuple(sorted(limits.items()))))

@@ -14,7 +14,7 @@ from node.state.model.command import ChangeZone, Command, StageImport
 from node.state.model.command_types import DeleteRRset
 from node.state.model.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
-from node.zone.name import plain
+from node.zone.name import format_name
 from node.zone.rrset import TXT
 from raft.proposal import Committed
 from tests.node.dns.log import KEYS
@@ -106,7 +106,7 @@ def test_zone_expires_while_its_transfer_runs(pair: Pair) -> None:
 
 
 def test_zone_cannot_grow_step_by_step_but_can_shrink(pair: Pair) -> None:
-    accept(pair.ours, quota(plain(SHOP), records=23))
+    accept(pair.ours, quota(format_name(SHOP), records=23))
     problems = []
     for name in ("a", "b"):
         accept(pair.primary, ChangeZone(SHOP, (put(name),)))
@@ -115,14 +115,14 @@ def test_zone_cannot_grow_step_by_step_but_can_shrink(pair: Pair) -> None:
         "",
         "shop.example would have 24 records, but its quota is 23; an administrator can raise it",
     ]
-    accept(pair.ours, quota(plain(SHOP), records=5), RequestRefresh((SHOP,), force=True))
+    accept(pair.ours, quota(format_name(SHOP), records=5), RequestRefresh((SHOP,), force=True))
     accept(pair.primary, ChangeZone(SHOP, tuple(DeleteRRset(put(name).rrset.name, TXT) for name in "ab")))
     assert pair.refresh().problem == ""
     assert pair.is_equal() is True
 
 
 def test_large_transfer_ends_before_the_log_gets_any_of_it(pair: Pair) -> None:
-    accept(pair.ours, quota(plain(SHOP), records=100))
+    accept(pair.ours, quota(format_name(SHOP), records=100))
     accept(pair.primary, ChangeZone(SHOP, tuple(put(f"m{number}") for number in range(1_100))))
     index = pair.ours.state.index
     assert "would have 101 records" in pair.refresh().problem
@@ -144,9 +144,9 @@ def test_members_share_the_quota_of_their_catalog() -> None:
     pair = Pair()
     accept(pair.primary, CATALOG.put(Catalog(ONE, ("*",))))
     pair.follow(ONE)
-    accept(pair.ours, quota(plain(ONE), records=zone_usage(pair.ours.state, ONE)["records"] + 19))
-    assert f"{plain(ONE)} would have" in pair.refresh().problem
-    accept(pair.ours, quota(plain(ONE)))
+    accept(pair.ours, quota(format_name(ONE), records=zone_usage(pair.ours.state, ONE)["records"] + 19))
+    assert f"{format_name(ONE)} would have" in pair.refresh().problem
+    accept(pair.ours, quota(format_name(ONE)))
     assert pair.refresh().status == "loaded"
 
 

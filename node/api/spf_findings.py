@@ -22,7 +22,7 @@ from node.state.state import (
     has_publisher,
     published_addresses,
 )
-from node.zone.budget import Budget, OverBudget, charge, scan
+from node.zone.budget import Budget, OverBudget, charge, charge_for_loop
 from node.zone.dnssec.signatures import Finding
 from node.zone.mail_records import SPF_LOOKUPS_MAX, SpfMechanism, read_spf_mechanisms
 from node.zone.name import BadName, Name, format_name, from_text
@@ -105,7 +105,7 @@ class _SpfCheck:
         exchanges = None if zone is None else zone.get(name, MX)
         if exchanges is None or exchanges.disabled:
             return []
-        return [names_in(MX, rdata)[0] for rdata in scan(exchanges.rdatas[:SPF_LOOKUPS_MAX], 2)]
+        return [names_in(MX, rdata)[0] for rdata in charge_for_loop(exchanges.rdatas[:SPF_LOOKUPS_MAX], 2)]
 
     def _find_host(self, name: Name) -> _Host:
         if name not in self._hosts:
@@ -133,12 +133,12 @@ def _find_working(state: State, first: Publisher) -> set[str]:
     while waiting:
         publisher = waiting.pop()
         rows = counted_states(publisher) if isinstance(publisher, ServiceState) else {}
-        for key, row in scan(rows.items(), 2):
+        for key, row in charge_for_loop(rows.items(), 2):
             if row.verdict != "down":
-                working.update(scan(addresses_of(publisher, key)))
+                working.update(charge_for_loop(addresses_of(publisher, key)))
         # A fallback, such as the server of a sorry page, is not one of the service's servers.
         fallbacks = publisher.service.fallback_keys if isinstance(publisher, ServiceState) else ()
-        for key, host in scan(publisher.hosts.items(), 2):
+        for key, host in charge_for_loop(publisher.hosts.items(), 2):
             inner = host.publisher
             if inner is not None and inner not in seen and key not in fallbacks and has_publisher(state, inner):
                 seen.add(inner)
@@ -150,7 +150,7 @@ def _always_matches(address: str, mechanism: SpfMechanism, host: _Host) -> bool:
     """Return whether ``a`` or ``mx`` matches a sender with each answer for a host (RFC 7208 section 5.6)."""
     charge(_STEPS_PER_COMPARISON)  # also for a host without addresses
     length = mechanism.ipv6_length if is_ipv6(address) else mechanism.ipv4_length
-    answered = [other for other in scan(host.published, 1) if family_of(other) == family_of(address)]
+    answered = [other for other in charge_for_loop(host.published, 1) if family_of(other) == family_of(address)]
     matches = {_is_in_network(address, f"{other}/{length}") for other in answered}
     return matches == {True} if host.varies else True in matches
 

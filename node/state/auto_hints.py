@@ -16,7 +16,7 @@ from node.state.state import (
     possible_values,
 )
 from node.zone.address_hints import SVCB_TYPES, auto_targets, effective_target, filled_rdata, iter_literal_hints
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.dnssec.signatures import Finding
 from node.zone.name import Name, to_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, charge_comparison
@@ -35,7 +35,7 @@ def with_hints(state: State, zone: Zone, replacements: list[Replacement]) -> lis
     changes: _Changes = {(change.name, change.type): change.rrset for change in replacements}
     for name, type_ in list(changes):
         if type_ in (A, AAAA):
-            for follower in scan(zone.hint_followers.get(name, ()), 2):
+            for follower in charge_for_loop(zone.hint_followers.get(name, ()), 2):
                 changes.setdefault(follower, zone.get(*follower))
     return [
         Replacement(
@@ -65,7 +65,7 @@ def _filled(state: State, zone: Zone, changes: _Changes, rrset: RRset) -> RRset:
 
 def answers_vary(state: State, zone: Name, name: Name) -> bool:
     """Return whether clients get different addresses for a name. A hint would send them all to the same ones."""
-    for row in scan(state.class_rrsets.get(name, ())):
+    for row in charge_for_loop(state.class_rrsets.get(name, ())):
         if row.zone == zone and row.rrset.type in (A, AAAA, CNAME):
             return True
     publisher = find_publisher(state, name)
@@ -78,7 +78,7 @@ def answers_vary(state: State, zone: Name, name: Name) -> bool:
     inherited = [
         row for source in mirrored_names(state, publisher) for row in state.whole.class_rrsets.get(source, ())
     ]
-    return any(row.rrset.type in (A, AAAA) for row in scan(inherited))
+    return any(row.rrset.type in (A, AAAA) for row in charge_for_loop(inherited))
 
 
 def count_followers(state: State, fqdn: Name) -> int:

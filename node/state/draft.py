@@ -46,7 +46,7 @@ from node.state.state import (
     zone_lifetime,
 )
 from node.zone import serial as serials
-from node.zone.budget import can_afford, charge, scan
+from node.zone.budget import can_afford, charge, charge_for_loop
 from node.zone.dnssec.keys import Keyring
 from node.zone.dnssec.signer import SIGNING_TYPES, Signer, TooManyNames
 from node.zone.lease import LeaseKey
@@ -305,7 +305,7 @@ class Draft:
         # The copy of an import shares its map with the zone only until a snapshot, and all nodes must charge the same.
         if touched is not None and before.aliases is after.aliases:
             return
-        for name in scan({*before.aliases, *after.aliases} if touched is None else touched):
+        for name in charge_for_loop({*before.aliases, *after.aliases} if touched is None else touched):
             old = before.aliases.get(name)
             new = after.aliases.get(name)
             if old != new:
@@ -386,7 +386,9 @@ class Draft:
         for table in ("serial_policies", "zone_metadata"):
             if name in getattr(self.state, table):
                 self.put_row(table, name, None)
-        for owner in sorted(owner for owner in scan(self.state.class_rrsets) if owner.endswith(name)):
+        for owner in sorted(
+            owner for owner in charge_for_loop(self.state.class_rrsets) if owner.endswith(name)
+        ):
             rrsets = self.state.class_rrsets[owner]
             charge(5 + len(rrsets))
             self.put_class_rrsets(owner, (row for row in rrsets if row.zone != name))
@@ -420,7 +422,7 @@ class Draft:
 
         followers = sorted(
             name
-            for name, row in scan(targets, 1).items()
+            for name, row in charge_for_loop(targets, 1).items()
             if row.spec.covers(zone) and (row.spec.records == "all" or not only_all)
         )
         if not followers or is_catalog(self.state, zone):
@@ -447,7 +449,9 @@ class Draft:
         """Let push targets remove the records that a zone had before it was deleted, now that it exists again."""
         deliveries = self.state.deliveries
         for name, delivery in sorted(self.state.deliveries.items()):
-            if any(record.zone == zone and not record.index for record in scan(delivery.removed_records)):
+            if any(
+                record.zone == zone and not record.index for record in charge_for_loop(delivery.removed_records)
+            ):
                 records = []
                 for record in delivery.removed_records:
                     is_waiting = record.zone == zone and not record.index
@@ -623,7 +627,7 @@ class Draft:
 
     def end_imports(self, zone: Name) -> None:
         """Forget the imports of a zone that is deleted or promoted. Its serial would not show that their copies are stale."""
-        imports = scan(self.state.imports)
+        imports = charge_for_loop(self.state.imports)
         for id_ in sorted(id_ for id_, staged in imports.items() if staged.zone.name == zone):
             self.put_import(id_, None)
 
@@ -720,14 +724,14 @@ def signal_name(zone: Name, home: Name) -> Name:
 
 def _name_servers(zone: Zone) -> set[Name]:
     servers = zone.get(zone.name, NS)
-    return set() if servers is None else {Name(rdata.lower()) for rdata in scan(servers.rdatas, 2)}
+    return set() if servers is None else {Name(rdata.lower()) for rdata in charge_for_loop(servers.rdatas, 2)}
 
 
 def services_in(draft: Draft, zone: Name) -> list[Name]:
     """Return the names of the services in a zone, in any order. If it had none, only this entry can have added some."""
     services = draft.state.services
     fqdns = services if (zone, "services") in draft.base.usage else draft.changed_services
-    candidates = filter(None, map(services.get, scan(fqdns)))
+    candidates = filter(None, map(services.get, charge_for_loop(fqdns)))
     return [candidate.service.fqdn for candidate in candidates if candidate.service.zone == zone]
 
 
@@ -738,7 +742,7 @@ def publishers_in(draft: Draft, zone: Name) -> list[Name]:
     """
     aliases = draft.state.aliases
     before = draft.base.zones.get(zone)
-    fqdns = scan({*draft.touched_keys("aliases"), *(() if before is None else before.aliases)})
+    fqdns = charge_for_loop({*draft.touched_keys("aliases"), *(() if before is None else before.aliases)})
     return [
         *services_in(draft, zone),
         *(fqdn for fqdn in fqdns if fqdn in aliases and aliases[fqdn].zone == zone),

@@ -121,7 +121,7 @@ def try_charge(steps: int) -> bool:
     return True
 
 
-def scan(items: _Items, steps_each: int = 0) -> _Items:
+def charge_for_loop(items: _Items, steps_each: int = 0) -> _Items:
     """Charge for a loop over the items, and return them. Raises ``OverBudget``."""
     charge(len(items) * steps_each + len(items) // _SCANNED_PER_STEP)
     return items

@@ -8,7 +8,7 @@ from typing import Annotated
 from node.util.fields import Key, Spec, Typed
 from node.util.text import Glob, split_list
 from node.util.validation import Listed, Text
-from node.zone.budget import scan
+from node.zone.budget import charge_for_loop
 from node.zone.field_types import DomainName, ServerAddress
 from node.zone.name import NAME_BYTES_MAX, Name, format_name, parent, try_encode_labels
 from node.zone.rrset import PTR, TXT, RRset
@@ -133,7 +133,7 @@ def new_label(member: Name, index: int) -> bytes:
 def iter_members(catalog: Zone) -> Iterator[tuple[Name, bytes]]:
     """Yield the member zones with their labels, in any order (section 4.1)."""
     above = _ZONES + catalog.name
-    for name, node in scan(catalog.nodes, 1).items():
+    for name, node in charge_for_loop(catalog.nodes, 1).items():
         rrset = node.get(PTR)
         if rrset is not None and parent(name) == above:
             yield from ((Name(rdata.lower()), name[1 : 1 + name[0]]) for rdata in rrset.rdatas)

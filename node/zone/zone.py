@@ -16,7 +16,7 @@ from immutables import Map
 
 from node.zone import serial as serials
 from node.zone.address_hints import SVCB_TYPES, auto_targets
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, sort_key
 from node.zone.name_sequence import NameSequence
@@ -392,7 +392,7 @@ def _change_followers(
         for rrset in rrsets:
             for target in auto_targets(rrset.name, rrset.rdatas) if rrset.type in SVCB_TYPES else ():
                 if target not in counts:
-                    counts[target] = Counter(scan(followers.get(target, ())))
+                    counts[target] = Counter(charge_for_loop(followers.get(target, ())))
                 counts[target][rrset.name, rrset.type] += step
     for target, count in counts.items():
         if remaining := tuple(sorted(count.elements())):

@@ -27,7 +27,7 @@ from node.state.model.command import (
 from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.model.secondary_types import PromoteZone
 from node.state.state import Accepted, AliasState, Refused, Result, State, find_publisher
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, format_name, to_text
 from node.zone.rrset import ALIAS, RRset
 from node.zone.zone import Replacement
@@ -122,8 +122,8 @@ def update_aliases(draft: Draft, command: Command, result: Accepted) -> Result:
 
 def _read_author(command: Command, changes: Iterable[tuple[Name, Name]]) -> _Author:
     if isinstance(command, RecordsCommand):
-        addresses = dict(scan(command.first_addresses))
-        ttls = dict(scan(command.first_ttls))
+        addresses = dict(charge_for_loop(command.first_addresses))
+        ttls = dict(charge_for_loop(command.first_ttls))
         return _Author(command.is_limited, frozenset(command.limited), addresses, ttls)
     # Other commands bring an ALIAS only by promoting a secondary zone. Its foreign primary counts as limited,
     # although an administrator sends the command.

@@ -38,7 +38,7 @@ from node.util.addresses import read_plain
 from node.util.text import pluralize
 from node.zone import class_map
 from node.zone.address_hints import SVCB_TYPES, auto_keys
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.class_map import CLASSES_MAX, MAPS_MAX
 from node.zone.dnssec.signer import SIGNING_TYPES
 from node.zone.name import Name, format_name, is_canonical, is_within, to_text
@@ -392,7 +392,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
     if is_automatic(state, zone):
         return draft.refuse_read_only(zone)
 
-    scan(state.class_rrsets.get(name, ()))  # charges the search in the next line
+    charge_for_loop(state.class_rrsets.get(name, ()))  # charges the search in the next line
     old = find_class_rrset(state, command.key)
     before = old.rrset if old else None
     rrset = _merge_changes(before, command)
@@ -429,7 +429,7 @@ def change_rrset(draft: Draft, command: ChangeClassRRset) -> Result:
 
 def _merge_changes(before: RRset | None, command: ChangeClassRRset) -> RRset | None:
     edit = RRsetEdit(before)
-    for change in scan(command.changes, 5):
+    for change in charge_for_loop(command.changes, 5):
         if not isinstance(change, AddRdatas | RemoveRdatas):
             edit = RRsetEdit(None)
         if isinstance(change, DeleteRRset):

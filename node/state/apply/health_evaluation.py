@@ -53,7 +53,7 @@ from node.state.state import (
     possible_values,
     record_values,
 )
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name
 from node.zone.zone import Replacement
 
@@ -63,7 +63,7 @@ RETIRED_MAX = 64
 def with_retired(draft: Draft, before: Publisher, after: AnyPublisher) -> AnyPublisher:
     """Return ``after`` with the values that it no longer has, so that pushes can remove them from the targets."""
     present = set(possible_values(after))
-    retired = tuple(value for value in scan(owned_values(before)) if value not in present)
+    retired = tuple(value for value in charge_for_loop(owned_values(before)) if value not in present)
     # A CDN can retire dozens of addresses at once, while a push target is behind.
     if before.hosts:
         remember_removed(draft, before.definition, retired[:-RETIRED_MAX])
@@ -78,7 +78,7 @@ def owned_values(publisher: Publisher) -> tuple[RecordValue, ...]:
 def remember_removed(draft: Draft, definition: Service | Alias, values: tuple[RecordValue, ...]) -> None:
     """Let push targets remove the records of these addresses or CNAME targets."""
     if values:
-        records = [(definition.fqdn, *record_of(value)) for value in scan(values, 10)]
+        records = [(definition.fqdn, *record_of(value)) for value in charge_for_loop(values, 10)]
         draft.remember_removed(draft.index, definition.zone, records)
 
 

@@ -80,7 +80,7 @@ from node.state.state import (
     with_hosts,
 )
 from node.util.times import is_in_future
-from node.zone.budget import LIMITED_STEPS_MAX, Budget, can_afford, charge, scan, try_charge
+from node.zone.budget import LIMITED_STEPS_MAX, Budget, can_afford, charge, charge_for_loop, try_charge
 from node.zone.name import Name, format_name
 
 REPORTS_MAX = 10_000
@@ -104,8 +104,8 @@ _NEW_HOST = HostState()
 def define_hosts(draft: Draft, old: ServiceState | None, command: PutService) -> dict[str, HostState]:
     """Return ``ServiceState.hosts`` for a new definition. Remaining host names keep their state."""
     service = command.service
-    first_addresses = dict(scan(command.first_addresses))
-    first_ttls = dict(scan(command.first_ttls))
+    first_addresses = dict(charge_for_loop(command.first_addresses))
+    first_ttls = dict(charge_for_loop(command.first_ttls))
 
     hosts = {}
     for key in host_names(service):
@@ -178,7 +178,7 @@ def addresses_problem(addresses: tuple[str, ...]) -> str | None:
     """Return why these cannot be the addresses of a host name, or None."""
     if len(addresses) > 2 * FAMILY_ADDRESSES_MAX:
         return f"a host name can have at most {FAMILY_ADDRESSES_MAX} IPv4 addresses and as many IPv6 addresses"
-    for address in scan(addresses, 10):
+    for address in charge_for_loop(addresses, 10):
         try:
             if canonical_address(address) != address:
                 return f"{address[:60]} is not an address in its canonical form"
@@ -319,12 +319,14 @@ def _read_publisher(
 ) -> HostState:
     """Rule 2: return the host name with what ``inner`` publishes. ``cname_ttl`` is that of the CNAMEs on the way."""
     # In a loop, each publisher is one level above the next. So all of them count up to the limit and stop there.
-    levels = 1 + max((inner_host.levels for inner_host in scan(inner.hosts).values()), default=0)
+    levels = 1 + max((inner_host.levels for inner_host in charge_for_loop(inner.hosts).values()), default=0)
     if levels >= LEVELS_MAX:
         return unresolved(replace(host, levels=LEVELS_MAX), TOO_DEEP, "own", draft.entry.at_ms)
 
     keys = list(map(str, record_values(inner)))  # addresses, or the one name of its CNAME
-    addresses = limit_addresses(address for key in scan(keys, 5) for address in addresses_of(inner, key))
+    addresses = limit_addresses(
+        address for key in charge_for_loop(keys, 5) for address in addresses_of(inner, key)
+    )
     host = resolved(host, in_family(addresses, family), "own")
 
     # A publisher that takes only the IPv6 addresses does not depend on IPv4.
@@ -351,7 +353,7 @@ def _is_meant_for_ipv4(publisher: Publisher) -> bool:
     if service.family == "ipv6":
         return False
 
-    priorities = {endpoint.key: endpoint.priority for endpoint in scan(service.endpoints, 3)}
+    priorities = {endpoint.key: endpoint.priority for endpoint in charge_for_loop(service.endpoints, 3)}
     active = [priorities[key] for key in publisher.published if key in priorities]
     if active and service.has_one_priority_at_a_time and not service.separate_families:
         worst_active = max(active)
@@ -481,7 +483,7 @@ def follow_changes(draft: Draft) -> Refused | None:
             draft.make_later_changes()
 
         waiting = draft.state.stale_publishers
-        if postponed := {fqdn: draft.index for fqdn in scan(stale) if fqdn not in waiting}:
+        if postponed := {fqdn: draft.index for fqdn in charge_for_loop(stale) if fqdn not in waiting}:
             draft.update(stale_publishers=waiting.update(postponed))
 
         for fqdn, key, old, new in list(_iter_changed_hosts(draft)):

@@ -18,7 +18,7 @@ from node.state.model.command_base import applies
 from node.state.model.command_types import AddRdatas, LeaseRequest, Prerequisite, PutRRset
 from node.state.shares import fits_share
 from node.state.state import Lease, Refused, Result, describe_owner, has_publisher, is_read_only
-from node.zone.budget import can_afford, charge, scan
+from node.zone.budget import can_afford, charge, charge_for_loop
 from node.zone.dnssec.signer import signed_names
 from node.zone.lease import SUBTREE, LeaseKey, without_record
 from node.zone.name import Name, is_within, iter_ancestors, parent, to_text
@@ -110,7 +110,7 @@ def _may_end_leases(draft: Draft, zone: Name, overlay: Overlay) -> bool:
     leases = draft.state.leases
     if len(leases) > _SCANNED_PER_RRSET * len(overlay):
         return True
-    return bool(leases) and any(key.zone == zone for key in scan(leases))
+    return bool(leases) and any(key.zone == zone for key in charge_for_loop(leases))
 
 
 def _end_gone(draft: Draft, before: Zone, name: Name, type_: int, after: RRset | None) -> None:
@@ -247,7 +247,7 @@ def subtree_above(draft: Draft, zone: Name, name: Name) -> LeaseKey | None:
     """Return a lease that will remove everything at this name, or None."""
     above = (
         key
-        for key, lease in scan(draft.state.leases).items()
+        for key, lease in charge_for_loop(draft.state.leases).items()
         if key.type == SUBTREE and lease.ttl_s and key.covers(zone, name, SUBTREE)
     )
     return min(above, default=None)
@@ -266,7 +266,7 @@ def unmet_directory(draft: Draft, zone: Zone, prerequisite: Prerequisite) -> str
 
 def end_zone_leases(draft: Draft, zone: Name) -> None:
     """End all leases in a zone."""
-    for key in sorted(key for key in scan(draft.state.leases) if key.zone == zone):
+    for key in sorted(key for key in charge_for_loop(draft.state.leases) if key.zone == zone):
         draft.put_lease(key, None)
 
 
@@ -274,8 +274,10 @@ def end_obsolete_leases(draft: Draft, zone: Zone) -> None:
     """End the leases of records that a new version of the zone lacks; all if it is signed."""
     if is_read_only(draft.state, zone):
         end_zone_leases(draft, zone.name)
-    keys = sorted(key for key in scan(draft.state.leases) if key.zone == zone.name and key.type != SUBTREE)
-    for (name, type_), of_rrset in groupby(scan(keys, 3), lambda key: (key.name, key.type)):
+    keys = sorted(
+        key for key in charge_for_loop(draft.state.leases) if key.zone == zone.name and key.type != SUBTREE
+    )
+    for (name, type_), of_rrset in groupby(charge_for_loop(keys, 3), lambda key: (key.name, key.type)):
         rrset = zone.get(name, type_)
         rdatas = frozenset() if rrset is None else comparable_rdatas(type_, rrset.rdatas)
         for key in of_rrset:
@@ -300,7 +302,9 @@ def update_directories(draft: Draft) -> None:
             continue
         if names is None:
             unlisted.update(
-                key for key in scan(leases) if key.zone == apex and _is_expiring_directory(draft, key)
+                key
+                for key in charge_for_loop(leases)
+                if key.zone == apex and _is_expiring_directory(draft, key)
             )
         else:
             _list_changed_names(draft, draft.state.zones[apex], names)
@@ -326,14 +330,14 @@ def _list_changed_names(draft: Draft, zone: Zone, names: Collection[Name]) -> No
             if _is_expiring_directory(draft, key := LeaseKey(zone.name, above)):
                 by_directory.setdefault(key, set()).add(name)
     for key, changed in sorted(by_directory.items()):
-        kept = [rrset for rrset in scan(draft.state.leases[key].rrsets) if rrset[0] not in changed]
+        kept = [rrset for rrset in charge_for_loop(draft.state.leases[key].rrsets) if rrset[0] not in changed]
         _put_listing(draft, key, [*kept, *_list_rrsets(zone, changed)])
 
 
 def _list_directories(draft: Draft, zone: Zone, directories: list[Name]) -> None:
     """Rebuild the lists of RRsets of these directories, in one pass through the zone."""
     has_children = any(zone.nodes.get(directory, NO_NODE).children for directory in directories)
-    names = scan(zone.nodes, 1) if has_children else directories
+    names = charge_for_loop(zone.nodes, 1) if has_children else directories
     tops = frozenset(directories)
     known: dict[Name, tuple[Name, ...]] = {zone.name: ()}
 
@@ -361,7 +365,7 @@ def _list_directories(draft: Draft, zone: Zone, directories: list[Name]) -> None
 
 
 def _list_rrsets(zone: Zone, names: Collection[Name]) -> list[tuple[Name, int]]:
-    nodes = [zone.nodes.get(name, NO_NODE) for name in scan(names, 2)]
+    nodes = [zone.nodes.get(name, NO_NODE) for name in charge_for_loop(names, 2)]
     charge(sum(len(node.plain) for node in nodes))
     return [
         (rrset.name, rrset.type) for node in nodes for rrset in node.plain if rrset.type not in GENERATED_TYPES
@@ -452,7 +456,9 @@ def _expiry_weight(draft: Draft, zone: Name, rrset: RRset | None) -> int:
 
 def _end_below(draft: Draft, above: LeaseKey) -> None:
     """End the leases below a removed directory; a service's name may still exist."""
-    for key in sorted(key for key in scan(draft.state.leases) if above.covers(key.zone, key.name, SUBTREE)):
+    for key in sorted(
+        key for key in charge_for_loop(draft.state.leases) if above.covers(key.zone, key.name, SUBTREE)
+    ):
         draft.put_lease(key, None)
 
 
@@ -466,7 +472,7 @@ def _leased_rrsets(draft: Draft, zone: Zone, key: LeaseKey) -> Iterator[tuple[Na
         yield key.name, key.type
         return
     # The longest names first: without an NS, the names below it would need signatures.
-    names = dict.fromkeys(name for name, _ in scan(draft.state.leases[key].rrsets))
+    names = dict.fromkeys(name for name, _ in charge_for_loop(draft.state.leases[key].rrsets))
     for name in sorted(names, key=len, reverse=True):
         kept: Collection[int] = _MANAGED if has_publisher(draft.state, name) else ()
         if name != zone.name and name in draft.state.zones and zone.name in draft.state.signing:

@@ -50,7 +50,7 @@ from node.state.model.command_types import (
 )
 from node.state.state import AliasState, EndpointState, Refused, Result, ServiceState, State
 from node.util.times import is_in_future
-from node.zone.budget import LIMITED_STEPS_MAX, can_afford, charge, scan
+from node.zone.budget import LIMITED_STEPS_MAX, can_afford, charge, charge_for_loop
 from node.zone.name import Name, to_text
 
 _Timed = TypeVar("_Timed", Override, Maintenance)
@@ -93,7 +93,7 @@ def set_overrides(draft: Draft, command: SetOverrides) -> Result:
     for fqdn, released in _by_service(command.cleared, None).items():
         by_service[fqdn] = released | by_service.get(fqdn, {})
 
-    drained_sites = set(scan(command.sites)) if command.kind == "drain" else set()
+    drained_sites = set(charge_for_loop(command.sites)) if command.kind == "drain" else set()
     for fqdn, overrides in by_service.items():
         if drained_sites:
             _note_sites(draft.state.services[fqdn], overrides, drained_sites)
@@ -155,7 +155,7 @@ def _endpoints_problem(draft: Draft, endpoints: tuple[EndpointKey, ...]) -> Refu
 
 
 def _kind_problem(draft: Draft, command: ClearOverrides) -> Refused | None:
-    for endpoint in scan(command.endpoints, 10):
+    for endpoint in charge_for_loop(command.endpoints, 10):
         present = dict(draft.state.services[endpoint.fqdn].overrides).get(endpoint.address)
         if present is not None and present.kind not in command.kinds:
             expected = " or ".join(OVERRIDE_TEXTS[kind] for kind in command.kinds)

@@ -15,7 +15,7 @@ from node.state.model.command_types import ControlPush, ReportPush, Target
 from node.state.state import Delivery, FormerRecords, PushAttempt, Result
 from node.state.terms import UNWRITABLE
 from node.util.times import is_in_future
-from node.zone.budget import scan, try_charge
+from node.zone.budget import charge_for_loop, try_charge
 from node.zone.name import to_text
 from node.zone.rrset import type_to_text
 
@@ -64,7 +64,7 @@ def _without_dropped_zones(delivery: Delivery, target: Target) -> Delivery:
     """
     records = tuple(
         record
-        for record in scan(delivery.removed_records)
+        for record in charge_for_loop(delivery.removed_records)
         if record.index or (target.records == "all" and target.covers(record.zone))
     )
     return msgspec.structs.replace(delivery, removed_records=records)

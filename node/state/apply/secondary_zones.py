@@ -32,7 +32,7 @@ from node.state.state import Refused, Result, State, count_publishers, is_catalo
 from node.util.addresses import is_server
 from node.util.text import one_line
 from node.util.times import is_in_future
-from node.zone.budget import LIMITED_STEPS_MAX, scan
+from node.zone.budget import LIMITED_STEPS_MAX, charge_for_loop
 from node.zone.catalog import CATALOG_NAME_BYTES_MAX, INVALID, new_owner
 from node.zone.name import ROOT, Name, format_name, is_within, parent, to_text
 from node.zone.serial import is_newer
@@ -470,7 +470,7 @@ def member_problem(
 
     if any(name in row.spec.zones for row in state.targets.values()):
         return "it is pushed to a push target"
-    publishers = scan(dict(iter_publishers(state))).items()
+    publishers = charge_for_loop(dict(iter_publishers(state))).items()
     homes = (publisher.zone for fqdn, publisher in publishers if is_within(fqdn, name))
     return "it has a service" if any(len(home) <= len(name) for home in homes) else None
 

@@ -52,7 +52,7 @@ from node.state.state import (
 )
 from node.util import stable_msgpack
 from node.util.fields import find_problem
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, is_within, to_text
 from node.zone.rrset import AAAA, BESIDE_CNAME, CNAME, A, type_to_text
 from node.zone.zone import Zone
@@ -154,7 +154,7 @@ def _store_definition(draft: Draft, after: ServiceState, old: ServiceState | Non
 def _with_first_health(
     draft: Draft, stored: ServiceState, first_health: tuple[FirstHealth, ...]
 ) -> ServiceState:
-    by_address = {health.address: health for health in scan(first_health)}
+    by_address = {health.address: health for health in charge_for_loop(first_health)}
     index = draft.index
     at_ms = draft.entry.at_ms
     service = stored.service
@@ -445,7 +445,7 @@ def _records_problem(draft: Draft, zone: Zone, definition: Service | Alias) -> R
     text = to_text(definition.fqdn)
     old = find_publisher(draft.state, definition.fqdn)
     node = zone.node(definition.fqdn)
-    types = set() if node is None else {rrset.type for rrset in scan(node.plain)}
+    types = set() if node is None else {rrset.type for rrset in charge_for_loop(node.plain)}
     if old is not None:
         types -= set(managed_types(old.definition))
     for type_ in (A, AAAA, CNAME):

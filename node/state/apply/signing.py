@@ -51,7 +51,7 @@ from node.state.model.command_types import (
 from node.state.state import Refused, Result, State, ZoneSigning, is_automatic, is_read_only, parent_zone
 from node.state.terms import SigningStep
 from node.util import stable_msgpack
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.dnssec.key_algorithms import RSASHA1, BadKey
 from node.zone.dnssec.keys import KSK_FLAGS, Keyring, ZoneKey, is_ds_of, key_problem, key_tag
 from node.zone.dnssec.signer import (
@@ -263,7 +263,7 @@ def put_restored_zone(draft: Draft, zone: Zone, encoded: bytes) -> Refused | Non
     draft.put_zone(zone)
     _update_parent(draft, zone.name)
     # Since the backup, zones below it may have been created, or have got other keys.
-    for name in sorted(name for name in scan(draft.state.zones) if is_within(name, zone.name)):
+    for name in sorted(name for name in charge_for_loop(draft.state.zones) if is_within(name, zone.name)):
         above = parent_zone(draft.state, name)
         if above is not None and above.name == zone.name:
             draft.delegate(draft.state.zones[name])
@@ -282,7 +282,9 @@ def _keys_of(command: SignZone) -> tuple[ZoneKey, ...]:
 
 def _undelegated_zones(state: State, zone: Zone) -> list[Name]:
     """Return the zones of the cluster directly below this one for which it has no NS records."""
-    below = sorted(name for name in scan(state.zones) if name != zone.name and is_within(name, zone.name))
+    below = sorted(
+        name for name in charge_for_loop(state.zones) if name != zone.name and is_within(name, zone.name)
+    )
     charge(sum(map(len, below)) // 4)
     undelegated = []
     for child in below:
@@ -327,7 +329,11 @@ def _signing_refusal(draft: Draft, zone: Zone, command: SignZone) -> Refused | N
     if command.nsec3 and hashed_owner(zone.name, zone.name, 0, b"") is None:
         return draft.refused("invalid", f"{text} is too long a name for NSEC3; use NSEC")
 
-    leased = [key for key in scan(draft.state.leases) if key.zone == zone.name and key.type in UNLEASABLE_TYPES]
+    leased = [
+        key
+        for key in charge_for_loop(draft.state.leases)
+        if key.zone == zone.name and key.type in UNLEASABLE_TYPES
+    ]
     if leased:
         what = describe_lease(min(leased))
         detail = f"{text} has a lease on {what}: all names below it would have to be signed when it expires"
@@ -350,7 +356,7 @@ def _find_stray_denial(zone: Zone) -> Name | None:
         return next(chain(zone.nsec_owners, zone.nsec3_owners), None)
     # The owner of an NSEC3 is one label of 32 (0x20) base32hex characters directly below the apex.
     hashed = re.compile(b"\x20[0-9a-v]{32}" + re.escape(zone.name))
-    return next(filterfalse(hashed.fullmatch, scan(zone.nsec3_owners)), None)
+    return next(filterfalse(hashed.fullmatch, charge_for_loop(zone.nsec3_owners)), None)
 
 
 def _with_first_signatures(signing: ZoneSigning, longest_ttl: int) -> ZoneSigning:
@@ -391,7 +397,11 @@ def _adoption_problem(draft: Draft, zone: Zone, command: SignZone) -> Refused | 
     text = to_text(zone.name)
     keys = zone.get(zone.name, DNSKEY)
     dnskeys = () if keys is None else keys.rdatas
-    ksk_tags = [str(key_tag(dnskey)) for dnskey in scan(dnskeys, 5) if int.from_bytes(dnskey[:2]) == KSK_FLAGS]
+    ksk_tags = [
+        str(key_tag(dnskey))
+        for dnskey in charge_for_loop(dnskeys, 5)
+        if int.from_bytes(dnskey[:2]) == KSK_FLAGS
+    ]
     wanted = (
         f"the file of its KSK, which has the tag {' or '.join(ksk_tags[:4])}"
         if ksk_tags
@@ -782,7 +792,7 @@ def _update_parent(draft: Draft, name: Name) -> None:
     present = zone.get(name, DS)
     has_ds = signing.wants_ds and signing.time_s >= signing.ds_from_s
     is_named = present is not None and any(
-        is_ds_of(name, signing.ds_key.dnskey, rdata) for rdata in scan(present.rdatas, 5)
+        is_ds_of(name, signing.ds_key.dnskey, rdata) for rdata in charge_for_loop(present.rdatas, 5)
     )
     if signing.step not in ("withdraw-ds", "unsign") and is_named:
         has_ds = True  # the zone was signed elsewhere before

@@ -4,7 +4,7 @@ from node.state.draft import Draft
 from node.state.event_values import format_some
 from node.state.name_servers import all_name_servers, own_addresses
 from node.state.state import Refused, is_loaded, zone_above
-from node.zone.budget import scan
+from node.zone.budget import charge_for_loop
 from node.zone.name import format_name
 
 
@@ -13,7 +13,7 @@ def refuse_lost_name_servers(draft: Draft) -> Refused | None:
     # A catalog that drops a member follows its primary, and nobody would read the refusal.
     if not draft.deleted or draft.entry.command.is_automatic:
         return None
-    scan(draft.state.zones, steps_each=5)
+    charge_for_loop(draft.state.zones, steps_each=5)
     for server, users in sorted(all_name_servers(draft.state).items()):
         home = draft.base.zones.get(server) or zone_above(draft.base, server)
         if home is None or home.name in draft.state.zones:

@@ -18,7 +18,7 @@ from node.state.model.zone_settings import apex_rrsets
 from node.state.state import Refused, Result, StagedImport, describe_owner, find_publisher, is_signed_elsewhere
 from node.util.capacity import client_share, unreserved
 from node.zone.address_hints import SVCB_TYPES
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.name import Name, to_text
 from node.zone.rrset import AAAA, GENERATED_TYPES, SOA, A, RRset, is_same, type_to_text
 from node.zone.serial import is_newer
@@ -240,7 +240,7 @@ def _with_alias_addresses(draft: Draft, zone: Zone, copy: Zone) -> Zone:
     """Return the copy with the addresses of each ALIAS that stays: one part may delete it, and another add it again."""
     replacements = [
         Replacement(name, type_, zone.get(name, type_))
-        for name in sorted(scan(copy.aliases, 3))
+        for name in sorted(charge_for_loop(copy.aliases, 3))
         for type_ in (A, AAAA)
         if name in zone.aliases and copy.get(name, type_) != zone.get(name, type_)
     ]

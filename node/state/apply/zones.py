@@ -26,7 +26,7 @@ from node.state.state import (
     parent_zone,
 )
 from node.zone.address_hints import SVCB_TYPES, auto_targets
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, is_wildcard, is_within, iter_ancestors, to_text
 from node.zone.name_tree import NO_NODE, node_steps
@@ -385,7 +385,7 @@ def _undelegate(draft: Draft, above: Zone, zone: Zone, *, was_signed: bool) -> N
         types = [DS]
     draft.change_zone(above, [Replacement(zone.name, type_, None) for type_ in types])
     # The zones below the deleted one now have the zone above as their parent.
-    for child in sorted(name for name in scan(draft.state.zones) if is_within(name, zone.name)):
+    for child in sorted(name for name in charge_for_loop(draft.state.zones) if is_within(name, zone.name)):
         draft.delegate(draft.state.zones[child])
 
 
@@ -438,7 +438,7 @@ def zone_not_found(draft: Draft, name: Name) -> Refused:
 
 
 def _create_zone(draft: Draft, command: PutZone) -> Result:
-    scan(command.rrsets, 1)  # charges the searches below
+    charge_for_loop(command.rrsets, 1)  # charges the searches below
     own = [
         rrset
         for rrset in apex_rrsets(command.zone, command.settings)
@@ -469,7 +469,7 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
 
 def shadow_problem(draft: Draft, name: Name) -> Refused | None:
     """Refuse a new zone that would contain a service or ALIAS of a zone above it."""
-    publishers = scan(dict(iter_publishers(draft.state))).items()
+    publishers = charge_for_loop(dict(iter_publishers(draft.state))).items()
     shadowed = [
         (fqdn, publisher.zone)
         for fqdn, publisher in publishers
@@ -504,8 +504,10 @@ def set_zone_metadata(draft: Draft, command: SetZoneMetadata) -> Result:
         return draft.refuse_read_only(command.zone)
     before = draft.state.zone_metadata.get(command.zone, ())
     merged = dict(before)
-    for key, values in scan(command.metadata):
-        merged[key] = tuple(dict.fromkeys(scan(merged.get(key, ()) + values))) if command.is_added else values
+    for key, values in charge_for_loop(command.metadata):
+        merged[key] = (
+            tuple(dict.fromkeys(charge_for_loop(merged.get(key, ()) + values))) if command.is_added else values
+        )
     after = tuple(sorted((key, values) for key, values in merged.items() if values))
     text = to_text(command.zone)
     size = len(msgspec.msgpack.encode(after))

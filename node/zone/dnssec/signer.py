@@ -26,7 +26,7 @@ from zlib import crc32
 
 import msgspec
 
-from node.zone.budget import charge, scan
+from node.zone.budget import charge, charge_for_loop
 from node.zone.dnssec.key_algorithms import Sign
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.dnssec.name_hash import hash_label
@@ -610,8 +610,8 @@ def has_signed(key: ZoneKey, rrset: RRset, signatures: RRset | None) -> bool:
     start = rrset.type.to_bytes(2, "big") + bytes((key.algorithm,))
     end = 18 + len(rrset.name)  # at the apex, the owner is the signer
     tag = key.tag.to_bytes(2, "big")
-    candidates = [rdata for rdata in scan(rdatas) if rdata.startswith(start) and rdata[16:18] == tag]
-    scan(candidates, 4 * key.signature_steps + covering_steps(rrset))
+    candidates = [rdata for rdata in charge_for_loop(rdatas) if rdata.startswith(start) and rdata[16:18] == tag]
+    charge_for_loop(candidates, 4 * key.signature_steps + covering_steps(rrset))
     return any(
         key.verifies(rdata[end:], _covered_bytes(rdata[:18] + rrset.name, rrset)) for rdata in candidates
     )

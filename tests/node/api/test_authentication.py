@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from node.api.auth.authentication import is_local_host, is_loopback
-from node.api.context import ADDRESSES_MAX, ATTEMPTS_MAX, WINDOW_S, LoginAttempts
+from node.api.context import ATTEMPTS_MAX, CLIENTS_MAX, WINDOW_S, AttemptCounter
 from node.api.http.http_types import Identity, Request
 from node.api.http.routes import find_route
 from node.cluster.peers import PeerTokens
@@ -187,12 +187,12 @@ def test_ipv6_addresses_share_the_limit_of_their_network(cluster: FakeCluster) -
 
 def test_failed_logins_expire() -> None:
     """Failures end with their window, and the table of addresses never grows beyond its limit."""
-    logins = LoginAttempts()
+    logins = AttemptCounter()
     for _ in range(ATTEMPTS_MAX):
         logins.add("192.0.2.1", 100.0)
     assert logins.wait_s("192.0.2.1", 101.0) > 0
     assert logins.wait_s("192.0.2.1", 100.0 + WINDOW_S) == 0
-    for number in range(ADDRESSES_MAX):
+    for number in range(CLIENTS_MAX):
         logins.add(f"10.{number}", 101.0)
     assert logins.wait_s("192.0.2.1", 102.0) == 0
 

@@ -95,7 +95,7 @@ def _api(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Api:
     monkeypatch.setattr("node.api.auth.authentication.TokenUses.record", lambda *_: None)
     monkeypatch.setattr("node.api.client_time.processor_share", lambda *_: 100.0)
     monkeypatch.setattr("node.cluster.write_rates.WriteRates.wait_s", lambda *_: 0.0)
-    monkeypatch.setattr("node.api.context.LoginAttempts.wait_s", lambda *_: 0)
+    monkeypatch.setattr("node.api.context.AttemptCounter.wait_s", lambda *_: 0)
     for name, secret, scope in (("admin", ADMIN, "admin"), ("shop", SECRET, "write")):
         cluster.do(TOKEN.put(ApiToken(name, bytes.fromhex(digest_of(secret)), (scope,)), force=True))
     cluster.do(PutUser("alice", ("write",), password_hash()))

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.docs.commands import README, blocks
+from tests.support.documents import README, blocks
 from tests.support.nodes import ask
 from tests.support.repository import ROOT, list_files
 from tests.support.wait import wait_until

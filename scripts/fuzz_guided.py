@@ -22,9 +22,9 @@ from node.dns.table.heap import Heap
 from node.zone.name import Name, from_text
 from scripts.build_native import FOLDER, ROOT, SANITIZED, SOURCES
 from tests.node.dns.signed_zones import Elsewhere
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import view, zones
+from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.classes import FRA, Server, by_site, by_weight, put
+from tests.support.dns.zones import view, zones
 from tests.support.state.classes import SIGN, for_class
 
 WORK = ROOT / "build" / "fuzz"

@@ -31,8 +31,8 @@ from node.zone.name import from_text, to_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.node.dns.signed_zones import Elsewhere
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import view, zones
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.zones import view, zones
 
 _MARK = "QDNS_FUZZ_SANITIZED"
 _NOW_S = 1_900_000_000

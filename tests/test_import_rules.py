@@ -1,5 +1,6 @@
 """Rules for imports that the contracts in pyproject.toml cannot express."""
 
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
 
 import pytest
@@ -11,6 +12,7 @@ RUNS_OTHER_TESTS = "tests.sim.test_mutations"
 """This module breaks Raft on purpose, and checks that the tests of other modules then fail."""
 
 
+@cache
 def import_graph(*folders: str) -> dict[str, set[str]]:
     """Return, for each module in the folders, the modules in them that it imports."""
     paths = {}
@@ -40,3 +42,17 @@ def test_test_modules_are_not_imported() -> None:
     test_modules = {name for name in graph if name.rpartition(".")[2].startswith("test_")}
     importers = {name for name, imported in graph.items() if imported & test_modules}
     assert importers == {RUNS_OTHER_TESTS}
+
+
+def test_conftest_files_are_not_imported() -> None:
+    """Only pytest loads them. Shared code belongs in tests/support."""
+    imported = set().union(*import_graph("tests", "scripts").values())
+    assert {name for name in imported if name.endswith(".conftest")} == set()
+
+
+def test_support_does_not_import_from_the_folders_of_tests() -> None:
+    graph = import_graph("tests", "scripts")
+    support_modules = {name for name in graph if name.startswith("tests.support")}
+    imported = set().union(*(graph[name] for name in support_modules))
+    assert "tests.support.wait" in imported
+    assert {name for name in imported - support_modules if name.startswith("tests.")} == set()

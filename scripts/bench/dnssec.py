@@ -33,7 +33,7 @@ from scripts.bench.support.load_loops import closed_loop
 from scripts.bench.support.process_usage import process_tree, unless_ended
 from tests.live.interop.signing import signed
 from tests.node.dns.signed_zones import signer
-from tests.node.dns.tables import packet, refusal
+from tests.support.dns.answer_table import packet, refusal
 
 ZONES = ("plain.test", "signed.test")
 ENDPOINTS = ("127.0.1.1", "127.0.1.2")

@@ -39,8 +39,8 @@ from node.zone.rrset import (
     rrset_problem,
 )
 from node.zone.zone import Zone, new_zone
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import view, zones
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.zones import view, zones
 
 APEX = from_text("t.")
 PLAIN_ZONES = zones({"example.": "www A 192.0.2.1\n"})

@@ -16,7 +16,7 @@ import requests
 from node.cli.main import main
 from node.daemon.systemd import SystemdNotifier
 from node.zone.name import from_text
-from tests.node.dns.tables import packet
+from tests.support.dns.answer_table import packet
 from tests.support.process import Process
 from tests.support.wait import wait_until
 

@@ -12,7 +12,7 @@ from node.state.model.command_types import ReportPush, SignZone
 from node.state.state import ReceiverProgress
 from node.zone.name import from_text
 from raft.status import CertificateStatus
-from tests.node.api.conftest import KEYRING, NOW_MS, SEED, ZONE, FakeCluster, Peer
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SEED, ZONE, FakeCluster, Peer
 
 
 def counted() -> Counters:

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.docs.commands import ROOT, titled
+from tests.support.documents import ROOT, titled
 
 SOA = """;; ->>HEADER<<- opcode: QUERY, status: NOERROR, id: 1
 example.org. 5 IN SOA ns1.example.org. hostmaster.example.org. 1 3600 600 604800 5

@@ -11,7 +11,7 @@ from node.config.reader import load
 from node.daemon.settings import tls_files
 from raft.identity import NodeIdentity
 from raft.network.tls import check_files
-from tests.docs.commands import ROOT, blocks
+from tests.support.documents import ROOT, blocks
 
 
 def run(line: str) -> None:

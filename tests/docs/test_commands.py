@@ -6,8 +6,8 @@ import pytest
 import tomli
 
 from node.config.schema import Root
-from tests.docs.commands import PAGES, blocks, qdns_lines, words_of
 from tests.support.command_lines import understood
+from tests.support.documents import PAGES, blocks, qdns_lines, words_of
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.name))

@@ -7,7 +7,7 @@ from pathlib import Path
 import trustme
 
 from node.config.reader import load
-from tests.docs.commands import ROOT, blocks
+from tests.support.documents import ROOT, blocks
 
 
 def test_the_page_is_up_to_date() -> None:

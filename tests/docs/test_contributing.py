@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from tests.docs.commands import ROOT, blocks
+from tests.support.documents import ROOT, blocks
 
 
 def test_a_seed_is_repeated() -> None:

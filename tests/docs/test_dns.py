@@ -6,7 +6,7 @@ from pathlib import Path
 import trustme
 
 from node.config.reader import load
-from tests.docs.commands import ROOT, titled
+from tests.support.documents import ROOT, titled
 from tests.support.servers import TSIG_SECRET
 
 PAGE = ROOT / "docs" / "reference" / "dns.md"

@@ -1,8 +1,8 @@
 """The configuration in docs/reference/health.md is valid."""
 
 from node.health.selection import EndpointFacts, select
-from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import accepted
+from tests.support.documents import ROOT, blocks
 
 
 def test_configuration() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import main
-from tests.docs.commands import ROOT, blocks
+from tests.support.documents import ROOT, blocks
 
 PAGE = ROOT / "docs" / "reference" / "integrations.md"
 

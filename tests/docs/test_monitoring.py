@@ -11,9 +11,9 @@ from node.notify.webhook import signature
 from node.state.notification import NAMES, event_severity
 from node.state.state import Event
 from node.util.faults import ANSWERS_SLOW
-from tests.docs.commands import ROOT, blocks
 from tests.docs.metrics import table
 from tests.node.config.helpers import MINIMAL, accepted
+from tests.support.documents import ROOT, blocks
 
 PAGE = ROOT / "docs" / "reference" / "monitoring.md"
 EVENTS_PAGE = PAGE.with_name("events.md")

@@ -3,9 +3,9 @@
 import re
 from pathlib import Path
 
-from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import MINIMAL, accepted
 from tests.node.push.fakes import FAKES
+from tests.support.documents import ROOT, blocks
 
 PAGE = ROOT / "docs" / "reference" / "push.md"
 

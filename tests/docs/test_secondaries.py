@@ -3,9 +3,9 @@
 from pathlib import Path
 
 from node.zone.name import format_name
-from tests.docs.commands import ROOT, blocks
 from tests.node.config.helpers import accepted
-from tests.node.state.conftest import Cluster
+from tests.support.documents import ROOT, blocks
+from tests.support.state.machine import Cluster
 
 
 def test_the_configurations_seed_a_cluster(tmp_path: Path) -> None:

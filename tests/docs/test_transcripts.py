@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import GUIDES, ROOT
 from tests.docs.transcripts import read_commands, shows_output
+from tests.support.documents import GUIDES, ROOT
 
 
 @pytest.mark.parametrize(

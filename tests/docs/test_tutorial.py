@@ -1,6 +1,6 @@
 """The README's commands for production are those of the tutorial, which tests/live/deploy/test_tutorial.py runs."""
 
-from tests.docs.commands import README, ROOT, blocks
+from tests.support.documents import README, ROOT, blocks
 
 
 def commands_of(*scripts: str) -> list[str]:

@@ -14,8 +14,8 @@ from node.state.state import Accepted, EndpointState
 from node.util.egress import EgressPolicy
 from node.zone.name import Name, format_name
 from tests.failover.settings import HOST_NAMES, SERVERS, ClusterSettings
-from tests.node.probe.virtual_time import REFUSED, World
 from tests.support.probe.resolvers import StubResolver
+from tests.support.probe.virtual_time import REFUSED, World
 
 Failure = Literal["error", "refusal", "power cut", "hang"]
 _EGRESS = EgressPolicy(map(ip_network, SERVERS))

@@ -25,7 +25,7 @@ from tests.failover.cluster import (
 )
 from tests.failover.limits import limit_s
 from tests.failover.settings import SERVERS, draw_settings
-from tests.node.probe.virtual_time import run_virtually
+from tests.support.probe.virtual_time import run_virtually
 
 FAILURES: tuple[Failure, ...] = ("error", "refusal", "power cut", "power cut", "hang")
 ISOLATION_HOLD_S = 15.0

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from node.health.flap_damping import Failback
 from node.health.service import Service, parse_endpoint
-from tests.node.probe.virtual_time import service
+from tests.support.probe.virtual_time import service
 
 SERVERS = tuple(f"192.0.2.{number}" for number in range(1, 17))
 HOST_NAMES = {f"web{number}.example.net": address for number, address in enumerate(SERVERS, 1)}

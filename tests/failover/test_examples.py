@@ -10,8 +10,8 @@ from node.health.service import Service
 from node.probe.result import ProbeResult
 from tests.failover.cluster import FailoverCluster, now_s
 from tests.failover.settings import SERVERS, ClusterSettings
-from tests.node.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, World, run_virtually, service, until
 from tests.support.probe.probers import probe_times, run_probers, vote_commands
+from tests.support.probe.virtual_time import REFUSED, SILENT, UNTRIED, UP, World, run_virtually, service, until
 
 NODES = ("ns1", "ns2", "ns3")
 ONE, TWO, THREE = SERVERS[:3]

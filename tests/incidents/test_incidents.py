@@ -15,7 +15,7 @@ from tests.incidents.alarm_promises import SETTLING_S, check_alarms
 from tests.incidents.cluster import Cluster, now_s
 from tests.incidents.event_promises import RETRY_MAX_S, check_alerts, check_deliveries
 from tests.incidents.steps import PROBLEMS, SERVICES, ClusterSteps, ServiceSteps
-from tests.node.probe.virtual_time import run_virtually
+from tests.support.probe.virtual_time import run_virtually
 from tests.support.seeds import read_seeds
 
 HOOK = Receiver("hook", Webhook("https://hooks.example.net/"))

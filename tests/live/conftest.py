@@ -1,44 +1,15 @@
 """A node for the commands of the documentation."""
 
-import os
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import QDNS
+from tests.support.documents import QDNS
+from tests.support.shell import Shell, user_shell
 from tests.support.wait import wait_until
-
-Shell = Callable[[str], str]
-
-
-def user_shell(folder: Path) -> Shell:
-    """Return a function that runs a script in a folder, requires success, and returns the output."""
-    environment = {
-        **os.environ,
-        "PATH": f"{QDNS.parent}:{os.environ['PATH']}",
-        "QDNS_API": "http://127.0.0.1:7380",
-        "NO_COLOR": "1",
-        "TMPDIR": str(folder),
-    }
-
-    def run(script: str) -> str:
-        done = subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", script],
-            cwd=folder,
-            env=environment,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=60,
-        )
-        assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
-        return done.stdout
-
-    return run
 
 
 @pytest.fixture(name="shell", scope="module")

@@ -7,7 +7,7 @@ from node.state.model.command import Entry, Member, PutZone, Seed
 from node.state.state import State
 from node.state.texts.events import event_text
 from node.util.text import pluralize
-from tests.node.api.conftest import SETTINGS, ZONE, service
+from tests.support.api.fake_cluster import SETTINGS, ZONE, service
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import asyncio
 from unittest.mock import Mock
 
 from node.util.timers import next_period
-from tests.node.probe.virtual_time import run_virtually
+from tests.support.probe.virtual_time import run_virtually
 
 
 def test_tasks_share_a_timer_that_outlasts_a_cancelled_one() -> None:

@@ -9,7 +9,7 @@ import pytest
 from node.daemon.settings import DevSettings, dev_settings
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import SelfCheck
-from tests.node.dns.zones import view, zones
+from tests.support.dns.zones import view, zones
 from tests.support.netns import Lab, why_not
 
 pytestmark = pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}")

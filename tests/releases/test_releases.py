@@ -147,14 +147,14 @@ def test_every_command_was_accepted_in_some_release() -> None:
     always_refused = {"record-refusal", "put:user"}
     assert always_refused <= {name for _, name, *_ in columns}
     expected -= {"put", "delete", *always_refused}
-    assert expected - accepted == set(), f"add these to HISTORY in tests/node/state/examples.py; {FREEZE}"
+    assert expected - accepted == set(), f"add these to HISTORY in tests/support/state/examples.py; {FREEZE}"
 
 
 def test_every_table_has_rows_in_some_snapshot(tmp_path: Path) -> None:
     states = [history.read_snapshot(tmp_path) for history in HISTORIES]
     parts = (*snapshot.ROW_TABLES, "imports", "restoring", "learners")
     empty = [part for part in parts if not any(getattr(state, part) for state in states)]
-    assert empty == [], f"fill these in HISTORY in tests/node/state/examples.py; {FREEZE}"
+    assert empty == [], f"fill these in HISTORY in tests/support/state/examples.py; {FREEZE}"
     assert any(state.node_requests.rows and state.client_requests.rows for state in states)
 
 

@@ -5,7 +5,7 @@ from typing import Any
 from raft.consensus.pysyncobj_adapter import Node
 from raft.membership import MembershipChange
 from tests.sim.fault_free import FaultFreeCluster, fault_free_cluster
-from tests.support.sim.members import wait_for_data_dir_ids
+from tests.sim.members import wait_for_data_dir_ids
 
 
 def change_members(cluster: FaultFreeCluster, requested: MembershipChange) -> None:

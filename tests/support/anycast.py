@@ -11,7 +11,7 @@ from pathlib import Path
 import tomli
 
 from node.dns.worker.process import read_state, send_signal
-from tests.docs.commands import ROOT, titled
+from tests.support.documents import ROOT, titled
 from tests.support.netns import PREFIX, Lab, why_not
 from tests.support.nodes import ENDPOINT, Nodes
 

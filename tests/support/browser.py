@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from node.api.server import ApiServer
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import serve
 
 CHROMIUM = shutil.which("chromium-headless-shell")

@@ -40,7 +40,7 @@ from node.zone.grant import grant_from_text
 from node.zone.name import ROOT, Name, format_name, from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 from raft.proposal import Committed
-from tests.node.api.conftest import KEYRING, NOW_MS, SEED, Api, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SEED, Api, FakeCluster
 from tests.support.api.tokens import bearer, digest_of
 
 OWN_ZONES = ("tenant.test", "team.corp.test", "new.corp.test", "www.victim.test")

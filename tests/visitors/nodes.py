@@ -31,8 +31,8 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import type_from_text
 from node.zone.zone import Zone
 from raft.formats import FORMAT
-from tests.node.dns.tables import AnswerTable
-from tests.node.dns.validator import validate
+from tests.support.dns.answer_table import AnswerTable
+from tests.support.dns.validator import validate
 from tests.visitors.messages import Response, iter_records, make_query, read_response
 from tests.visitors.world import zone_of
 

@@ -11,7 +11,7 @@ from node.state.exposure import find_exposure
 from node.state.state import find_publisher
 from node.state.wildcard_fallthrough import iter_fallthroughs
 from node.zone.name import from_text
-from tests.node.dns.validator import Bogus
+from tests.support.dns.validator import Bogus
 from tests.visitors.messages import ADDRESS_TYPES, Record, Response
 from tests.visitors.nodes import RESOLVERS, Nodes, Question, Resolver
 from tests.visitors.oracle import BrokenPromise, Condition, Oracle, Served

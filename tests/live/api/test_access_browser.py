@@ -8,7 +8,7 @@ import pytest
 from node.api.auth.totp import STEP_MS
 from node.api.server import ApiServer
 from node.state.model.command_types import PutUser
-from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.users import PASSWORD, password_hash
 from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread
 

@@ -5,7 +5,7 @@ import dns.rdata
 import pytest
 
 from node.api.server import ApiServer
-from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, Api, FakeCluster
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
 
 pytestmark = BROWSER_MARKS

@@ -24,8 +24,8 @@ from node.state.model.command_types import (
 )
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
-from tests.node.api.conftest import KEYRING, SEED, ZONE, Api, FakeCluster
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import KEYRING, SEED, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE
 from tests.support.api.server import SETTINGS, serve, until
 from tests.support.browser import AXE, BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to

@@ -11,7 +11,7 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import MX, A, make_rrset, rdata_to_text
-from tests.node.api.conftest import SEED, ZONE, FakeCluster
+from tests.support.api.fake_cluster import SEED, ZONE, FakeCluster
 from tests.support.browser import CHROMIUM, page_defects, page_of, run_in_thread, tab_to
 
 pytestmark = [

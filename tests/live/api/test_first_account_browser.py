@@ -6,7 +6,7 @@ import pytest
 
 from node.api.server import ApiServer
 from node.monitoring.context import FileSettings, Token
-from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread
 
 CODE = "secret_4000000000"

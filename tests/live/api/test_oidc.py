@@ -11,7 +11,7 @@ from node.api.server import ApiServer
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.model.settings_types import Oidc, OidcRole
-from tests.node.api.conftest import KEYRING, SEED, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, SEED, FakeCluster
 from tests.support.browser import CHROMIUM, page_of, run_in_thread
 from tests.support.config_tables import turn_on_oidc
 from tests.support.ports import free_ports

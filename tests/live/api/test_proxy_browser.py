@@ -10,10 +10,10 @@ import trustme
 
 from node.api.server import ApiServer
 from node.state.model.command_types import PutUser
-from tests.docs.commands import ROOT, titled
-from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.users import PASSWORD, password_hash
 from tests.support.browser import BROWSER_MARKS, page_of, run_in_thread
+from tests.support.documents import ROOT, titled
 from tests.support.ports import free_port
 from tests.support.wait import wait_until
 

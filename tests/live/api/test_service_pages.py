@@ -12,7 +12,7 @@ from node.probe.result import ProbeResult
 from node.state.model.command import PutService
 from node.state.model.command_types import EndpointKey, SetOverrides
 from node.zone.name import from_text
-from tests.node.api.conftest import SEED, WWW, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, WWW, Api, FakeCluster
 from tests.support.api.forms import SERVICE
 from tests.support.api.tokens import ADMIN, digest_of
 from tests.support.api_context import returning

@@ -13,9 +13,9 @@ from typing import Any
 import dns.exception
 import requests
 
-from tests.node.push.servers import WRONG_SECRET, ZONE_TEXT, Knot, Named, NameServer, PowerDns
 from tests.support.netns import Lab
 from tests.support.nodes import Nodes
+from tests.support.push.servers import WRONG_SECRET, ZONE_TEXT, Knot, Named, NameServer, PowerDns
 from tests.support.servers import TSIG_SECRET
 from tests.support.wait import wait_until
 

@@ -15,11 +15,11 @@ from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from tests.live.cluster.versions import make_next_version
-from tests.node.state.conftest import SETTINGS, Cluster
 from tests.support.nodes import ask
 from tests.support.ports import free_ports
 from tests.support.repository import ROOT
 from tests.support.single_node import Node
+from tests.support.state.machine import SETTINGS, Cluster
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.xdist_group("fixed ports"), pytest.mark.safety]

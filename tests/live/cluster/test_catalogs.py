@@ -16,8 +16,6 @@ import dns.zone
 import pytest
 import trustme
 
-from tests.docs.commands import ROOT, blocks
-from tests.live.conftest import user_shell
 from tests.support.catalog_secondaries import (
     ALLOW_KEY,
     ARE_INSTALLED,
@@ -29,9 +27,11 @@ from tests.support.catalog_secondaries import (
     running,
     serial_at,
 )
+from tests.support.documents import ROOT, blocks
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import API_PORT, API_TOKEN, Nodes, three_nodes
 from tests.support.servers import TSIG_NAME, TSIG_SECRET, Daemon, Knot, Named
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [

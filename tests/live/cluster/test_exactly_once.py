@@ -15,8 +15,8 @@ from node.state.state import Accepted, State
 from node.zone.name import from_text
 from raft.proposal import Committed, NotCommitted
 from tests.live.cluster.in_process import InProcessCluster, Node, until
-from tests.node.state.conftest import SETTINGS, ZONE, rrset
 from tests.raft.nodes import NAMES
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 
 pytestmark = [pytest.mark.live, pytest.mark.safety]
 WRITERS = 4

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import ROOT, titled
-from tests.live.conftest import user_shell
+from tests.support.documents import ROOT, titled
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import API_TOKEN, Nodes, three_nodes
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [

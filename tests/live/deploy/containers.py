@@ -4,9 +4,9 @@ import re
 import shutil
 from pathlib import Path
 
-from tests.docs.commands import titled
 from tests.live.release import run
 from tests.support.deploy_files import DEPLOY
+from tests.support.documents import titled
 from tests.support.environment import allow_downloads
 from tests.support.repository import ROOT
 

@@ -20,8 +20,8 @@ import requests
 
 from node.dns.worker import sandbox
 from scripts.build_dist import build_archive, build_wheel
-from tests.live.deploy.conftest import needs
 from tests.live.release import download, run
+from tests.support.installations import needs
 from tests.support.netns import Lab
 from tests.support.process import Process
 from tests.support.repository import ROOT

@@ -11,10 +11,10 @@ import pytest
 
 from node.util.version import version
 from scripts.build_deb import LIBRARIES, PYTHONS
-from tests.docs.commands import QDNS, blocks
-from tests.live.deploy.conftest import CHECK_READER, check_demo, needs
 from tests.live.deploy.machines import boot, boot_without_systemd, overlay
 from tests.live.release import MIRROR, PYTHON_3_14, run
+from tests.support.documents import QDNS, blocks
+from tests.support.installations import CHECK_READER, check_demo, needs
 from tests.support.netns import Lab
 from tests.support.nodes import ask
 from tests.support.wait import wait_until

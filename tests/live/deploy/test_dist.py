@@ -13,8 +13,8 @@ import pytest
 
 from node.util.version import version
 from scripts.build_native import cross_compiler
-from tests.live.deploy.conftest import CHECK_READER, check_demo
 from tests.live.release import download, run
+from tests.support.installations import CHECK_READER, check_demo
 from tests.support.repository import ROOT, list_files
 
 pytestmark = [

@@ -25,12 +25,12 @@ import pytest
 import requests
 
 from node.util.version import version
-from tests.docs.commands import QDNS, titled
-from tests.live.deploy.conftest import CHECK_READER, needs
 from tests.live.deploy.containers import BASE_PYTHON, CONTAINERS_GUIDE, build_image, in_storage, run_script
 from tests.live.deploy.kubernetes import KUBERNETES_PROGRAMS, Kubernetes, start_api_server
 from tests.live.release import run
 from tests.support.deploy_files import COMPOSE, DEPLOY, KUBERNETES
+from tests.support.documents import QDNS, titled
+from tests.support.installations import CHECK_READER, needs
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import ask
 from tests.support.repository import ROOT

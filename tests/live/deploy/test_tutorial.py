@@ -23,10 +23,10 @@ import pytest
 from node.util.behind import BEHIND_S
 from node.util.version import version
 from scripts.build_deb import debian_version
-from tests.docs.commands import ROOT, blocks
-from tests.live.deploy.conftest import needs
 from tests.live.deploy.machines import boot, boot_without_systemd, overlay
 from tests.live.release import run
+from tests.support.documents import ROOT, blocks
+from tests.support.installations import needs
 from tests.support.netns import Lab
 from tests.support.nodes import ask
 from tests.support.wait import wait_until

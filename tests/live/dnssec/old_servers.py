@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from node.zone.dnssec.key_algorithms import BY_NUMBER, RSA_ALGORITHMS, RSASHA1, RSASHA1_NSEC3
-from tests.node.push.servers import PowerDns, program_path
+from tests.support.push.servers import PowerDns, program_path
 
 ZONE = "example.org"
 TEXT = """$TTL 60

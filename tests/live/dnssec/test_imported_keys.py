@@ -13,7 +13,7 @@ from node.zone.files.zone_file import iter_lines
 from node.zone.rrset import DNSKEY, NSEC3PARAM
 from tests.live.dnssec.old_servers import TEXT, SignedZone, bind, knot, powerdns, run
 from tests.live.dnssec.validators import missing
-from tests.node.api.conftest import ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 
 pytestmark = [
     pytest.mark.live,

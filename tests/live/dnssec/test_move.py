@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from node.zone.dnssec.key_algorithms import P384, RSASHA1, RSASHA512
-from tests.live.conftest import Shell
 from tests.live.dnssec.old_servers import ZONE, SignedZone, bind, knot, powerdns, run
 from tests.live.dnssec.validators import delv, missing, write_anchor
+from tests.support.shell import Shell
 
 pytestmark = [
     pytest.mark.live,

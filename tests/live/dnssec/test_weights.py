@@ -8,10 +8,10 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.live.conftest import user_shell
 from tests.live.dnssec.validators import TIMEOUT_S, Unbound
 from tests.support.ports import free_port
 from tests.support.process import Process
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [

@@ -13,7 +13,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.docs.commands import QDNS, ROOT
+from tests.support.documents import QDNS, ROOT
 
 _HOST_NUMBERS = {"laptop": 100} | {f"ns{number}": number for number in range(1, 6)}
 _PRIVATE_FILES = """

@@ -8,11 +8,11 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.docs.commands import ROOT, titled
-from tests.live.conftest import user_shell
 from tests.live.dnssec.validators import Unbound
+from tests.support.documents import ROOT, titled
 from tests.support.ports import free_port
 from tests.support.process import Process
+from tests.support.shell import user_shell
 
 pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("fixed ports")]
 

@@ -13,11 +13,11 @@ import dns.update
 import pytest
 import requests
 
-from tests.docs.commands import ROOT
 from tests.docs.transcripts import read_commands
-from tests.live.conftest import user_shell
+from tests.support.documents import ROOT
 from tests.support.nodes import ask
 from tests.support.process import Process
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.safety, pytest.mark.xdist_group("customers")]

@@ -13,7 +13,7 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.docs.commands import ROOT, titled
+from tests.support.documents import ROOT, titled
 from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.servers import TSIG_SECRET

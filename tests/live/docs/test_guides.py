@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import GUIDES, ROOT
 from tests.docs.transcripts import FIRST_MACHINE, GuideCommand, read_commands, shows_output
 from tests.live.docs.guide_machines import GuideNetwork
+from tests.support.documents import GUIDES, ROOT
 from tests.support.wait import wait_until
 
 pytestmark = [

@@ -4,10 +4,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.docs.commands import ROOT, blocks
-from tests.live.conftest import Shell
+from tests.support.documents import ROOT, blocks
 from tests.support.ports import free_port
 from tests.support.servers import WebServer
+from tests.support.shell import Shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]

@@ -16,12 +16,12 @@ import pytest
 import yaml
 from cryptography import x509
 
-from tests.docs.commands import ROOT, blocks, titled
-from tests.live.conftest import Shell, user_shell
+from tests.support.documents import ROOT, blocks, titled
 from tests.support.pebble import run_pebble
 from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.servers import TSIG_SECRET
+from tests.support.shell import Shell, user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import QDNS, ROOT, titled
-from tests.live.conftest import Shell, user_shell
 from tests.live.imports.old_servers import running, write_files
+from tests.support.documents import QDNS, ROOT, titled
 from tests.support.nodes import ask
 from tests.support.pebble import is_open
 from tests.support.ports import free_port
 from tests.support.servers import TSIG_SECRET, Named
+from tests.support.shell import Shell, user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]

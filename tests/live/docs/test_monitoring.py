@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import ROOT, blocks
-from tests.live.conftest import Shell, user_shell
+from tests.support.documents import ROOT, blocks
 from tests.support.process import Process
+from tests.support.shell import Shell, user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]

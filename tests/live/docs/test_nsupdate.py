@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import README, ROOT, titled
-from tests.live.conftest import Shell
+from tests.support.documents import README, ROOT, titled
 from tests.support.nodes import ask
 from tests.support.ports import free_port
 from tests.support.servers import TSIG_SECRET, Named
+from tests.support.shell import Shell
 from tests.support.wait import wait_until
 
 pytestmark = [

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import ROOT, blocks
-from tests.live.conftest import Shell
+from tests.support.documents import ROOT, blocks
+from tests.support.shell import Shell
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 

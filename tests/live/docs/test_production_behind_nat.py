@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import README, blocks
+from tests.support.documents import README, blocks
 from tests.support.netns import Lab, run_ip, why_not
 from tests.support.wait import wait_until
 

@@ -10,8 +10,8 @@ import pytest
 
 from node.certificates.files import read_certificates
 from node.certificates.issuing import hosts_in
-from tests.docs.commands import ROOT, titled
 from tests.live.cluster.ca_machines import ROLES, Machines
+from tests.support.documents import ROOT, titled
 from tests.support.pebble import run_pebble
 from tests.support.wait import wait_until
 

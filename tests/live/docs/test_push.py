@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.commands import ROOT, blocks, titled
-from tests.live.conftest import user_shell
-from tests.node.push.servers import SECRET, Knot, Named, NameServer, PowerDns
+from tests.support.documents import ROOT, blocks, titled
 from tests.support.process import Process
+from tests.support.push.servers import SECRET, Knot, Named, NameServer, PowerDns
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from node.dns.worker.process import read_state, still_running
-from tests.docs.commands import QDNS, README, ROOT, blocks
 from tests.docs.transcripts import GuideCommand, read_commands, shows_output
-from tests.live.conftest import Shell, user_shell
+from tests.support.documents import QDNS, README, ROOT, blocks
+from tests.support.shell import Shell, user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]

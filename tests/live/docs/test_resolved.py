@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from node.dns.sockets import ListenAddress, ListenFailed, open_pair
-from tests.docs.commands import QDNS, ROOT, titled
-from tests.live.conftest import user_shell
+from tests.support.documents import QDNS, ROOT, titled
 from tests.support.netns import Lab, why_not
 from tests.support.nodes import ask
 from tests.support.process import Process
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 PAGE = ROOT / "docs" / "reference" / "dns.md"

@@ -14,11 +14,11 @@ import pytest
 import requests
 
 from scripts.bench.support import failover_systems as systems
-from tests.docs.commands import ROOT, titled
-from tests.live.conftest import user_shell
+from tests.support.documents import ROOT, titled
 from tests.support.nodes import ask
 from tests.support.ports import free_port
 from tests.support.servers import WebServer
+from tests.support.shell import user_shell
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("guides")]

@@ -15,10 +15,10 @@ import dns.query
 import dns.rcode
 import requests
 
-from tests.docs.commands import ROOT
 from tests.live.failures.table import Report
 from tests.live.loaded_cluster import LoadedCluster
 from tests.live.receivers import read_inbox
+from tests.support.documents import ROOT
 from tests.support.netns import Lab
 from tests.support.nodes import API_PORT, API_TOKEN, DNS_PORT
 from tests.support.wait import wait_until

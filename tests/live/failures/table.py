@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass
 
-from tests.docs.commands import ROOT
+from tests.support.documents import ROOT
 
 
 @dataclass(frozen=True)

@@ -7,8 +7,8 @@ import zlib
 from dataclasses import dataclass, field
 from typing import Any
 
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import Handler, Reader, Writer, responds, responds_and_stays_open
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import Handler, Reader, Writer, responds, responds_and_stays_open
 
 OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"

@@ -28,8 +28,8 @@ from node.probe.checks import ProbeResources, run
 from node.probe.credential_sources import credential_sources
 from node.zone.name import from_text
 from tests.live.interop.odd_http_servers import CASES, OTHER_HOST, PASSWORD, TOKEN, USER, Case
-from tests.node.probe.faulty_servers import listening, server_tls
 from tests.support.ports import free_port
+from tests.support.probe.faulty_servers import listening, server_tls
 from tests.support.wait import wait_until
 
 EXPORTER = "prometheus-blackbox-exporter"

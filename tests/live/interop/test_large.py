@@ -16,7 +16,7 @@ from node.zone.rrset import NS, SOA, RRset, make_rrset
 from node.zone.rrset import A as ADDRESS
 from node.zone.zone import Zone, new_zone
 from tests.live.interop.quorumdns_server import ServerThread
-from tests.node.dns.zones import query
+from tests.support.dns.zones import query
 
 pytestmark = [
     pytest.mark.live,

@@ -10,7 +10,7 @@ import pytest
 from node.dns.server.dns_server import DnsSettings
 from node.dns.server.tcp import StreamSettings
 from tests.live.interop.quorumdns_server import ServerThread
-from tests.node.dns.zones import query, zones
+from tests.support.dns.zones import query, zones
 
 pytestmark = [pytest.mark.live, pytest.mark.safety]
 

@@ -15,8 +15,8 @@ from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from tests.live.interop.quorumdns_server import ServerThread
 from tests.live.interop.references import missing_programs
-from tests.node.dns.log import ACCESS, KEYS, ZONE, Log
-from tests.node.dns.zones import lines
+from tests.support.dns.log import ACCESS, KEYS, ZONE, Log
+from tests.support.dns.zones import lines
 
 pytestmark = pytest.mark.live
 SECRETS = {name: base64.b64encode(KEYS[from_text(name)].secret).decode() for name in ("all", "acme")}

@@ -33,10 +33,10 @@ from node.dns.server.settings import DnsComponentSettings
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
-from tests.node.dns.zones import exchange, query, zone
 from tests.support.config_tables import dns_table
 from tests.support.dns.server import until
 from tests.support.dns.tls import issue
+from tests.support.dns.zones import exchange, query, zone
 from tests.support.process import Process
 from tests.support.wait import wait_until
 

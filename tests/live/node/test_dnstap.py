@@ -18,7 +18,7 @@ import requests
 from node.dns.worker.process import start_ticks
 from node.zone.name import from_text
 from tests.live.processes import child_pids, worker_pid
-from tests.node.dns.tables import packet
+from tests.support.dns.answer_table import packet
 from tests.support.ports import free_port
 from tests.support.process import Process
 from tests.support.wait import wait_until

@@ -20,7 +20,7 @@ import requests
 from node.dns.worker.process import start_ticks
 from node.dns.worker.udp_workers import is_supported
 from node.zone.name import from_text
-from tests.node.dns.tables import packet
+from tests.support.dns.answer_table import packet
 from tests.support.process import Process
 from tests.support.wait import wait_until
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.live.conftest import Shell
+from tests.support.shell import Shell
 
 pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 

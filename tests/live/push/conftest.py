@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.push.servers import Knot, Named, NameServer, PowerDns
+from tests.support.push.servers import Knot, Named, NameServer, PowerDns
 
 
 @pytest.fixture(name="server", params=[Knot, Named, PowerDns], ids=["knotd", "named", "pdns"])

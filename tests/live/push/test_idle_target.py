@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.node.push.servers import (
+from tests.support.ports import free_port
+from tests.support.push.servers import (
     KEY_NAME,
     SECRET,
     WRONG_SECRET,
@@ -23,7 +24,6 @@ from tests.node.push.servers import (
     PowerDns,
     program_path,
 )
-from tests.support.ports import free_port
 from tests.support.repository import ROOT
 from tests.support.wait import wait_until
 

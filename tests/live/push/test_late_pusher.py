@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.push.servers import NameServer
 from tests.support.push.rfc2136_client import client, desired, push
+from tests.support.push.servers import NameServer
 
 pytestmark = [pytest.mark.live, pytest.mark.safety]
 ROOT = Path(__file__).parent.parent.parent.parent

@@ -23,7 +23,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command import ChangeZone, Command
 from node.state.model.command_types import DeleteRRset, Put, PutRRset
 from raft.proposal import Committed, Outcome
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     TXT,
     ZONE,
     Log,
@@ -34,7 +34,7 @@ from tests.node.push.memory_target import (
     until,
     with_target,
 )
-from tests.node.push.servers import (
+from tests.support.push.servers import (
     KEY_NAME,
     SECRET,
     WRONG_SECRET,

@@ -17,7 +17,9 @@ from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
 from node.zone.name import Name, from_text
 from node.zone.rrset import CNAME, RRset
-from tests.node.push.memory_target import (
+from tests.support.nodes import ask
+from tests.support.ports import free_port
+from tests.support.push.memory_target import (
     AAAA,
     TXT,
     WWW,
@@ -27,10 +29,8 @@ from tests.node.push.memory_target import (
     MemoryServer,
     rrset,
 )
-from tests.node.push.servers import KEY_NAME, SECRET, WRONG_SECRET, Knot, Named, NameServer, PowerDns
-from tests.support.nodes import ask
-from tests.support.ports import free_port
 from tests.support.push.rfc2136_client import client, desired, no_guard, push
+from tests.support.push.servers import KEY_NAME, SECRET, WRONG_SECRET, Knot, Named, NameServer, PowerDns
 from tests.support.wait import wait_until
 
 pytestmark = pytest.mark.live

@@ -33,7 +33,7 @@ from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from raft.proposal import Committed, Outcome
-from tests.node.api.conftest import SEED, SETTINGS, FakeCluster, service
+from tests.support.api.fake_cluster import SEED, SETTINGS, FakeCluster, service
 
 NAMES = 50_000
 ZONES = 10_000

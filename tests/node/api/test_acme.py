@@ -15,7 +15,7 @@ from node.dns.query_types import RespondSettings, View
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.zone.name import from_text
 from node.zone.rrset import TXT
-from tests.node.api.conftest import ZONE, FakeCluster
+from tests.support.api.fake_cluster import ZONE, FakeCluster
 from tests.support.api.server import serve, until
 from tests.support.pebble import is_open, pebble_config
 from tests.support.ports import free_port

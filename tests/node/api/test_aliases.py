@@ -12,11 +12,11 @@ from node.state.model.command_types import PutRRset
 from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.state.conftest import ZONE, rrset
 from tests.support.api import forms
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.probe.resolvers import StubResolver
+from tests.support.state.machine import ZONE, rrset
 from tests.support.state.quotas import quota
 
 SHOP = from_text("shop.example.org")

@@ -50,9 +50,9 @@ from node.zone.name import from_text
 from node.zone.rrset import A
 from raft.proposal import Committed
 from raft.status import CertificateStatus
-from tests.node.api.conftest import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, service
 from tests.node.api.described import Description
 from tests.support.api.classes import map_body
+from tests.support.api.fake_cluster import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, service
 from tests.support.api.paths import filled
 from tests.support.kind_examples import EXAMPLES
 from tests.support.process import Process

@@ -7,7 +7,7 @@ import pytest
 
 from node.api.v1 import audit
 from node.state.model.command_types import Delete, Put
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import hidden
 from tests.support.api.pages import text
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body

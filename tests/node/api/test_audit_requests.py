@@ -6,10 +6,10 @@ from typing import Any
 from node.state.model.command import BatchCommand, ChangeZone, DeleteZone, PutZone
 from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, SignZone
 from node.zone.name import from_text
-from tests.node.api.conftest import KEYRING, NOW_MS, ZONE, Api, FakeCluster
-from tests.node.state.conftest import SETTINGS, WWW, rrset
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, ZONE, Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.api.zone_files import TEXT
+from tests.support.state.machine import SETTINGS, WWW, rrset
 
 
 def newest(api: Api, **headers: str) -> Any:

@@ -14,8 +14,8 @@ from node.cluster.peers import PeerTokens
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from raft.membership import Membership
-from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.authentication import SECRET, bearer, with_token
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 PATH = "/v1/zones/example.org/rrsets/a.example.org/A"
 BODY = {"rdatas": ["192.0.2.1"]}

@@ -14,7 +14,7 @@ from node.monitoring.context import Token
 from node.state import snapshot
 from node.state.backup import BackupReader
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, Api, FakeCluster
 
 
 def test_download(api: Api) -> None:

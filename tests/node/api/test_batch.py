@@ -7,7 +7,7 @@ import pytest
 from node.state.model.command import BatchCommand, ChangeZone
 from node.state.model.command_types import DeleteRRset
 from node.zone.name import from_text
-from tests.node.api.conftest import ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 RECORD = "/v1/zones/{}/rrsets/{}/A"

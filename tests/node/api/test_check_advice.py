@@ -8,8 +8,8 @@ from node.health.terms import RATE_LIMITED
 from node.state.changes.plan import DesiredState
 from node.state.model.command import CastVotes, HealthVote, PutService, PutZone
 from node.zone.name import Name, from_text
-from tests.node.api.conftest import SEED, WWW, ZONE, Api, FakeCluster
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.fake_cluster import SEED, WWW, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE, send
 from tests.support.api.pages import text
 from tests.support.api.plans import post

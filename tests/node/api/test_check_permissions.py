@@ -10,8 +10,8 @@ from node.state.apply.tokens import TOKEN
 from node.state.model.command import Command, DeleteEndpoint, DeleteService, PutEndpoint, PutService
 from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
-from tests.node.api.conftest import ZONE, Api, FakeCluster, service
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster, service
 from tests.support.api.tokens import bearer, digest_of
 from tests.support.state.hosts import record
 

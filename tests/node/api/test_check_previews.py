@@ -17,7 +17,7 @@ from node.state.kinds import Change
 from node.state.model.command import PutService
 from node.state.texts.events import event_text
 from node.zone.name import from_text
-from tests.node.api.conftest import SEED, WWW, Api
+from tests.support.api.fake_cluster import SEED, WWW, Api
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
 PATH = "/v1/services/www.example.org"

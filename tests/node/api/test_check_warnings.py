@@ -12,7 +12,7 @@ from node.state.model.command import PutZone
 from node.zone import check
 from node.zone.name import from_text
 from node.zone.rrset import TXT, BadRdata, rdata_from_input
-from tests.node.api.conftest import SETTINGS, ZONE, Api
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api
 
 PATH = "/v1/zones/example.org"
 _PUBLIC = rsa.RSAPublicNumbers(65537, 2**2048 - 1).public_key()

@@ -1,8 +1,8 @@
 """Client classes in the API and the dashboard."""
 
 from node.zone.class_map import make_layer
-from tests.node.api.conftest import Api
 from tests.support.api.classes import LAYER, map_body
+from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit

@@ -29,7 +29,7 @@ from node.state.model.command_types import ApiToken
 from node.util.cancellation import raise_if_cancelled
 from node.util.processor_time import TimeAccount, current_account, start_charging
 from raft.proposal import Committed, Outcome
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.server import until
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 

@@ -25,8 +25,8 @@ from node.state.state import Accepted, Refused
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.api.conftest import SEED, FakeCluster
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.forms import fields as form_fields
 from tests.support.api.forms import send
 from tests.support.api.tokens import bearer, digest_of

@@ -17,8 +17,8 @@ from node.state.model.command_types import AddUserToken, ApiToken, PutUser
 from node.state.name_servers import source_zone
 from node.zone.name import format_name
 from raft.proposal import Unknown
-from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import hidden
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 from tests.support.api.users import PASSWORD, password_hash, send, session_of

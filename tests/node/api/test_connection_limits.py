@@ -17,7 +17,7 @@ from node.api.server import ApiServer, Connections, LimitedProtocol
 from node.monitoring.context import Token
 from node.util.addresses import client_network
 from node.util.capacity import Holder
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import SETTINGS, connections, serve, until
 
 OPERATOR = Token("ops", hashlib.sha256(b"qdns_right").hexdigest(), ("admin",))

@@ -32,7 +32,7 @@ from node.util.addresses import join
 from node.util.cancellation import NeedsThread, run_briefly
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.wait import wait_until

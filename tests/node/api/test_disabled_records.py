@@ -9,7 +9,7 @@ from node.state import snapshot
 from node.state.backup import BackupReader
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.zone.rrset import NS, SOA
-from tests.node.api.conftest import ZONE, Api
+from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.plans import FILE, post
 from tests.support.api.powerdns import ZONE_PATH, change, patch, records
 from tests.support.state.backups import backup_of

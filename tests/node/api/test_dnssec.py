@@ -14,10 +14,10 @@ from node.zone.name import from_text
 from node.zone.rrset import NS, A, RRset
 from node.zone.zone import Replacement, with_changes
 from raft.consensus.clocks import ClockStatus
-from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.node.api.described import Description
 from tests.support.api.authentication import bearer, with_token
 from tests.support.api.dnssec import sign
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.previews import commit
 
 PATH = "/v1/zones/example.org/dnssec"

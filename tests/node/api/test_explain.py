@@ -3,7 +3,7 @@
 import msgspec
 from immutables import Map
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 
 def test_explain(api: Api) -> None:

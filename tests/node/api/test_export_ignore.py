@@ -20,8 +20,8 @@ from node.state.model.command_types import AddUserToken, ApiToken, PutRRset, Put
 from node.state.state import Accepted
 from node.zone.files.zone_file import parse
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, ZONE, Api, FakeCluster, service
 from tests.node.config.helpers import MINIMAL
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api, FakeCluster, service
 from tests.support.api.tokens import bearer
 from tests.support.state.classes import SIGN
 

@@ -14,7 +14,7 @@ from node.state.model.command_types import ApiToken
 from node.state.state import addresses_of
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
-from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster
 from tests.support.api.tokens import bearer, digest_of
 from tests.support.probe.resolvers import SERVFAIL, StubResolver
 

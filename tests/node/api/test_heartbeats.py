@@ -19,7 +19,7 @@ from node.state.apply.tokens import TOKEN
 from node.state.model.command import DeleteService, Member, PutService
 from node.state.model.command_types import ApiToken
 from node.zone.name import Name
-from tests.node.api.conftest import WWW, Api, FakeCluster, service
+from tests.support.api.fake_cluster import WWW, Api, FakeCluster, service
 from tests.support.api.server import until
 
 PATH = "/v1/services/www.example.org/endpoints/192.0.2.1/heartbeat"

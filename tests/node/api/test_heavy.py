@@ -22,7 +22,7 @@ from node.util.capacity import Holder
 from node.util.text import Glob
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, ZONE, Api, FakeCluster
 
 PATIENCE_S = 20
 

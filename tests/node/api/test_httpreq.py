@@ -8,7 +8,7 @@ import pytest
 from node.monitoring.context import Token
 from node.zone.name import from_text
 from node.zone.rrset import TXT
-from tests.node.api.conftest import ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 
 FQDN = "_acme-challenge.example.org."
 

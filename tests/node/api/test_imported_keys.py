@@ -26,8 +26,8 @@ from node.zone.rrset import (
     type_to_text,
 )
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.api.conftest import NOW_MS, Api, FakeCluster
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster
 from tests.support.api.powerdns import ZONE_PATH, change, patch
 from tests.support.api.previews import commit
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from node.api.http.field_limits import FIELD_CHARACTERS_MAX
 from node.api.http.routes import ROUTES
-from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, Api, FakeCluster
 
 EDGE = [
     "-",

@@ -25,7 +25,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import DS, GENERATED_TYPES, NS, SOA, TXT, A, RRset
 from node.zone.zone import Replacement, Zone
-from tests.node.api.conftest import SETTINGS, Api, FakeCluster
+from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster
 from tests.support.state.hosts import ORG, HostCluster, record
 from tests.support.tenant_requests import (
     FOLLOWED_CATALOG,

@@ -41,8 +41,8 @@ from raft.formats import FORMAT
 from raft.network.certificates import key_pem
 from raft.network.tls import NO_CHECK_TIME
 from raft.proposal import Committed
-from tests.node.api.conftest import NOW_MS, Api
 from tests.node.api.described import Description
+from tests.support.api.fake_cluster import NOW_MS, Api
 
 
 @pytest.fixture(name="config")

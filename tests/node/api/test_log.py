@@ -3,7 +3,7 @@
 import pytest
 import structlog.testing
 
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 
 def test_log_level(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,8 +23,8 @@ from node.util.cancellation import NeedsThread, run_briefly
 from node.zone import check
 from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import CNAME, DNAME, NS, A, RRset, make_rrset
-from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api import forms, plans, tokens
+from tests.support.api.fake_cluster import SEED, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
 

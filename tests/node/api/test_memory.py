@@ -6,7 +6,7 @@ import httpx
 import pytest
 
 from node.state.memory import MemoryUse
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 HEAD = "@ 60 NS ns1.example.org.\n"
 

@@ -9,7 +9,7 @@ from node.api.http.http_types import Request
 from node.api.http.routes import find_route
 from node.api.node_links import linked_origins, node_links, origin_of
 from node.monitoring.context import Token
-from tests.node.api.conftest import CLOSED_PORT, Api, FakeCluster
+from tests.support.api.fake_cluster import CLOSED_PORT, Api, FakeCluster
 from tests.support.api.tokens import SECRET, digest_of
 
 

@@ -10,7 +10,7 @@ from node.cluster.peers import PeerAnswer
 from node.monitoring.context import Token
 from node.state.model.command import Member
 from raft.proposal import Committed, NotCommitted, Outcome
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.status import read_node, read_status
 
 

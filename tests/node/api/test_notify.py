@@ -3,7 +3,7 @@
 from node.notify.settings import ReceiverStatus, Subscription
 from node.state.notification import NotificationError
 from node.state.state import ReceiverProgress
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 ROWS = (
     ReceiverStatus(

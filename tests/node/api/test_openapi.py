@@ -3,7 +3,7 @@
 from typing import Any
 
 from node.api.http.routes import ROUTES
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 
 def walk(value: Any) -> list[str]:

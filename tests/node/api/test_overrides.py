@@ -22,9 +22,9 @@ from node.state.model.command_types import (
     SetOverrides,
 )
 from node.zone.name import from_text
-from tests.node.api.conftest import NOW_MS, SETTINGS, Api, service
-from tests.node.api.conftest import WWW as NAME
-from tests.node.state.conftest import rrset
+from tests.support.api.fake_cluster import NOW_MS, SETTINGS, Api, service
+from tests.support.api.fake_cluster import WWW as NAME
+from tests.support.state.machine import rrset
 
 WWW = "/v1/services/www.example.org"
 ONE, TWO, SIX = "192.0.2.10", "192.0.2.11", "2001:db8::12"

@@ -1,6 +1,6 @@
 """Paths of old programs, unknown paths, wrong methods."""
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 
 def test_paths_of_rrdnsd(api: Api) -> None:

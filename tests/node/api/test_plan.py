@@ -15,7 +15,7 @@ from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import BatchCommand, ChangeZone, PutService, PutZone
 from node.state.model.command_types import PutRRset, Target
 from node.zone.name import from_text
-from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, ZONE, Api, FakeCluster
 from tests.support.api.plans import FILE, WIDER, post
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.state.records import record

@@ -8,7 +8,7 @@ import pytest
 from node.api.v1 import zone_files
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, make_rrset
-from tests.node.api.conftest import SEED, WWW, Api
+from tests.support.api.fake_cluster import SEED, WWW, Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.api.plans import FILE, post

@@ -1,7 +1,7 @@
 """``/v1/probe-history``: this node's own measurements, by endpoint."""
 
 from node.probe.history import LATENCY_SPANS, Cell
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 
 def test_series(cluster: FakeCluster) -> None:

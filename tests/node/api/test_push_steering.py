@@ -7,7 +7,7 @@ from node.push.delivery import Comparison, PushReplacement
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.zone.rrset import RRset
-from tests.node.api.conftest import WWW, ZONE, Api
+from tests.support.api.fake_cluster import WWW, ZONE, Api
 
 HELD = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01",))
 

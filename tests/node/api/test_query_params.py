@@ -10,7 +10,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command import ChangeZone, PutService, PutZone
 from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides, Target
 from node.zone.name import from_text
-from tests.node.api.conftest import SEED, SETTINGS, ZONE, Api, FakeCluster, service
+from tests.support.api.fake_cluster import SEED, SETTINGS, ZONE, Api, FakeCluster, service
 from tests.support.api.paths import filled
 from tests.support.state.records import record
 

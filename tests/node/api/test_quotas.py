@@ -11,7 +11,7 @@ from node.state.apply.quotas import QUOTA
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.model.quota_types import Quota
-from tests.node.api.conftest import ZONE, Api
+from tests.support.api.fake_cluster import ZONE, Api
 
 RRSET = "/v1/zones/example.org/rrsets/a.example.org/TXT"
 FILE = "/v1/zones/example.org/file"

@@ -6,8 +6,8 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.node.api.conftest import Api, FakeCluster
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send
 
 PATH = "/v1/notify/ops"

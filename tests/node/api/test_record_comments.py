@@ -11,7 +11,7 @@ from node.state.backup import BackupReader
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.plans import FILE, post
 from tests.support.api.powerdns import ZONE_PATH, change, patch
 from tests.support.state.backups import backup_of

@@ -12,7 +12,7 @@ from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Accepted
 from node.zone.name import from_text, relative_text
 from node.zone.rrset import MX, TXT, A, make_rrset, rdata_from_input, rdata_from_text, type_from_text
-from tests.node.api.conftest import SETTINGS, ZONE, FakeCluster, service
+from tests.support.api.fake_cluster import SETTINGS, ZONE, FakeCluster, service
 from tests.support.wait import wait_until
 
 

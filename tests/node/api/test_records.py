@@ -12,7 +12,7 @@ from node.state.model.command_types import LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
 from node.zone.name import format_name, from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.api.conftest import KEYRING, SETTINGS, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
 from tests.support.api.rrsets import rrset

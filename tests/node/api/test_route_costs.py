@@ -18,7 +18,7 @@ from node.state.model.command_types import ApiToken, PutRRset
 from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import MX, TXT, A, RRset, type_from_text
-from tests.node.api.conftest import SEED, ZONE, Api, FakeCluster, service
+from tests.support.api.fake_cluster import SEED, ZONE, Api, FakeCluster, service
 from tests.support.api.forms import fields
 from tests.support.api.tokens import SECRET, bearer, digest_of
 

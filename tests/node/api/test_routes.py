@@ -14,7 +14,7 @@ from node.state.model.command_types import ApiToken, DeleteRRset
 from node.state.state import State
 from node.zone.name import from_text
 from raft.proposal import NotCommitted, Unknown
-from tests.node.api.conftest import ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 
 RECORD = "/v1/zones/example.org/rrsets/a.example.org/A"
 KEY = {"Idempotency-Key": '"8e03978e-40d5-43dd"'}

@@ -3,7 +3,7 @@
 import pytest
 
 from raft.proposal import NotCommitted, Unknown
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 PATH = "/v1/zones/example.org/rrsets/mail.example.org./A"
 

@@ -9,7 +9,7 @@ from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import PutService, PutZone
 from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, WWW, Api, FakeCluster, service
+from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster, service
 from tests.support.api.forms import SERVICE, hidden, send
 from tests.support.api.tokens import bearer, digest_of
 

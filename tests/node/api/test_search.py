@@ -11,7 +11,7 @@ from node.api.v1 import search
 from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, ZONE, Api
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api
 from tests.support.api.pages import text
 from tests.support.api.rrsets import rrset
 

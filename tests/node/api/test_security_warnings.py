@@ -11,7 +11,7 @@ from node.api.security_warnings import iter_security_warnings
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.node_tags import NodeTags
-from tests.node.api.conftest import Api, FakeCluster, Peer
+from tests.support.api.fake_cluster import Api, FakeCluster, Peer
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 
 PRIVATE, PUBLIC = "10.1.0.1:53", "11.0.0.1:53"

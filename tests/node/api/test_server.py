@@ -26,8 +26,8 @@ from node.state.model.command_types import ApiToken
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
 from raft.proposal import Outcome
-from tests.node.api.conftest import SETTINGS as ZONE_SETTINGS
-from tests.node.api.conftest import WWW, FakeCluster, service
+from tests.support.api.fake_cluster import SETTINGS as ZONE_SETTINGS
+from tests.support.api.fake_cluster import WWW, FakeCluster, service
 from tests.support.api.peers import extend_peer_deadline
 from tests.support.api.server import SETTINGS, connections, serve, until
 

@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from node.zone.name import from_text
-from tests.node.api.conftest import Api, FakeCluster
 from tests.node.config.helpers import MINIMAL, accepted, errors_of, warnings_of
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 PATH = "/v1/services/api.example.org"
 A, B, C, FALLBACK = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.1"

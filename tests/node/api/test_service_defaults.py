@@ -9,8 +9,8 @@ from node.state.changes.plan import DesiredState, encode
 from node.state.model.command import SetServiceDefaults
 from node.state.state import Refused
 from node.zone.name import from_text
-from tests.node.api.conftest import Api, FakeCluster
 from tests.node.config.helpers import MINIMAL, SERVICE, accepted
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import bearer, body
 
 PATH = "/v1/services/new.example.org"

@@ -22,8 +22,7 @@ from node.probe.prober import Prober
 from node.probe.result import ProbeResult
 from node.state.state import State
 from node.util.egress import EgressPolicy
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.probe.faulty_servers import listening
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import SERVICE, fields, hidden, send
 from tests.support.api.pages import text
 from tests.support.api.peers import extend_peer_deadline
@@ -31,6 +30,7 @@ from tests.support.api.server import SETTINGS, stop_without_pauses
 from tests.support.api.tokens import ADMIN, SECRET, bearer, digest_of
 from tests.support.api_context import returning
 from tests.support.ports import free_ports
+from tests.support.probe.faulty_servers import listening
 from tests.support.probe.http_servers import OK, recording
 
 PATH = "/v1/services/new.example.org/test"

@@ -13,7 +13,7 @@ from node.api import dispatch
 from node.api.http.body_budget import FREE_BYTES
 from node.api.server import ApiServer
 from node.monitoring.context import Token
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import SETTINGS, serve, until
 
 SCOPES = dict.fromkeys(("ann/one", "ann/two", "bob", "cyd", "dan"), "write zone=example.org") | {"ops": "admin"}

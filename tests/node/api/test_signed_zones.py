@@ -7,9 +7,9 @@ from node.state.model.command_types import PutRRset, SignZone
 from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, GENERATED_TYPES
-from tests.node.api.conftest import KEYRING, Api, FakeCluster
-from tests.node.state.conftest import ZONE, rrset
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.fake_cluster import KEYRING, Api, FakeCluster
+from tests.support.state.machine import ZONE, rrset
 
 GENERATED = ("RRSIG", "NSEC", "DNSKEY", "CDS")
 PATH = "/v1/zones/example.org"

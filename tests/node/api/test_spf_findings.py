@@ -12,7 +12,7 @@ from node.state.model.command import ChangeZone, PutService
 from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides
 from node.state.state import Accepted
 from node.zone.name import from_text
-from tests.node.api.conftest import ZONE, Api, service
+from tests.support.api.fake_cluster import ZONE, Api, service
 from tests.support.api.rrsets import rrset
 
 MAIL = from_text("mail.example.org")

@@ -8,8 +8,8 @@ from node.state.model.command import PutZone
 from node.state.state import Accepted
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, NS, A, make_rrset
-from tests.node.api.conftest import WWW, FakeCluster
-from tests.node.state.conftest import SETTINGS, ZONE, seeded
+from tests.support.api.fake_cluster import WWW, FakeCluster
+from tests.support.state.machine import SETTINGS, ZONE, seeded
 
 
 def test_serial_policies_are_set() -> None:

@@ -9,7 +9,7 @@ from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
 from raft.proposal import Committed, NotCommitted, Outcome
-from tests.node.api.conftest import SETTINGS, ZONE, Api
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api
 
 FOO = from_text("foo.example.org")
 KEY = "/v2/keys/helix/org/example/foo/A"

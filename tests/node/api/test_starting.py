@@ -9,7 +9,7 @@ from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.state import State
 from raft.proposal import NotCommitted, Outcome
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
 
 MISSING = "/v1/zones/example.org/rrsets/missing.example.org./A"

@@ -20,7 +20,7 @@ from node.stats.samples import DAY_S, Sample
 from node.stats.store import Store
 from node.util.capacity import Holder
 from node.zone.name import from_text
-from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster
 from tests.support.api.pages import text
 
 NOW_S = NOW_MS // 1000

@@ -13,7 +13,7 @@ from node.api_types.times import DAY_MS
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken, RecordTokenUses
 from raft.proposal import Unknown
-from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster
 from tests.support.api.pages import text
 from tests.support.api.server import until
 from tests.support.api.tokens import ADMIN, SECRET, bearer, digest_of

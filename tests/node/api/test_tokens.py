@@ -7,7 +7,7 @@ import pytest
 from node.monitoring.context import Token
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
 
 

@@ -11,7 +11,7 @@ from node.state.apply.tokens import TOKEN
 from node.state.apply.users import LOCK_MS_MAX, WRONG_CODES_MAX
 from node.state.model.command_types import ApiToken, PutUser, TryTotpCode
 from node.state.state import Refused
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 from tests.support.api.users import PASSWORD, log_in, password_hash, send, session_of
 

@@ -11,7 +11,7 @@ from node.api.v1.join import JoinBody
 from node.api_types.node_status import Consistency, NodeStatus
 from node.monitoring.upgrade_status import nodes_blocking_upgrade, upgrade_status
 from node.state.model.command import Member, PutZone
-from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, Api, FakeCluster
 from tests.support.api.pages import text
 from tests.support.state.next_format import pretend_new_commands
 

@@ -15,7 +15,7 @@ from node.api.http.problem_details import Problem
 from node.dashboard.roles import role_of
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 from tests.support.api.users import PASSWORD, log_in, password_hash, send, session_of
 

@@ -40,7 +40,7 @@ from node.util.egress import EgressPolicy
 from node.zone.name import format_name, from_text
 from node.zone.rrset import A
 from raft.membership import RaftMember
-from tests.node.api.conftest import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, Peer, service
+from tests.support.api.fake_cluster import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, Peer, service
 
 PATH = "/v1/zones/example.org/rrsets/a.example.org/A"
 DRAIN = "/v1/services/www.example.org/endpoints/192.0.2.10/drain"

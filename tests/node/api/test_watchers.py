@@ -26,7 +26,7 @@ from node.util.capacity import Holder
 from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.api.conftest import SETTINGS, ZONE, FakeCluster
+from tests.support.api.fake_cluster import SETTINGS, ZONE, FakeCluster
 from tests.support.api.server import serve, until
 
 OTHER = from_text("example.net")

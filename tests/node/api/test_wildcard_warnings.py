@@ -7,7 +7,7 @@ import pytest
 from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import SignZone, Target
 from node.zone.name import from_text
-from tests.node.api.conftest import KEYRING, NOW_MS, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, ZONE, Api, FakeCluster
 
 SERVICE = {"healthcheck": "tcp://{}:80", "endpoints": ["192.0.2.1"], "when_down": "nodata"}
 TEXT = "while it has no address, secondaries and push targets answer from *.example.org"

@@ -20,8 +20,8 @@ from node.util.cancellation import raise_if_cancelled
 from node.util.capacity import Holder
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.api.conftest import ZONE, Api
-from tests.node.probe.faulty_servers import eventually
+from tests.support.api.fake_cluster import ZONE, Api
+from tests.support.probe.faulty_servers import eventually
 
 
 class Slow:

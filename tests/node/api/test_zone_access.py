@@ -42,7 +42,7 @@ from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster, service
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, ZONE, Api, FakeCluster, service
 from tests.support.api.forms import fields
 from tests.support.api.tokens import bearer, digest_of
 

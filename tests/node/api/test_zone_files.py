@@ -15,9 +15,9 @@ from node.util.capacity import Holder
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.api.conftest import SETTINGS, ZONE, Api, FakeCluster
-from tests.node.state.conftest import rrset
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.zone_files import TEXT
+from tests.support.state.machine import rrset
 
 FILE = "/v1/zones/example.org/file"
 

@@ -20,7 +20,7 @@ from node.state.model.secondary_types import SecondaryZone
 from node.state.state import Accepted
 from node.zone.catalog import Catalog
 from node.zone.name import from_text
-from tests.node.api.conftest import KEYRING, SETTINGS, Api, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, SETTINGS, Api, FakeCluster
 from tests.support.api.rights import first_state, put_service, rrset, secret_of, send
 from tests.support.api.tokens import bearer
 from tests.support.state.restore import restore

@@ -10,10 +10,10 @@ from node.state.model.command import BatchCommand, ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.api.conftest import ZONE, Api
-from tests.node.state.conftest import rrset
+from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.api.zone_files import TEXT
+from tests.support.state.machine import rrset
 
 NET = from_text("example.net")
 

@@ -55,9 +55,9 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, DS, NS, A, RRset, rdata_from_input, type_from_text
 from node.zone.serial import is_newer
-from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, SITES, WWW, ZONE, Api
-from tests.node.api.conftest import service as make_service
 from tests.support.api.dnssec import sign
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, SITES, WWW, ZONE, Api
+from tests.support.api.fake_cluster import service as make_service
 from tests.support.api.tokens import bearer
 from tests.support.api.users import PASSWORD, password_hash, session_of
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.state.model.command import Member
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 

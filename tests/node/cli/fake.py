@@ -2,6 +2,7 @@
 
 import json
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -142,3 +143,7 @@ def scene(name: str) -> dict[str, Any]:
     answers = json.loads((DATA / f"{name}.json").read_text("utf-8"))
     base = answers.pop("@", None)
     return {**(scene(base) if base else {}), **answers}
+
+
+Serve = Callable[[Any], FakeNode]
+"""The type of the fixture ``serve``, which starts a fake node."""

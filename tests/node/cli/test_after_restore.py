@@ -20,9 +20,10 @@ from node.zone.name import from_text
 from node.zone.rrset import SOA, make_rrset, rdata_from_text
 from node.zone.serial import MODULUS, is_newer
 from node.zone.zone import soa_with_serial
-from tests.node.api.conftest import ZONE, Api, FakeCluster
-from tests.node.cli.conftest import Qdns, RunCommands, Serve
+from tests.node.cli.fake import Serve
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.server import serve as serve_api
+from tests.support.cli.results import Qdns, RunCommands
 from tests.support.state.commands import restored
 
 SECONDARY = "192.0.2.53:53"

@@ -7,7 +7,7 @@ import pytest
 
 from node.migrate.compare import _questions
 from node.zone.rrset import AAAA, ALIAS, A
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 from tests.support.ports import free_port
 
 LB = "record set lb.example.org A 198.51.100.1"

@@ -9,7 +9,8 @@ from node.cli import api_address
 from node.cli.client import Client
 from node.cli.errors import Failure
 from node.cli.session import Session
-from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import Serve
+from tests.support.cli.results import Qdns
 from tests.support.repository import ROOT
 
 TWO = """

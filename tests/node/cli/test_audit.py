@@ -7,8 +7,8 @@ import pytest
 
 from node.state.model.command import PutZone
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import SETTINGS, FakeCluster
+from tests.support.cli.results import RunCommands
 
 
 def test_list_and_undo(run_commands: RunCommands, cluster: FakeCluster) -> None:

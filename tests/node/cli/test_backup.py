@@ -12,11 +12,11 @@ import pytest
 from node.api_types.status import ClusterStatus
 from node.state.apply.sealed_tables import RECEIVER
 from node.state.model.command_types import SealedTable
-from tests.node.cli.conftest import Qdns, RunCommands, Serve, require_golden
-from tests.node.cli.fake import complete
-from tests.node.state.conftest import seeded
+from tests.node.cli.fake import Serve, complete
 from tests.support.cli.backups import backup
+from tests.support.cli.results import Qdns, RunCommands, require_golden
 from tests.support.state.backups import backup_of, small_backup
+from tests.support.state.machine import seeded
 
 
 def normalized(text: str) -> str:

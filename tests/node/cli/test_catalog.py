@@ -1,6 +1,6 @@
 """``qdns catalog``; tests/live/cluster/test_catalogs.py runs the configurations that it prints."""
 
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 
 
 def test_create_move_and_delete(run_commands: RunCommands) -> None:

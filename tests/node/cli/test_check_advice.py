@@ -2,8 +2,8 @@
 
 from node.health.terms import RATE_LIMITED
 from node.state.model.command import CastVotes, HealthVote
-from tests.node.api.conftest import WWW, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import WWW, FakeCluster
+from tests.support.cli.results import RunCommands
 
 
 def test_check_without_a_scheme_is_called_a_tcp_check(run_commands: RunCommands) -> None:

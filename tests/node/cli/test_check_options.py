@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from node.health.check import Check, Part
 from node.state.model.command import PutService
-from tests.node.api.conftest import SEED, WWW, Api, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import SEED, WWW, Api, FakeCluster
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.cli.results import RunCommands
 
 SET = "service set www.example.org"
 

@@ -10,8 +10,8 @@ import click
 import pytest
 
 from node.cli.main import COMMANDS, cli
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import DATA
+from tests.node.cli.fake import DATA, Serve
+from tests.support.cli.results import Qdns
 
 ROOT = Path(__file__).parents[3]
 

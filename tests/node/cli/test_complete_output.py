@@ -11,9 +11,9 @@ from node.cli.output import table_lines
 from node.cli.terminal import Terminal
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
-from tests.node.api.conftest import ZONE, FakeCluster
-from tests.node.cli.conftest import RunCommands
-from tests.node.state.conftest import rrset
+from tests.support.api.fake_cluster import ZONE, FakeCluster
+from tests.support.cli.results import RunCommands
+from tests.support.state.machine import rrset
 
 SINCE = "--since 2000-01-01T00:00:00Z"
 

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.node.cli.conftest import Qdns, RunCommands
+from tests.support.cli.results import Qdns, RunCommands
 
 
 def test_short_names(run_commands: RunCommands) -> None:

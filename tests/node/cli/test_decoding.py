@@ -21,10 +21,10 @@ from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS
 from node.state.apply.push_targets import TARGET
 from node.util.fields import keys_of
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import Qdns, Result, Serve
-from tests.node.cli.fake import complete, scene
+from tests.node.cli.fake import Serve, complete, scene
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import serve as serve_api
+from tests.support.cli.results import Qdns, Result
 
 WWW = "GET /v1/services/www.example.com"
 

@@ -7,8 +7,8 @@ import pytest
 
 from node.api_types.dnssec import SignedZone, ZoneSigned
 from node.cli.errors import ExitCode
-from tests.node.cli.conftest import Qdns, RunCommands, Serve
-from tests.node.cli.fake import complete
+from tests.node.cli.fake import Serve, complete
+from tests.support.cli.results import Qdns, RunCommands
 
 KEY = {"name": "Kexample.org.+013+12345", "tag": 12345, "public_key": "public\n", "private_key": "private\n"}
 PATH = "/v1/zones/example.org/dnssec"

@@ -19,8 +19,8 @@ from node.cli.decoding import decode
 from node.cli.stored_login import mark_dev_running
 from node.config.reader import loads
 from raft.storage.journal import WalJournal
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import complete, problem
+from tests.node.cli.fake import Serve, complete, problem
+from tests.support.cli.results import Qdns
 from tests.support.process import Process
 from tests.support.wait import wait_until
 

@@ -8,8 +8,8 @@ import pytest
 from node.cli.errors import ExitCode
 from node.state.apply.push_targets import TARGET
 from node.state.changes.audit_log import find_entry
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
 
 WRITES = (
     "record set new.example.org A 192.0.2.7",

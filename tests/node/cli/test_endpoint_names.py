@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from node.health.service import Endpoint, parse_endpoint
 from node.state.model.command import PutService
 from node.state.state import Accepted
-from tests.node.api.conftest import Api, FakeCluster, service
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import Api, FakeCluster, service
 from tests.support.api.forms import SERVICE, send
+from tests.support.cli.results import RunCommands
 
 NAME = "www.example.org"
 WEB1, WEB2, UNNAMED = "192.0.2.10", "192.0.2.11", "192.0.2.12"

@@ -14,8 +14,8 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command import Command
 from node.state.model.command_types import Target
 from node.state.state import State
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.cli.results import RunCommands
 
 CREATE = "endpoint create www.example.org/192.0.2.9 --wait all"
 OnPause = Callable[[Callable[[], object]], None]

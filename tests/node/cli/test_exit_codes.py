@@ -8,8 +8,8 @@ import pytest
 
 from node.api_types.push import PushChange
 from node.cli.main import main
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import complete, problem, scene
+from tests.node.cli.fake import Serve, complete, problem, scene
+from tests.support.cli.results import Qdns
 from tests.support.sleeps import replace_sleep
 
 SET = ("record", "set", "www.example.net", "A", "192.0.2.1")

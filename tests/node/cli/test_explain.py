@@ -1,6 +1,7 @@
 """``qdns explain`` and ``qdns event show``."""
 
-from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import Serve
+from tests.support.cli.results import Qdns
 
 EXPLANATION = {
     "index": 7,

@@ -49,9 +49,9 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import NS, SOA, TXT, A, RRset
 from node.zone.zone import soa_with_serial
-from tests.node.api.conftest import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, service
-from tests.node.cli.conftest import RunCommands, require_golden
+from tests.support.api.fake_cluster import SEED, SETTINGS, WWW, ZONE, Api, FakeCluster, service
 from tests.support.api.tokens import SECRET, bearer
+from tests.support.cli.results import RunCommands, require_golden
 from tests.support.state.classes import SIGN, for_class, put_map
 from tests.support.state.records import record
 from tests.visitors.run import Run

@@ -12,8 +12,8 @@ from node.cli.decoding import decode
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
 from node.cli.watch import watch
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import FakeNode, problem, scene
+from tests.node.cli.fake import FakeNode, Serve, problem, scene
+from tests.support.cli.results import Qdns
 from tests.support.sleeps import replace_sleep
 
 

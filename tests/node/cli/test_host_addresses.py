@@ -8,10 +8,10 @@ from node.probe.history import History
 from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import published_addresses
 from node.zone.name import from_text
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send
 from tests.support.api.pages import text
+from tests.support.cli.results import RunCommands
 
 NAME, FRA, NYC = "api.example.org", "in.fra.example.org", "in.nyc.example.org"
 FQDN, PAGE = from_text(NAME), f"/services/{NAME}"

@@ -11,10 +11,10 @@ from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted, ZoneView, entry_time_ms
 from node.state.zone_view import update_view
 from node.zone.name import from_text
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import send
 from tests.support.api.pages import text
+from tests.support.cli.results import RunCommands
 
 NAME, LB = "api.example.org", "lb.cloud.example"
 FQDN = from_text(NAME)

@@ -8,9 +8,9 @@ from node.config.reader import loads
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.rrset import A, RRset
-from tests.node.api.conftest import ZONE, FakeCluster
-from tests.node.cli.conftest import RunCommands
 from tests.node.config.helpers import errors_of, warnings_of
+from tests.support.api.fake_cluster import ZONE, FakeCluster
+from tests.support.cli.results import RunCommands
 from tests.support.state.records import record
 
 ZONE_TABLE = '[[zones]]\nname = "example.org"\nnameservers = ["ns1.example.org"]\n'

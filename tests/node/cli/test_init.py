@@ -20,8 +20,8 @@ from node.state.state import State
 from node.zone.name import from_text, to_text
 from raft.identity import NodeIdentity
 from raft.network.tls import check_files, read_revoked
-from tests.node.cli.conftest import Qdns
 from tests.support.cli.init import THREE, certificate_end, files_of, print_of
+from tests.support.cli.results import Qdns
 
 SECRETS = {
     "tls/ns1.key",

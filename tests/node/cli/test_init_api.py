@@ -16,8 +16,8 @@ from raft.errors import RaftError, Refusal
 from raft.identity import NodeIdentity
 from raft.network.tls import FileCredentials, check_files
 from raft.settings import TlsFiles
-from tests.node.cli.conftest import NOW_S, Qdns
 from tests.support.cli.init import THREE, certificate_end, files_of, print_of
+from tests.support.cli.results import NOW_S, Qdns
 
 API_1 = TlsFiles(Path("tls/ca.pem"), Path("tls/api/ns1.pem"), Path("tls/api/ns1.key"), None)
 OWN = NodeIdentity("prod", "ns1", "voter")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 
 ZONE = "xn--strae-oqa.test"
 SETUP = (

@@ -17,9 +17,9 @@ from node.cli.api_errors import UNTRUSTED
 from node.cli.session import Session, Settings
 from node.cli.stored_login import read_login, write_login
 from node.monitoring.context import FileSettings, Token
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import Qdns
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import SETTINGS, serve
+from tests.support.cli.results import Qdns
 
 SECRET = "qdns_admin_secret"
 STORED = Path("config/quorumdns/login.json")

@@ -9,10 +9,10 @@ from node.api_types.status import ClusterStatus
 from node.cli.client import Client
 from node.cli.lone_name_servers import describe_lone_name_servers
 from raft.proposal import Committed
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.server import serve
 from tests.support.api_context import returning
+from tests.support.cli.results import RunCommands
 
 
 def create_zones(run_commands: RunCommands) -> None:

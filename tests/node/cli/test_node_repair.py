@@ -12,8 +12,8 @@ from raft.storage.commit_file import CommitFile
 from raft.storage.journal import WalJournal
 from raft.storage.repair_request import read_repair_request, write_repair_request
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
-from tests.node.cli.conftest import Qdns
 from tests.node.cluster.stored_node import CONFIG
+from tests.support.cli.results import Qdns
 
 DATA = Path("data")
 REPAIR = ("node", "repair", "-c", "cluster.toml", "--from-node")

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from node.api_types.services import MaintenanceRow, OverrideRow
-from tests.node.cli.conftest import Qdns, RunCommands, Serve
-from tests.node.cli.fake import complete, problem, scene
+from tests.node.cli.fake import Serve, complete, problem, scene
+from tests.support.cli.results import Qdns, RunCommands
 
 WWW = "/v1/services/www.example.com"
 OVERRIDE = complete(OverrideRow, kind="drain", author="alice")

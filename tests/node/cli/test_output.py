@@ -10,8 +10,8 @@ from node.api_types.node_status import NodeStatus
 from node.cli.main import COMMANDS, Group, cli
 from node.cli.status_view import running_text
 from node.cli.terminal import Terminal, columns_of
-from tests.node.cli.conftest import Qdns, Serve, require_golden
-from tests.node.cli.fake import DATA, FakeNode, scene
+from tests.node.cli.fake import DATA, FakeNode, Serve, scene
+from tests.support.cli.results import Qdns, require_golden
 
 CASES = {
     "status_degraded": ("degraded", "status"),

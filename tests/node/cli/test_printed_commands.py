@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from node.util.version import version
-from tests.docs.commands import ROOT, words_of
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import DATA
+from tests.node.cli.fake import DATA, Serve
+from tests.support.cli.results import Qdns
 from tests.support.command_lines import understood
+from tests.support.documents import ROOT, words_of
 
 
 def texts(path: Path) -> Iterator[str]:

@@ -15,8 +15,8 @@ import pytest
 from node.api_types.dnssec import SignedZone, SigningProgress, ZoneSigned
 from node.cli.client import Client
 from node.util.progress import show_progress
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import complete
+from tests.node.cli.fake import Serve, complete
+from tests.support.cli.results import Qdns
 
 SIGNING_REPLY = msgspec.to_builtins(ZoneSigned(7, 2, changed=True, is_signing=True, warnings=[]))
 SIGNING_ROW: dict[str, Any] = complete(

@@ -15,8 +15,8 @@ import pytest
 from node.api_types.node_status import NodeStatus
 from node.cli.node_lookup import dns_server
 from node.cli.session import Session
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import scene
+from tests.node.cli.fake import Serve, scene
+from tests.support.cli.results import Qdns
 from tests.support.ports import free_port
 
 

@@ -10,8 +10,8 @@ from node.state.apply.quotas import QUOTA
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.model.quota_types import Quota
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
 
 
 def test_set_show_and_reset(run_commands: RunCommands) -> None:

@@ -10,9 +10,9 @@ import pytest
 from node.api.server import ApiServer
 from node.notify.notifier import Notifier
 from node.notify.settings import NotifierSettings, Receiver, Subscription, Webhook
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import Qdns
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.server import serve as serve_api
+from tests.support.cli.results import Qdns
 
 CUSTOMER = Subscription(services=("*.example.org",))
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.users import password_hash
+from tests.support.cli.results import RunCommands
 
 
 def test_only_second_factor_and_sessions_end(cluster: FakeCluster, run_commands: RunCommands) -> None:

@@ -12,10 +12,11 @@ from node.state.model.class_types import ClientClass
 from node.state.model.command import ChangeZone
 from node.state.model.command_types import ApiToken, DeleteRRset, PutRRset, PutUser, Target
 from node.zone.name import from_text
-from tests.node.cli.conftest import Qdns, Serve, require_golden
-from tests.node.state.conftest import ZONE, rrset, seeded
+from tests.node.cli.fake import Serve
 from tests.support.cli.backups import backup
+from tests.support.cli.results import Qdns, require_golden
 from tests.support.state.backups import backup_of, small_backup
+from tests.support.state.machine import ZONE, rrset, seeded
 
 
 @pytest.fixture(name="path")

@@ -10,8 +10,8 @@ import pytest
 from node.cli.api_errors import PAUSE_S, TRIES_MAX, RetryLater, send_until_known
 from node.cli.errors import ExitCode, Failure, NoTokenFailure
 from node.cli.machine import systemd
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import problem, scene
+from tests.node.cli.fake import Serve, problem, scene
+from tests.support.cli.results import Qdns
 
 SET = ("record", "set", "www.example.net", "A", "192.0.2.1")
 PATH = "PUT /v1/zones/-/rrsets/www.example.net/A"

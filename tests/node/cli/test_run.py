@@ -16,8 +16,8 @@ from node.cli.session import Session, Settings
 from node.cli.stored_login import write_login
 from node.daemon.run import RunInfo
 from node.daemon.settings import DevSettings
-from tests.node.cli.conftest import Qdns
 from tests.node.cli.fake import DATA
+from tests.support.cli.results import Qdns
 
 
 @pytest.fixture(autouse=True)

@@ -8,8 +8,8 @@ import pytest
 from node.cli.errors import ExitCode
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, A
-from tests.node.api.conftest import WWW, FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import WWW, FakeCluster
+from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD, listing, record_set, write
 
 ONE, TWO, SIX = "192.0.2.10", "192.0.2.11", "2001:db8::12"

@@ -16,10 +16,10 @@ from node.cli.commands.service_edit import TEXT_BYTES_MAX
 from node.health.service import Service
 from node.state.state import EndpointState, ServiceState
 from node.util.validation import DocumentErrors, read
-from tests.docs.commands import ROOT, blocks
-from tests.node.cli.conftest import Qdns, Result, Serve
-from tests.node.cli.fake import FakeNode, problem, scene
+from tests.node.cli.fake import FakeNode, Serve, problem, scene
 from tests.node.config.helpers import accepted
+from tests.support.cli.results import Qdns, Result
+from tests.support.documents import ROOT, blocks
 
 PATH = "/v1/services/www.example.com"
 OK = {"index": 48300, "serial": 2026112208, "changed": True}

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from node.cli.errors import ExitCode
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 
 WWW = "www.example.org"
 

@@ -3,8 +3,8 @@
 import pytest
 
 from node.api_types.stats import Statistics
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import complete
+from tests.node.cli.fake import Serve, complete
+from tests.support.cli.results import Qdns
 from tests.support.sleeps import replace_sleep
 
 MISSING = [{"node": "ns2", "reason": "no answer within 1 second"}]

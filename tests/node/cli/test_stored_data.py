@@ -14,8 +14,8 @@ from raft.storage.force_new_cluster import force_new_cluster
 from raft.storage.journal import WalJournal
 from raft.storage.journal_records import decode_header, replay
 from raft.storage.set_aside import data_names, list_copies
-from tests.node.cli.conftest import Qdns
 from tests.node.cluster.stored_node import CONFIG, PUT_ZONE, SEED, run_node, wait_for_compaction
+from tests.support.cli.results import Qdns
 from tests.support.ports import free_port
 
 DATA = Path("data")

@@ -12,7 +12,7 @@ import pytest
 
 from node.cli.output import Column, table_lines
 from node.cli.terminal import Terminal, columns_of, detect, printable
-from tests.node.cli.conftest import Serve
+from tests.node.cli.fake import Serve
 
 ROOT = Path(__file__).parents[3]
 

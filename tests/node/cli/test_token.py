@@ -3,7 +3,8 @@
 import hashlib
 import json
 
-from tests.node.cli.conftest import Qdns, Serve
+from tests.node.cli.fake import Serve
+from tests.support.cli.results import Qdns
 
 
 def test_node_gets_only_hash_of_token(qdns: Qdns, serve: Serve) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from node.cli.commands.tsig import _read_clause
 from node.cli.errors import Failure
-from tests.node.cli.conftest import Qdns
+from tests.support.cli.results import Qdns
 
 
 def test_key_file_of_bind_gives_algorithm_and_secret() -> None:

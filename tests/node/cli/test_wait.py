@@ -37,10 +37,10 @@ from node.zone.name import from_text
 from node.zone.rrset import SOA, A, make_rrset
 from node.zone.zone import negative_ttl
 from raft.consensus.clocks import ClockStatus
-from tests.node.api.conftest import SEED, WWW, ZONE, FakeCluster, service
-from tests.node.cli.conftest import RunCommands
-from tests.node.state.conftest import rrset
+from tests.support.api.fake_cluster import SEED, WWW, ZONE, FakeCluster, service
 from tests.support.api.server import serve
+from tests.support.cli.results import RunCommands
+from tests.support.state.machine import rrset
 
 SERVER, ENDPOINT = "192.0.2.7", "192.0.2.10"
 DRAIN = f"endpoint drain www.example.org/{ENDPOINT}"
@@ -580,7 +580,7 @@ def test_old_name_server_of_an_imported_zone(
 
     monkeypatch.setattr(SecondaryMonitor, "_ask", stay_silent)
     monitor = SecondaryMonitor(lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy())
-    monkeypatch.setattr("tests.node.cli.conftest.serve_api", partial(serve, dns__monitor=monitor))
+    monkeypatch.setattr("tests.support.cli.fixtures.serve_api", partial(serve, dns__monitor=monitor))
     put(cluster, "old", "104.236.51.134", 60)
     run_commands("record add example.org NS old.example.org.")
     move_mail(cluster, 0)

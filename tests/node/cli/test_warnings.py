@@ -1,6 +1,6 @@
 """Warnings of the node about a write that it has accepted."""
 
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 
 
 def test_host_name_without_address(run_commands: RunCommands) -> None:

@@ -7,8 +7,8 @@ import pytest
 from node.api_types.records import RRsetRow
 from node.cli.commands.record import COLUMNS, ListedRecord, note
 from node.cli.decoding import decode
-from tests.node.cli.conftest import Qdns, Serve
-from tests.node.cli.fake import complete, scene
+from tests.node.cli.fake import Serve, complete, scene
+from tests.support.cli.results import Qdns
 
 RECORD = "/v1/zones/-/rrsets/www.example.net/A"
 TXT = "/v1/zones/-/rrsets/example.net/TXT"

@@ -9,9 +9,9 @@ from node.cli.errors import ExitCode
 from node.dns.lookup import lookup
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.docs.commands import ROOT
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
+from tests.support.documents import ROOT
 
 CREATE = "zone create team.example.org --ns ns.example.net"
 LOST = "takes 1 name of example.org out of DNS: wiki.team.example.org;"

@@ -15,8 +15,8 @@ from node.state.state import State
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, NS, SRV, A
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
 
 ORG = from_text("example.org")
 TEXT = """\

@@ -9,7 +9,7 @@ from node.state.model.command import Command, Member, PutZone, Seed
 from node.state.state import Accepted
 from raft.proposal import Committed
 from raft.settings import RaftSettings
-from tests.node.state.conftest import SETTINGS, ZONE
+from tests.support.state.machine import SETTINGS, ZONE
 from tests.support.wait import wait_until
 
 CONFIG = """

@@ -53,7 +53,7 @@ from raft.proposal import Committed, NotCommitted, Unknown
 from raft.settings import RaftSettings
 from raft.state_machine import BadSnapshot
 from raft.status import RaftStatus
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, service
 from tests.support.wait import wait_until
 
 SEED = Seed((Member("solo"),), (PutZone(ZONE, SETTINGS),), (service("192.0.2.1"),))

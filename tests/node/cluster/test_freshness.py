@@ -17,8 +17,8 @@ from node.state.state import State
 from node.util.behind import BEHIND_S
 from raft.consensus.halt import Halt
 from raft.status import RaftStatus
-from tests.node.push.memory_target import Log, service
 from tests.support.cluster.fake_log import LEADER
+from tests.support.push.memory_target import Log, service
 
 HOUR_S = 3600.0
 ALONE = replace(LEADER, ready=False, has_quorum=False, leader=None, stored_commit_index=9)

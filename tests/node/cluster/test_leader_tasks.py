@@ -28,8 +28,8 @@ from node.zone.name import from_text
 from raft.consensus.clocks import ClockStatus
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.status import RaftStatus
-from tests.node.state.conftest import SETTINGS, WWW, service
 from tests.support.cluster.fake_log import LEADER, PEER, SEED, Clock, FakeLog
+from tests.support.state.machine import SETTINGS, WWW, service
 
 
 @pytest.fixture(name="clock")

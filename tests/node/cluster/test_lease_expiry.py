@@ -14,8 +14,8 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A
 from raft.settings import RaftSettings
-from tests.node.state.conftest import SETTINGS, ZONE, rrset
 from tests.support.ports import free_port
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 
 NAMES = ("n1", "n2", "n3")
 HOST = from_text("host.example.org")

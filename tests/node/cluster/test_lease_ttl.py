@@ -13,11 +13,11 @@ from node.state.state import Accepted, Changed
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRSIG, A, served_ttl
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset
 from tests.support.cluster.fake_log import LEADER
 from tests.support.cluster.leases import HOST, Node
 from tests.support.state.classes import KEYRING, SIGN
 from tests.support.state.hosts import unchecked
+from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset
 
 BELOW = from_text("a.host.example.org")
 

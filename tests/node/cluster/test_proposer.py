@@ -23,8 +23,8 @@ from node.state.model.command import (
 from node.state.model.command_types import PutRRset, ReportPush
 from node.state.state import Accepted, State
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
-from tests.node.probe.virtual_time import run_virtually
-from tests.node.state.conftest import ZONE, rrset, seeded
+from tests.support.probe.virtual_time import run_virtually
+from tests.support.state.machine import ZONE, rrset, seeded
 
 NO_LEADER = NotCommitted("no-leader", "no leader is known")
 LOST = Unknown("the leader went")

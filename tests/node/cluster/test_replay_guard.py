@@ -23,7 +23,7 @@ from raft.errors import RaftError
 from raft.settings import RaftSettings
 from raft.storage.stored_log import open_stored_log
 from tests.node.cluster.stored_node import PUT_ZONE, SEED, commit, run_node, wait_for_compaction
-from tests.node.state.conftest import ZONE
+from tests.support.state.machine import ZONE
 from tests.support.wait import wait_until
 
 

@@ -42,9 +42,9 @@ from node.state.state import AuditLog, State
 from node.zone.dnssec.keys import Keyring
 from raft.proposal import Committed, NotCommitted, Outcome, Unknown
 from raft.status import RaftStatus
-from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded
 from tests.support.cluster.fake_log import LEADER, PEER
 from tests.support.state.backups import backup_of, small_backup
+from tests.support.state.machine import SETTINGS, ZONE, rrset, seeded
 
 MEMBERS = (Member("ns1"), Member("ns2"))
 LEADER_WITH_FILE = replace(PEER, name="ns1", tags=NodeTags(restore_format=1).encode())

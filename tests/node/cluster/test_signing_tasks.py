@@ -21,9 +21,9 @@ from node.zone.rrset import DS, NS, RRSIG, A, make_rrset
 from raft.consensus.clocks import ClockStatus
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
-from tests.node.probe.virtual_time import run_virtually
-from tests.node.state.conftest import SETTINGS, ZONE
 from tests.support.cluster.fake_log import LEADER
+from tests.support.probe.virtual_time import run_virtually
+from tests.support.state.machine import SETTINGS, ZONE
 from tests.support.state.signing import findings, many
 
 KEYRING = Keyring(bytes(32))

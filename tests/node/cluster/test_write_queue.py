@@ -18,7 +18,7 @@ from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import Accepted, Refused
 from node.zone.budget import CHECKPOINT_STEPS, Budget, charge, try_charge
 from raft.proposal import Committed, Outcome, Unknown
-from tests.node.state.conftest import ZONE, rrset, seeded
+from tests.support.state.machine import ZONE, rrset, seeded
 
 
 def cheap(number: int, actor: str = "shop") -> Entry:

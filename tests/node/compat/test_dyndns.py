@@ -15,7 +15,7 @@ from node.monitoring.context import Token
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A, rdata_to_text
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.server import SETTINGS, serve
 
 HOME = "home.example.org"

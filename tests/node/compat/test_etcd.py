@@ -30,8 +30,8 @@ from node.zone.files.helix import key_text
 from node.zone.name import from_labels, from_text, to_text
 from node.zone.rrset import A, make_rrset, type_from_text
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import CLOSED_PORT, ZONE, Api, FakeCluster
 from tests.support.api.etcd import FOO, KEYS, error, set_
+from tests.support.api.fake_cluster import CLOSED_PORT, ZONE, Api, FakeCluster
 from tests.support.api.server import serve, until
 
 

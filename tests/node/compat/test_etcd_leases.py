@@ -10,8 +10,8 @@ from node.cluster.lease_ttl import LeaseAwareZones
 from node.state.model.command import ExpireLeases, LeasePeriod
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.api.conftest import NOW_MS, SEED, ZONE, Api, FakeCluster
 from tests.support.api.etcd import FOO, KEYS, error, set_
+from tests.support.api.fake_cluster import NOW_MS, SEED, ZONE, Api, FakeCluster
 
 HOST = f"{KEYS}/org/example/foo"
 

@@ -11,8 +11,8 @@ from node.state.model.command import PutZone
 from node.state.model.secondary_types import SecondaryZone
 from node.util.faults import faults
 from node.zone.name import from_text
-from tests.node.api.conftest import Api, FakeCluster
-from tests.node.state import conftest as states
+from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.state import machine as states
 
 RECORDS = "/external-dns/records"
 

@@ -18,7 +18,7 @@ from node.state.model.command import ChangeZone, Command, DeleteZone, PutEndpoin
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
-from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster
 from tests.support.api.powerdns import SERVER, ZONE_PATH, change, patch, records
 from tests.support.api.server import serve
 

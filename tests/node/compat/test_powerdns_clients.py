@@ -12,8 +12,8 @@ from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import FinishRefresh
 from node.state.model.zone_settings import apex_rrsets
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, ZONE, Api
 from tests.support.api import powerdns
+from tests.support.api.fake_cluster import SETTINGS, ZONE, Api
 from tests.support.state.records import record
 
 SERVER = "/api/v1/servers/localhost"

@@ -13,8 +13,8 @@ from node.state.model.command_types import AddRdatas
 from node.zone.catalog import Catalog
 from node.zone.name import from_text
 from node.zone.rrset import TXT, make_rrset
-from tests.node.api.conftest import ZONE, Api
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.powerdns import SERVER, ZONE_PATH, change, patch, records
 
 APEX, NAME = "example.org.", "a.example.org."

@@ -23,7 +23,7 @@ from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.providers.dynu import Dynu
 from node.push.settings import PusherSettings
 from tests.node.push.fakes import FakeDynu
-from tests.node.push.memory_target import WWW, A, addresses, replaced_or_raise
+from tests.support.push.memory_target import WWW, A, addresses, replaced_or_raise
 from tests.support.secrets import CLUSTER_SECRET
 
 SEED = Path(__file__).parent / "data" / "rrdnsd.json"

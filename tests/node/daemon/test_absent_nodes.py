@@ -14,7 +14,7 @@ from node.state.model.command import PutService
 from node.state.node_tags import NodeTags
 from node.util.behind import BEHIND_S
 from node.util.faults import faults
-from tests.node.api.conftest import SEED, ZONE, FakeCluster, Peer, service
+from tests.support.api.fake_cluster import SEED, ZONE, FakeCluster, Peer, service
 
 
 @pytest.mark.parametrize("connects", [False, True])

@@ -17,7 +17,7 @@ from node.daemon import api_component
 from node.daemon.systemd import SystemdNotifier
 from node.state.model.command import PutZone
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS
+from tests.support.api.fake_cluster import SETTINGS
 from tests.support.api.server import until
 from tests.support.running_node import running_node
 

@@ -22,7 +22,7 @@ from node.state.notification import Notification
 from node.util import logs
 from node.util.faults import INTERNAL_ERROR_S, Fault, Faults, faults
 from node.util.tasks import log_loop_error, start_task
-from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.replicas import with_replicas
 from tests.support.api.status import as_json, decided, peers, read_node, read_status
 

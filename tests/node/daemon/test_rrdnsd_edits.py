@@ -7,7 +7,7 @@ from node.config.model import Config
 from node.config.reader import load
 from node.daemon.rrdnsd_edits import FILE_NAME, _read_applied, compare
 from node.state.model.command import DeleteService, PutService
-from tests.node.push.memory_target import Log
+from tests.support.push.memory_target import Log
 
 
 def write_file(folder: Path, **addresses: str) -> Config:

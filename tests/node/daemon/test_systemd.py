@@ -5,7 +5,7 @@ from node.state.node_tags import DEFAULT_TAGS
 from node.state.state import State
 from raft.membership import RaftMember
 from raft.status import PeerStatus, RaftStatus
-from tests.node.api.conftest import SEED, FakeCluster
+from tests.support.api.fake_cluster import SEED, FakeCluster
 
 
 def replica(**fields: object) -> RaftStatus:

@@ -1,5 +1,5 @@
 """These tests reach their code through the API, so they use the fixtures of its tests."""
 
-from tests.node.api.conftest import _api, _cluster
+from tests.support.api.fixtures import _api, _cluster
 
 __all__ = ["_api", "_cluster"]

@@ -16,8 +16,8 @@ from node.state.model.command_types import PutRRset, ReportProblem
 from node.state.state import Event
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.api.conftest import NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.authentication import bearer, with_token
+from tests.support.api.fake_cluster import NOW_MS, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.pages import text
 from tests.support.api.tokens import ADMIN, body
 

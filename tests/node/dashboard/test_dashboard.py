@@ -16,7 +16,7 @@ from node.state.model.command_types import EndpointKey, ReportNode, SetOverrides
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_text
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import SETTINGS, WWW, ZONE, Api, FakeCluster
+from tests.support.api.fake_cluster import SETTINGS, WWW, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 

@@ -9,7 +9,7 @@ from immutables import Map
 from msgspec.structs import replace
 
 from node.zone.name import from_text
-from tests.node.api.conftest import ZONE, Api
+from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.forms import SERVICE, fields, hidden, send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit

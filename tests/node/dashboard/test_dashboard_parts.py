@@ -2,7 +2,7 @@
 
 from node.api_types.builders.services import service_row
 from node.state.service_explanation import explain_service
-from tests.node.api.conftest import WWW, FakeCluster
+from tests.support.api.fake_cluster import WWW, FakeCluster
 from tests.support.state.restore import restore
 
 ADDRESS = "192.0.2.10"

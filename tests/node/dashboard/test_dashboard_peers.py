@@ -8,7 +8,7 @@ import pytest
 
 from node.api.server import ApiServer
 from node.probe.history import LATENCY_SPANS, Cell
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.pages import text
 from tests.support.api.peers import extend_peer_deadline
 from tests.support.api.server import SETTINGS

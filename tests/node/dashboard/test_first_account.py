@@ -8,7 +8,7 @@ import pytest
 from node.monitoring.context import FileSettings, Token
 from node.state.apply.users import USER
 from node.state.model.command_types import PutUser
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.state.restore import restore
 
 EXPIRES_S = 4_000_000_000

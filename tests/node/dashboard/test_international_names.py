@@ -13,8 +13,8 @@ from node.state.model.command_types import PutRRset
 from node.state.model.settings_types import OidcRole
 from node.util.validation import DocumentErrors, read, read_value, readers_of
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, Api, FakeCluster, service
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster, service
 from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 from tests.support.api.rrsets import rrset

@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.support.source_tree import copy_working_tree, edit
 
 SAVE_AND_SHOW = """
-from tests.node.api.conftest import SEED, Api, FakeCluster
+from tests.support.api.fake_cluster import SEED, Api, FakeCluster
 from tests.support.api.forms import SERVICE, send
 
 cluster = FakeCluster()

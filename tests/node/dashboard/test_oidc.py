@@ -20,7 +20,7 @@ from node.state.apply.tokens import TOKEN
 from node.state.kinds import SINGLE_KEY
 from node.state.model.command_types import ApiToken, PutUser
 from node.state.model.settings_types import Oidc, OidcRole
-from tests.node.api.conftest import KEYRING, Api, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, Api, FakeCluster
 from tests.support.config_tables import turn_on_oidc
 
 KEY = jwk.ECKey.generate_key("P-256", {"kid": "1"})

@@ -13,7 +13,7 @@ from node.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.monitoring.context import Token
 from node.state.model.command import PutEndpoint
-from tests.node.api.conftest import CLOSED_PORT, NOW_MS, WWW, Api, FakeCluster
+from tests.support.api.fake_cluster import CLOSED_PORT, NOW_MS, WWW, Api, FakeCluster
 from tests.support.api.forms import fields, send
 from tests.support.api.pages import text
 

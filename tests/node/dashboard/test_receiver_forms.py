@@ -7,8 +7,8 @@ import pytest
 from node.dashboard.receiver_forms import RECEIVER_FORMS
 from node.notify import chat
 from node.notify.settings import Chat, Mail, ReceiverStatus, Webhook
-from tests.node.api.conftest import FakeCluster
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.forms import send
 
 PATH = "/settings/notifications"

@@ -20,14 +20,14 @@ from node.state.model.command_types import EndpointKey, PutRRset, SetOverrides
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import WWW, ZONE, Api, FakeCluster
-from tests.node.state.conftest import rrset
+from tests.support.api.fake_cluster import WWW, ZONE, Api, FakeCluster
 from tests.support.api.forms import SERVICE, fields, send
 from tests.support.api.pages import text
 from tests.support.api.previews import commit
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 from tests.support.api_context import returning
 from tests.support.state.hosts import record, unchecked
+from tests.support.state.machine import rrset
 
 NEW = from_text("new.example.org")
 FOREIGN = from_text("www.other.example")

@@ -14,7 +14,7 @@ from node.monitoring.context import Token
 from node.util.passwords import hash_password
 from raft.consensus.halt import Halt
 from raft.proposal import NotCommitted
-from tests.node.api.conftest import Api, FakeCluster, Peer
+from tests.support.api.fake_cluster import Api, FakeCluster, Peer
 from tests.support.api.forms import SERVICE, send
 from tests.support.api.pages import text
 from tests.support.api.status import decided, peers

@@ -23,7 +23,7 @@ from node.util.capacity import Holder
 from node.util.processor_time import TimeAccount
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import fields, send
 from tests.support.api.previews import commit
 from tests.support.import_sources import CLOUDFLARE_EXPORT, HEAD, UNSUPPORTED_FILES, listing, record_set

@@ -9,8 +9,8 @@ from node.dns.respond import respond
 from node.dns.tsig import SharedKey
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
-from tests.node.dns.zones import zones
 from tests.support.config_tables import dns_table
+from tests.support.dns.zones import zones
 
 ZONES = zones(
     {

@@ -14,9 +14,9 @@ from node.dns.query_types import Propose, QueryClient, RespondSettings, Send, St
 from node.dns.respond import respond
 from node.zone.grant import grant_from_text
 from node.zone.name import from_text
-from tests.node.dns.log import KEYS
-from tests.node.dns.zones import zones
+from tests.support.dns.log import KEYS
 from tests.support.dns.tsig import dnspython_key
+from tests.support.dns.zones import zones
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 GRANTS = {from_text(name): (grant_from_text("**.example"),) for name in ("all", "acme")}

@@ -9,7 +9,7 @@ from node.dns.cookie import COOKIE, RollingSecrets, is_valid_cookie, renew_cooki
 from node.dns.query import parse
 from node.dns.query_types import QueryClient, RespondSettings, Send
 from node.dns.respond import respond
-from tests.node.dns.zones import query, view, zones
+from tests.support.dns.zones import query, view, zones
 
 SECRET = bytes.fromhex("e5e973e5a6b2a43f48e7dc849e37bfcf")
 CLIENT = bytes.fromhex("2464c4abcf10c957")

@@ -1,7 +1,7 @@
 """Which names a zone denies."""
 
 from node.zone.name import to_text
-from tests.node.dns.zones import ask, zone
+from tests.support.dns.zones import ask, zone
 
 
 def test_a_hosted_child_that_is_not_delegated_has_no_ds_but_a_name() -> None:

@@ -48,11 +48,11 @@ from node.state.state import Applied, State
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, CNAME, TXT, A, make_rrset, rdata_from_text, rdata_to_text
-from tests.node.state.conftest import rrset
-from tests.node.state.strategies import NODES, WWW, ZONE, TimedState, interventions, votes
 from tests.support.dns.classes import EU, OFFICE, OTHER, by_site
 from tests.support.state.classes import SIGN, for_class, with_classes
 from tests.support.state.hosts import put_alias, unchecked
+from tests.support.state.machine import rrset
+from tests.support.state.strategies import NODES, WWW, ZONE, TimedState, interventions, votes
 
 API = from_text("api.example.org")
 ONE, TWO, SIX = ADDRESSES = ("192.0.2.1", "192.0.2.2", "2001:db8::3")

@@ -22,11 +22,11 @@ from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.forwarder import Forwarder, ForwardSettings
 from node.dns.sockets import read_address
 from node.util.addresses import Network
-from tests.node.dns.zones import exchange, flags, query, view, zones
-from tests.node.probe.virtual_time import run_virtually
 from tests.support.config_tables import dns_table
 from tests.support.dns.server import until
+from tests.support.dns.zones import exchange, flags, query, view, zones
 from tests.support.ports import free_port
+from tests.support.probe.virtual_time import run_virtually
 
 ZONES = zones({"example.": "www A 192.0.2.1\nout CNAME www.elsewhere.\n"})
 SETTINGS = RespondSettings(dns_table(forward_for=LOOPBACK), cookie_secrets=(bytes(16),))

@@ -11,7 +11,7 @@ from node.dns.lookup import STEPS_MAX, AnswerKind, lookup
 from node.zone.name import Name, from_labels, from_text, is_within, iter_ancestors
 from node.zone.rrset import CNAME, DNAME, NS, SOA, TXT, A, RRset, make_rrset
 from node.zone.zone import Replacement, new_zone, with_changes
-from tests.node.dns.zones import ask, lines, zone, zones
+from tests.support.dns.zones import ask, lines, zone, zones
 
 ZONES = zones(
     {

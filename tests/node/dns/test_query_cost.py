@@ -33,9 +33,9 @@ from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from scripts.bench.queries import APEX, CHOICES, PLAIN_QUERY, PLAIN_ZONES, Shape, make_queries, make_zone
 from scripts.build_native import build
 from tests.node.dns.signed_zones import Elsewhere
-from tests.node.dns.tables import LOOPBACK, AnswerTable, packet
-from tests.node.dns.zones import TCP, UDP, view, zones
-from tests.node.state.conftest import SETTINGS, seeded
+from tests.support.dns.answer_table import LOOPBACK, AnswerTable, packet
+from tests.support.dns.zones import TCP, UDP, view, zones
+from tests.support.state.machine import SETTINGS, seeded
 
 pytestmark = pytest.mark.usefixtures("reader")
 

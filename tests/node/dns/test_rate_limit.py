@@ -16,8 +16,8 @@ from node.dns.cookie import COOKIE
 from node.dns.query_types import RespondSettings
 from node.dns.rate_limit import ACCOUNTS_BYTES, Limiter, LimiterSettings, LineLimit, Verdict
 from node.dns.server.dns_server import DnsServer, DnsSettings
-from tests.node.dns.zones import query, view, zones
 from tests.support.dns.server import serve, until
+from tests.support.dns.zones import query, view, zones
 
 SERVED = zones({"example.": "www A 192.0.2.1\n*.wild A 192.0.2.2\n"})
 LIMITED = DnsSettings(("127.0.0.1:0",), limiter=LimiterSettings(responses_per_s=5, burst_s=1))

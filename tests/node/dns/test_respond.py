@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from node.dns.query_types import Drop, QueryClient, RespondSettings, Send
 from node.dns.respond import respond
 from tests.node.dns.invariants import check
-from tests.node.dns.zones import TCP, UDP, exchange, flags, query, texts, view, zones
 from tests.support.config_tables import dns_table
+from tests.support.dns.zones import TCP, UDP, exchange, flags, query, texts, view, zones
 
 ZONES = zones(
     {

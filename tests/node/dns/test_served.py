@@ -19,12 +19,12 @@ from node.zone.dnssec.keys import Keyring
 from node.zone.name import Name, from_text
 from node.zone.rrset import DNSKEY, SOA, A, make_rrset
 from node.zone.zone import Replacement, new_zone, with_served_rrsets
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import query
-from tests.node.state.conftest import ZONE as ORG
-from tests.node.state.conftest import rrset
 from tests.support.cluster.leases import Node
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.zones import query
 from tests.support.state.hosts import unchecked
+from tests.support.state.machine import ZONE as ORG
+from tests.support.state.machine import rrset
 
 ZONE = from_text("example")
 DOWN = "192.0.2.66"

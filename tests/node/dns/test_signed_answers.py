@@ -39,10 +39,10 @@ from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import CDS, A
-from tests.node.dns.validator import Bogus, validate
-from tests.node.dns.zones import TCP, exchange, query
-from tests.node.state.conftest import ZONE, rrset
 from tests.support.cluster.leases import Node
+from tests.support.dns.validator import Bogus, validate
+from tests.support.dns.zones import TCP, exchange, query
+from tests.support.state.machine import ZONE, rrset
 
 SEEDS = int(os.environ.get("QDNS_DNSSEC_SEEDS", "2"))
 STEPS = 50

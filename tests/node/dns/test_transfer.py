@@ -24,10 +24,10 @@ from node.dns.transfer import axfr, ixfr
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import SOA, TXT, A, make_rrset, rdata_to_text, type_to_text
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
-from tests.node.dns.log import KEYS, ZONE, Log
-from tests.node.dns.zones import UDP, query
+from tests.support.dns.log import KEYS, ZONE, Log
 from tests.support.dns.server import read_frame, serve
 from tests.support.dns.tsig import dnspython_key
+from tests.support.dns.zones import UDP, query
 
 OPEN = Access(transfer_keys=frozenset({from_text("xfr")}), transfer_networks=Access().transfer_networks)
 SOA_RRSET = make_rrset(ZONE, SOA, 5, [b"\x00\x00" + bytes(20)])

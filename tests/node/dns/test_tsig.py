@@ -26,8 +26,8 @@ from node.dns.tsig import (
     verify_request,
 )
 from node.zone.name import from_text
-from tests.node.dns.zones import zones
 from tests.support.dns.tsig import dnspython_key
+from tests.support.dns.zones import zones
 
 SECRET = b"0123456789abcdef0123456789abcdef"
 ALGORITHMS = ["hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"]

@@ -52,10 +52,10 @@ from node.zone.rrset import (
     type_from_text,
     with_comments,
 )
-from tests.node.dns.log import ACCESS, KEYS, ZONE, Log
-from tests.node.dns.zones import lines
+from tests.support.dns.log import ACCESS, KEYS, ZONE, Log
 from tests.support.dns.server import until
 from tests.support.dns.tsig import dnspython_key
+from tests.support.dns.zones import lines
 
 Build = Callable[[dns.update.UpdateMessage], None]
 CLIENT = QueryClient("192.0.2.9", "udp")

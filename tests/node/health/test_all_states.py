@@ -9,7 +9,7 @@ import pytest
 
 from node.health.selection import EndpointFacts, Selection, select
 from node.health.service import Service
-from tests.node.state.conftest import service
+from tests.support.state.machine import service
 
 CONDITIONS: dict[str, dict[str, Any]] = {
     "up": {"verdict": "up"},

@@ -43,7 +43,7 @@ from node.state.state import Refused, ServiceState
 from node.util.field_types import typed_duration
 from node.zone.name import from_text, to_text
 from node.zone.rrset import AAAA, A
-from tests.node.state.strategies import WWW, ZONE, TimedState, endpoint_keys
+from tests.support.state.strategies import WWW, ZONE, TimedState, endpoint_keys
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 LETTERS = {letter: f"192.0.2.{number}" for number, letter in enumerate("abcdef", 1)} | {

@@ -6,7 +6,7 @@ import pytest
 
 from node.health.fail_open import FailOpen
 from node.health.selection import EndpointFacts, select
-from tests.node.state.conftest import service
+from tests.support.state.machine import service
 
 A, B, C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1"
 STANDBY = {"mode": "active-standby"}

@@ -13,7 +13,7 @@ import pytest
 from node.cli.output import Printer
 from node.cli.terminal import Terminal
 from node.migrate.compare import _answer, _Server, _show_differences, _Variation
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 from tests.support.ports import free_port
 
 

@@ -12,8 +12,8 @@ from node.api.http.problem_details import Problem
 from node.api.v1 import zone_files
 from node.zone.name import from_text
 from node.zone.rrset import MX, NS, SOA, A
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
 
 ZONE = """\
 $TTL 1h

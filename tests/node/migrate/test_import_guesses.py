@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD, UNSUPPORTED_FILES, write
 
 

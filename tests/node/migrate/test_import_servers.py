@@ -7,7 +7,7 @@ import pytest
 from node.cli.errors import Failure
 from node.migrate.sources.detect import read_source
 from node.migrate.sources.source import RESTRICTED, SIGNED, UNREAD_SETTINGS, Skipped, SourceOptions, SourceZone
-from tests.node.cli.conftest import RunCommands
+from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD, write
 
 ZONE = "@ 3600 IN SOA ns1 host 7 3600 600 604800 60\n@ 3600 IN NS ns1\n"

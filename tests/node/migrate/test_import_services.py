@@ -17,8 +17,8 @@ from node.state.apply.classes import CLASS
 from node.state.model.class_types import ClientClass
 from node.zone.name import from_text
 from node.zone.rrset import CNAME, SOA, TXT, A, rdata_to_text
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD
 
 Source = Callable[..., None]

@@ -8,8 +8,8 @@ import pytest
 from node.state.name_servers import zone_name_servers
 from node.zone.name import format_name, from_text
 from node.zone.rrset import SOA, A
-from tests.node.api.conftest import FakeCluster
-from tests.node.cli.conftest import RunCommands
+from tests.support.api.fake_cluster import FakeCluster
+from tests.support.cli.results import RunCommands
 from tests.support.import_sources import CLOUDFLARE_EXPORT, HEAD, UNSUPPORTED_FILES, record_set, write
 
 APEX = from_text("new.test")

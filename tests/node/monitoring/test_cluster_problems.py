@@ -10,7 +10,7 @@ from node.monitoring.trust_problems import EXPIRY_DAYS, find_token_problems
 from node.state.apply.tokens import TOKEN
 from node.state.model.command_types import ApiToken
 from node.state.state import TokenState, UserState
-from tests.node.api.conftest import NOW_MS, FakeCluster
+from tests.support.api.fake_cluster import NOW_MS, FakeCluster
 from tests.support.api.status import codes, read_status
 
 READER, ADMIN = ("read",), ("admin",)

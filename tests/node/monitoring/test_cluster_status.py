@@ -15,7 +15,7 @@ from node.state.state import ReceiverProgress
 from node.util.faults import Fault, faults
 from node.util.fields import to_data
 from raft.consensus.halt import Halt
-from tests.node.api.conftest import NOW_MS, WWW, Api, FakeCluster, Peer
+from tests.support.api.fake_cluster import NOW_MS, WWW, Api, FakeCluster, Peer
 from tests.support.api.status import codes, decided, peers, read_status
 
 

@@ -8,7 +8,7 @@ from node.api_types.node_status import Consistency, NodeStatus
 from node.monitoring.replication_problems import find_consistency_problems
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.pages import text
 from tests.support.api.status import codes, decided, peers, read_status
 

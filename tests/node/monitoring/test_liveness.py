@@ -26,10 +26,10 @@ from node.util.faults import Faults
 from node.zone.name import from_text
 from raft.settings import RaftSettings
 from tests.live.processes import stopped, worker_pid
-from tests.node.probe.virtual_time import run_virtually
-from tests.node.push.memory_target import until
-from tests.node.state.conftest import service
+from tests.support.probe.virtual_time import run_virtually
 from tests.support.process import Process
+from tests.support.push.memory_target import until
+from tests.support.state.machine import service
 from tests.support.wait import wait_until
 
 ALONE = RaftSettings(

@@ -20,7 +20,7 @@ from node.state.model.command import PutZone
 from node.state.model.command_types import ReportPush
 from node.zone.name import from_text
 from raft.status import CertificateStatus
-from tests.node.api.conftest import NOW_MS, SETTINGS, Api, FakeCluster, Peer
+from tests.support.api.fake_cluster import NOW_MS, SETTINGS, Api, FakeCluster, Peer
 from tests.support.api.status import read_node, read_status
 
 Labels = frozenset[tuple[str, str]]

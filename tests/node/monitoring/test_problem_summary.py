@@ -15,8 +15,8 @@ from node.state.model.command import PutService, PutZone
 from node.state.model.command_types import EndpointKey, SetOverrides
 from node.util.faults import FAULTS_MAX, Fault, faults
 from node.zone.name import from_text
-from tests.node.api.conftest import SETTINGS, WWW, Api, FakeCluster
 from tests.support.api.dnssec import sign
+from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster
 from tests.support.api.pages import text
 from tests.support.api.status import decided, peers
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body

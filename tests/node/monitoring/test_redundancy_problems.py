@@ -14,7 +14,7 @@ from node.state.model.command_types import WithdrawnVote, WithdrawVotes
 from node.state.state import Accepted
 from node.util.passwords import hash_password
 from node.zone.name import from_text
-from tests.node.api.conftest import SEED, WWW, Api, FakeCluster, Peer, service
+from tests.support.api.fake_cluster import SEED, WWW, Api, FakeCluster, Peer, service
 from tests.support.api.status import peers, read_status
 from tests.support.api.tokens import bearer, body, digest_of
 

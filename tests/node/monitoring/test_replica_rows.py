@@ -12,7 +12,7 @@ from node.cluster.peers import PeerAnswer, Peers
 from node.monitoring.replica_rows import report_replicas
 from node.state.node_tags import NodeTags
 from raft.consensus.halt import Halt
-from tests.node.api.conftest import Api, FakeCluster, Peer, Replica
+from tests.support.api.fake_cluster import Api, FakeCluster, Peer, Replica
 from tests.support.api.replicas import MEMBERS, NAMES, with_replicas
 from tests.support.api.status import codes, peers, read_node, read_status
 

@@ -16,7 +16,7 @@ from node.monitoring.replication_history import (
     merge_lags,
     merge_leader_terms,
 )
-from tests.node.api.conftest import NOW_MS, Api, FakeCluster, Peer, Replica
+from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster, Peer, Replica
 from tests.support.api.pages import text
 
 STEP_MS = STEP_S * 1000

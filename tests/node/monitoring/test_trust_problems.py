@@ -13,7 +13,7 @@ from node.monitoring.trust_problems import find_trust_problems
 from raft.consensus.clocks import ClockStatus
 from raft.errors import Refusal
 from raft.status import CertificateStatus
-from tests.node.api.conftest import NOW_MS, FakeCluster
+from tests.support.api.fake_cluster import NOW_MS, FakeCluster
 from tests.support.api.status import read_node, read_status
 
 

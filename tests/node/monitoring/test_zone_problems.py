@@ -14,8 +14,8 @@ from node.state.model.command import PutZone
 from node.zone.name import Name, from_text
 from node.zone.rrset import DNSKEY, DS, NS, NSEC3PARAM, RRSIG, SOA, A, RRset, make_rrset
 from node.zone.zone import Replacement, with_changes
-from tests.node.api.conftest import KEYRING, NOW_MS, SETTINGS, ZONE, FakeCluster
 from tests.support.api.dnssec import sign
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, ZONE, FakeCluster
 from tests.support.api.status import decided, peers, read_status
 from tests.support.state.backups import backup_of
 

@@ -11,7 +11,7 @@ from node.state.model.command import ClearVotes, PutService
 from node.state.notification import NotificationError
 from node.zone.name import from_text
 from tests.node.notify.world import HOOK, MAIL, World
-from tests.node.push.memory_target import NODES, Log, run_virtually, service, until
+from tests.support.push.memory_target import NODES, Log, run_virtually, service, until
 
 CHAT = Receiver("team", Chat("ntfy://chat.example.net/dns"))
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"

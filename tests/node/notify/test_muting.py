@@ -20,7 +20,7 @@ from node.state.model.command_types import (
 )
 from node.state.notification import event_name
 from tests.node.notify.world import HOOK, MAIL
-from tests.node.push.memory_target import WWW, Log, service
+from tests.support.push.memory_target import WWW, Log, service
 
 A, B = "192.0.2.1", "192.0.2.2"
 COMMANDS = {

@@ -18,8 +18,8 @@ from node.state.notification import NotificationError
 from node.zone.name import from_text
 from raft.proposal import Committed, Outcome
 from tests.node.notify.world import HOOK, MAIL, World
-from tests.node.push.memory_target import NODES, WWW, run_virtually, until
-from tests.node.state.conftest import SETTINGS, rrset
+from tests.support.push.memory_target import NODES, WWW, run_virtually, until
+from tests.support.state.machine import SETTINGS, rrset
 
 FIRST, SECOND, _ = assignment_order(NODES, "ops", 0)
 

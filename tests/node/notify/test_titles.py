@@ -14,7 +14,7 @@ from node.state.state import Event, newest_events
 from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_event
 from tests.node.notify.world import MAIL
-from tests.node.push.memory_target import WWW, Log, service
+from tests.support.push.memory_target import WWW, Log, service
 
 A, B = "192.0.2.1", "192.0.2.2"
 

@@ -11,7 +11,7 @@ from node.state.model.command import Command, PutService
 from node.state.model.command_types import ReportNotification
 from node.state.notification import Notification, NotificationError
 from raft.proposal import Committed, NotCommitted, Outcome
-from tests.node.push.memory_target import NODES, Log, service
+from tests.support.push.memory_target import NODES, Log, service
 
 HOOK = Receiver("ops", Webhook("https://hooks.example.net/secret"))
 MAIL = Receiver("mail", Mail("mail.example.net", 25, "none", "dns@example.net", ("ops@example.net",)))

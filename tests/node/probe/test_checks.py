@@ -10,8 +10,8 @@ from node.health.check import Check, Part
 from node.probe.checks import Deadline, NodeTooBusy, ProbeResources, combine_results, run
 from node.probe.result import ProbeResult
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import listening, responds
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import listening, responds
 
 GOOD = ProbeResult(True, 3, "HTTP 200", True)
 BAD = ProbeResult(False, 7, "HTTP 503", True)

@@ -5,8 +5,8 @@ import asyncio
 from node.health.check import Check
 from node.state.model.command import CastVotes, ClearVotes
 from node.zone.name import from_text
-from tests.node.probe.virtual_time import World, service
 from tests.support.probe.probers import run_probers
+from tests.support.probe.virtual_time import World, service
 
 NODES = ("ns1", "ns2", "ns3")
 JOBS, ADDRESS = from_text("jobs.example.test"), "192.0.2.1"

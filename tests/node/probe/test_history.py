@@ -17,8 +17,8 @@ from node.state.model.command import DeleteService
 from node.state.state import EndpointState
 from node.util.faults import Fault, faults
 from node.zone.name import from_text
-from tests.node.probe.virtual_time import ALONE, REFUSED, UP, World, service
 from tests.support.probe.probers import run_probers
+from tests.support.probe.virtual_time import ALONE, REFUSED, UP, World, service
 
 WWW = from_text("www.example.test")
 FIRST, SECOND = "192.0.2.1", "192.0.2.2"

@@ -17,10 +17,10 @@ from node.state.model.command_types import PutRRset
 from node.util.egress import is_own_address
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset, rdata_from_input
-from tests.node.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, ZONE, World, service, until
-from tests.node.state.conftest import SETTINGS
 from tests.support.ports import needs_ipv6
 from tests.support.probe.probers import run_probers, vote_commands
+from tests.support.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, ZONE, World, service, until
+from tests.support.state.machine import SETTINGS
 
 
 def two_services(**fields):

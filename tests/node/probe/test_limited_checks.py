@@ -19,11 +19,11 @@ from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
-from tests.node.probe.faulty_servers import listening
-from tests.node.probe.virtual_time import ALONE, SILENT, World, service, until
 from tests.support.probe.datagram_server import datagram_server
+from tests.support.probe.faulty_servers import listening
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
 from tests.support.probe.probers import probe_times, run_probers
+from tests.support.probe.virtual_time import ALONE, SILENT, World, service, until
 
 LOOPBACK = [ip_network("127.0.0.0/8")]
 

@@ -10,7 +10,7 @@ from node.probe import pattern
 from node.probe.checks import ProbeResources, run
 from node.probe.pattern import NotSearched, Patterns, PatternTooSlow, cannot_backtrack
 from node.zone.name import from_text
-from tests.node.probe.faulty_servers import PATIENCE_S, listening, responds
+from tests.support.probe.faulty_servers import PATIENCE_S, listening, responds
 
 
 def search(*searches, then=None):

@@ -15,8 +15,9 @@ from node.state.model.command_types import ClearOverrides, EndpointKey, SetOverr
 from node.state.state import Refused
 from node.zone.name import from_text
 from raft.proposal import Committed, Unknown
-from tests.node.probe.faulty_servers import descriptors, eventually, listening, responds
-from tests.node.probe.virtual_time import (
+from tests.support.probe.faulty_servers import descriptors, eventually, listening, responds
+from tests.support.probe.probers import probe_times, run_probers, vote_commands
+from tests.support.probe.virtual_time import (
     ALONE,
     REFUSED,
     SILENT,
@@ -28,7 +29,6 @@ from tests.node.probe.virtual_time import (
     service,
     until,
 )
-from tests.support.probe.probers import probe_times, run_probers, vote_commands
 
 
 def test_probe_interval():

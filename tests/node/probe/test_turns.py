@@ -10,8 +10,8 @@ from node.health.terms import RATE_LIMITED
 from node.probe.result import ProbeResult
 from node.state.model.command import Member
 from node.zone.name import from_text
-from tests.node.probe.virtual_time import REFUSED, SILENT, World, service, until
 from tests.support.probe.probers import probe_times, run_probers, vote_commands
+from tests.support.probe.virtual_time import REFUSED, SILENT, World, service, until
 
 WWW = from_text("www.example.test")
 ONE, TWO = "192.0.2.1", "192.0.2.2"

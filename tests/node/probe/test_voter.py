@@ -11,9 +11,9 @@ from node.state.model.command_types import PutRRset, WithdrawVotes
 from node.state.service_explanation import explain_service
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset, rdata_from_input
-from tests.node.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
-from tests.node.state.conftest import SETTINGS
 from tests.support.probe.probers import run_probers
+from tests.support.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, UP, ZONE, World, service, until
+from tests.support.state.machine import SETTINGS
 from tests.support.state.signing import with_slow_key
 
 ONE, TWO = "192.0.2.1", "192.0.2.2"

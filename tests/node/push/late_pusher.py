@@ -10,8 +10,8 @@ from node.push.delivery import DeliveryOptions, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
-from tests.node.push.memory_target import WWW, ZONE, A, addresses
-from tests.node.push.servers import KEY_NAME, SECRET
+from tests.support.push.memory_target import WWW, ZONE, A, addresses
+from tests.support.push.servers import KEY_NAME, SECRET
 
 
 async def suspend() -> None:

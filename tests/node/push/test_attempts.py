@@ -13,7 +13,7 @@ from node.push.settings import PusherSettings
 from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
 from node.state.model.command_types import ControlPush
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     Log,
     MemoryClient,
     MemoryServer,

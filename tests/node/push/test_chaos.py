@@ -13,7 +13,7 @@ from node.state.model.command_types import ControlPush
 from node.state.rendezvous import rendezvous_order
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     NODES,
     ZONE,
     A,

@@ -10,7 +10,7 @@ from node.push.clients import create_threaded_client
 from node.push.delivery import PushReplacement
 from node.push.settings import PusherSettings
 from node.state.model.command_types import Target
-from tests.node.push.memory_target import WWW, ZONE, A, rrset
+from tests.support.push.memory_target import WWW, ZONE, A, rrset
 from tests.support.push.scripted_server import ScriptedServer, reply
 
 

@@ -6,7 +6,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command import PutService
 from node.state.model.command_types import ControlPush, ReportPush
 from node.state.state import Delivery
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     WWW,
     A,
     Log,

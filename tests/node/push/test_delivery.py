@@ -12,7 +12,15 @@ from node.push.desired_rrsets import DesiredRRset, Key, ZonePlan
 from node.push.errors import PushError
 from node.zone.name import Name, from_text
 from node.zone.rrset import CNAME, A, RRset
-from tests.node.push.memory_target import WWW, ZONE, MemoryClient, MemoryServer, addresses, rrset, run_virtually
+from tests.support.push.memory_target import (
+    WWW,
+    ZONE,
+    MemoryClient,
+    MemoryServer,
+    addresses,
+    rrset,
+    run_virtually,
+)
 
 OURS = "192.0.2.1"
 WITHDRAWN = "192.0.2.2"

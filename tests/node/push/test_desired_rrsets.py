@@ -46,7 +46,7 @@ from node.state.texts.problems import describe_delivery
 from node.zone.name import from_text, to_text
 from node.zone.rrset import NS, SOA, RRset, make_rrset
 from node.zone.zone import HISTORY_DELTAS_MAX, new_zone
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     AAAA,
     NODES,
     SETTINGS,

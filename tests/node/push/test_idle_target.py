@@ -18,7 +18,7 @@ from node.state.model.command import ChangeZone, DeleteService, PutService, PutZ
 from node.state.model.command_types import EndpointKey, PutRRset, ReportPush, SetOverrides
 from node.state.wildcard_fallthrough import describe_long_denial
 from node.zone.name import from_text
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     NODES,
     SETTINGS,
     WWW,

@@ -23,7 +23,7 @@ from node.state.model.command_types import PushedOver, PutRRset, ReportPush, Tar
 from node.zone.name import from_text
 from node.zone.rrset import RRset
 from raft.proposal import NotCommitted, Outcome
-from tests.node.push.memory_target import (
+from tests.support.push.memory_target import (
     NODES,
     SETTINGS,
     TXT,

@@ -17,10 +17,10 @@ from node.push.errors import PushError
 from node.push.rfc2136 import Rfc2136
 from node.push.rfc2136_errors import explain_failure, explain_proof, explain_rcode
 from node.zone.rrset import CAA
-from tests.node.push.memory_target import WWW, ZONE, A, addresses, replaced_or_raise
-from tests.node.push.servers import KEY_NAME, SECRET
 from tests.support.ports import needs_ipv6
+from tests.support.push.memory_target import WWW, ZONE, A, addresses, replaced_or_raise
 from tests.support.push.scripted_server import Respond, ScriptedServer, reply
+from tests.support.push.servers import KEY_NAME, SECRET
 
 
 def is_update(wire: bytes) -> bool:

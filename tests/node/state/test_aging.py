@@ -45,9 +45,9 @@ from node.state.state import Accepted, State
 from node.zone.lease import LeaseKey
 from node.zone.rrset import with_comments
 from node.zone.zone import RENEWAL_HISTORY_RRSETS
-from tests.node.state.conftest import WWW, ZONE, rrset
-from tests.node.state.examples import HISTORY, KEYRING
 from tests.support.state.commands import accept
+from tests.support.state.examples import HISTORY, KEYRING
+from tests.support.state.machine import WWW, ZONE, rrset
 from tests.support.state.signing import DAY_S, TIME_S, Cluster, findings, many, signed
 
 NODES = ("ns1", "ns2", "ns3")

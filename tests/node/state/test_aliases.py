@@ -46,13 +46,13 @@ from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, DNSKEY, NSEC, RRSIG, SOA, A, RRset, rdata_to_text
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.validator import validate
-from tests.node.dns.zones import ask, lines, query
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.validator import validate
+from tests.support.dns.zones import ask, lines, query
 from tests.support.state import signing
 from tests.support.state.commands import accept, refusal, restored, undo_last
 from tests.support.state.hosts import ORG, HostCluster
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state.quotas import quota
 
 SHOP = from_text("shop", ZONE)

@@ -47,10 +47,10 @@ from node.zone.check import check_zone
 from node.zone.lease import LeaseKey
 from node.zone.name import ROOT, from_text
 from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, served_rrset
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.dns.classes import OFFICE, OTHER, Server, put, question
 from tests.support.state.classes import SIGN, for_class
 from tests.support.state.hosts import HostCluster, pool, put_alias
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state.signing import findings
 
 HTTPS = 65

@@ -14,8 +14,8 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.state.snapshot import summarize
 from node.zone.zone import with_history
-from tests.node.state.conftest import COMMANDS, WWW, ZONE, Cluster, rrset, seeded
 from tests.support.state.backups import backup_of, small_backup
+from tests.support.state.machine import COMMANDS, WWW, ZONE, Cluster, rrset, seeded
 
 
 @given(st.lists(COMMANDS, max_size=20))

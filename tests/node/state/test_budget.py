@@ -19,8 +19,8 @@ from node.zone.budget import ADMIN_STEPS_MAX, LIMITED_STEPS_MAX
 from node.zone.name import from_text
 from node.zone.rrset import ANY, MX, NSEC3, TXT, A, RRset
 from scripts.bench.support.entry_shapes import KEYRING, NOW_S, SETTINGS, SHAPES, ZONE, limited_entry, prepare
-from tests.node.api import conftest as api
 from tests.support import tenant_requests
+from tests.support.api import fake_cluster as api
 from tests.support.state.budget import apply_counting_calls
 from tests.support.tenant_requests import HttpRequest, Records, TenantCluster, TenantRequest, Update
 

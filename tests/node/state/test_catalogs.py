@@ -23,9 +23,9 @@ from node.state.model.command_types import PutRRset, Row, SignZone, Target
 from node.zone.catalog import Catalog, iter_members, new_owner
 from node.zone.name import from_text
 from node.zone.rrset import TXT
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, seeded
-from tests.node.state.examples import _ZONE_KEY, KEYRING
 from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
+from tests.support.state.examples import _ZONE_KEY, KEYRING
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, seeded
 
 ALL = Catalog(ONE, ("*",), (("shop.*", "shops"),), ("192.0.2.53:53",))
 

@@ -23,8 +23,8 @@ from node.state.model.command import (
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Accepted, Refused, State
 from node.zone.name import from_text
-from tests.node.state.conftest import WWW, ZONE, rrset
 from tests.support.state.classes import SIGN, for_class, put_map, with_classes
+from tests.support.state.machine import WWW, ZONE, rrset
 from tests.support.state.restore import restore
 
 

@@ -25,8 +25,8 @@ from node.state.model.command import (
 from node.state.model.command_base import HANDLERS, command_classes
 from node.state.model.command_types import Delete
 from node.zone.name import Name
-from tests.node.state.conftest import ZONE
-from tests.node.state.examples import COMMANDS, ENTRIES
+from tests.support.state.examples import COMMANDS, ENTRIES
+from tests.support.state.machine import ZONE
 from tests.support.state.next_format import pretend_new_commands
 
 ENTRY = Entry(command=SetFormat(format=1), at_ms=1_700_000_000_000, actor="a name", reason="because")

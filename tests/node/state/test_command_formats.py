@@ -18,10 +18,10 @@ from raft.errors import RaftError
 from raft.membership import RaftMember
 from raft.proposal import Committed, NotCommitted, Outcome
 from raft.settings import RaftSettings
-from tests.node.state.conftest import SETTINGS, ZONE
 from tests.raft.nodes import NAMES, SECRET
 from tests.support.cluster.fake_log import LEADER, PEER, Clock, FakeLog
 from tests.support.ports import free_ports
+from tests.support.state.machine import SETTINGS, ZONE
 from tests.support.state.next_format import pretend_new_commands
 
 SEED = Seed(tuple(Member(name) for name in NAMES))

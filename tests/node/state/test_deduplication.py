@@ -14,7 +14,7 @@ from node.state.model.command_types import PutRRset
 from node.state.snapshot import BadState, digest, dump, load
 from node.state.state import Accepted, Applied, Changed, Refused, ResultCache, State, with_index
 from node.zone.name import from_text
-from tests.node.state.conftest import COMMANDS, SETTINGS, ZONE, rrset, seeded
+from tests.support.state.machine import COMMANDS, SETTINGS, ZONE, rrset, seeded
 
 
 def put(address: str) -> Command:

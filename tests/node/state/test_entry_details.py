@@ -7,8 +7,8 @@ from node.health.check import Check
 from node.health.service import Endpoint, Service
 from node.state.model.command import ChangeZone, ClearVotes, Command, PutService
 from node.state.model.command_types import ApplySchedule, PutRRset
-from tests.node.state.conftest import rrset
-from tests.node.state.strategies import SEED, WWW, ZONE, TimedState
+from tests.support.state.machine import rrset
+from tests.support.state.strategies import SEED, WWW, ZONE, TimedState
 
 ONE, TWO = "192.0.2.1", "192.0.2.2"
 

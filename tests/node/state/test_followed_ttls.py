@@ -15,10 +15,10 @@ from node.state.model.command import AddressReport, ChangeZone, DeleteService, P
 from node.state.model.command_types import PutRRset, Target
 from node.zone.name import from_text
 from node.zone.rrset import ALIAS, CNAME, RRSIG, SOA, A
-from tests.node.state.conftest import WWW, ZONE, rrset
 from tests.support.dns.classes import OFFICE, OTHER, Server, question
 from tests.support.state.classes import SIGN, for_class
 from tests.support.state.hosts import LB, NODES, ORG, HostCluster, alias, pool, record, unchecked
+from tests.support.state.machine import WWW, ZONE, rrset
 from tests.support.state.signing import findings
 
 APEX, SHOP, APP = "example.org", "shop.example.org", "app.example.org"

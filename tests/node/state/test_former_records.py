@@ -21,7 +21,6 @@ from node.state.state import State, ZoneView
 from node.state.zone_view import update_view
 from node.zone.name import format_name, from_text
 from node.zone.rrset import ANY, A, type_to_text
-from tests.node.state.conftest import rrset
 from tests.support.state import signing
 from tests.support.state.classes import SIGN, for_class, with_classes
 from tests.support.state.hosts import (
@@ -37,6 +36,7 @@ from tests.support.state.hosts import (
     record,
     unchecked,
 )
+from tests.support.state.machine import rrset
 from tests.support.state.restore import restore
 
 SERVER, OTHER = "192.0.2.7", "192.0.2.8"

@@ -19,7 +19,8 @@ from node.state.service_explanation import explain_service
 from node.state.snapshot import digest, dump, load
 from node.state.state import State
 from node.state.texts.events import event_text
-from tests.node.state.strategies import (
+from tests.support.state.hosts import LB, NODES, HostCluster, pool, unchecked
+from tests.support.state.strategies import (
     EMPTY,
     FAILBACKS,
     FLAP_LIMITS,
@@ -31,7 +32,6 @@ from tests.node.state.strategies import (
     votes,
     with_epoch,
 )
-from tests.support.state.hosts import LB, NODES, HostCluster, pool, unchecked
 
 TIMES = st.integers(-5, 200).map(lambda seconds: seconds * 1000)
 SERVICES = st.builds(

@@ -19,8 +19,8 @@ from node.state.state import ServiceState, newest_events, record_values
 from node.state.texts.titles import write_title
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A, make_rrset
-from tests.node.state.strategies import NODES, WWW, ZONE, endpoint_keys
 from tests.support.state.services import ONE, THREE, TWO, ServiceCluster
+from tests.support.state.strategies import NODES, WWW, ZONE, endpoint_keys
 
 ONE_V6, TWO_V6 = "2001:db8::1", "2001:db8::2"
 SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))

@@ -21,7 +21,7 @@ from node.state.state import Accepted, Lease, Refused
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, MX, NS, TXT, A, RRset, rdata_from_text
-from tests.node.state.conftest import WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import WWW, ZONE, Cluster, rrset, service
 
 HOST = from_text("host.example.org")
 KEY = LeaseKey(ZONE, HOST, A)

@@ -55,11 +55,11 @@ from node.state.state import Accepted, Applied, State
 from node.zone.name import from_text
 from node.zone.rrset import COMMENT_CHARACTERS_MAX, A, WrittenComment, WrittenForm
 from node.zone.zone import with_new_rrsets
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
-from tests.node.state.examples import HISTORY, KEYRING
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.variations import iter_parts, replaced, resized
 from tests.support.state.commands import accept, refusal, restored
+from tests.support.state.examples import HISTORY, KEYRING
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
 
 LONG_TEXT, LONG_LIST = 300_000, 10_001
 EXEMPT = {

@@ -9,7 +9,7 @@ from node.state.snapshot import dump, load
 from node.state.state import ZoneView, newest_events
 from node.state.zone_view import update_view
 from node.zone.name import from_text
-from tests.node.state.conftest import SETTINGS, ZONE, Cluster, rrset
+from tests.support.state.machine import SETTINGS, ZONE, Cluster, rrset
 
 BUSY = from_text("busy.test")
 

@@ -18,8 +18,8 @@ from node.state.model.command_types import (
     SetOverrides,
 )
 from node.zone.name import from_text
-from tests.node.state.strategies import WWW, ZONE, endpoint_keys
 from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
+from tests.support.state.strategies import WWW, ZONE, endpoint_keys
 
 
 def test_drain() -> None:

@@ -40,9 +40,9 @@ from node.state.state import Accepted, Refused, State
 from node.zone.lease import LeaseKey
 from node.zone.name import format_name, from_text
 from node.zone.rrset import TXT, RRset
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
-from tests.node.state.examples import _ZONE_KEY, KEYRING
 from tests.support.state.commands import SHOP, accept, restored
+from tests.support.state.examples import _ZONE_KEY, KEYRING
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
 from tests.support.state.quotas import quota
 
 HOST = from_text("host", ZONE)

@@ -40,8 +40,8 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import SOA
 from node.zone.zone import Zone
-from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
 from tests.support.state.hosts import KEYRING
+from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
 from tests.support.state.restore import MEMBERS, START, STEP, parts, pieces, restore
 
 

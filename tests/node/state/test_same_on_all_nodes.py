@@ -28,7 +28,7 @@ from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import ALIAS, type_from_text, type_to_text
-from tests.node.state.conftest import WWW, ZONE, Cluster, rrset, seeded, service
+from tests.support.state.machine import WWW, ZONE, Cluster, rrset, seeded, service
 
 
 def test_value_that_equals_its_default_counts_as_the_default() -> None:

@@ -8,8 +8,8 @@ from node.state.model.command import CastVotes, DeleteService, HealthVote, PutSe
 from node.state.model.command_types import ApplySchedule, SetMaintenance, SetOverrides
 from node.state.state import Event
 from node.state.texts.events import event_text
-from tests.node.state.strategies import WWW, endpoint_keys
 from tests.support.state.services import ONE, THREE, TWO, ServiceCluster
+from tests.support.state.strategies import WWW, endpoint_keys
 
 
 def newest(cluster: ServiceCluster, kind: str) -> Event:

@@ -26,7 +26,7 @@ from node.state.model.command_types import DeleteRRset, Prerequisite, PutRRset, 
 from node.state.state import Accepted, Refused
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A, make_rrset
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, service
 
 IP1, IP2, IP3 = (bytes((192, 0, 2, each)) for each in (1, 2, 3))
 

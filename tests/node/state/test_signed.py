@@ -20,7 +20,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import ANY, MX, RRSIG, SOA, A, RRset
 from node.zone.zone import serial_of
-from tests.node.state.conftest import SETTINGS, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, ZONE, Cluster, rrset, service
 from tests.support.state.restore import restore
 
 HOST_A, MAIL = rrset("host", "A", "192.0.2.7"), rrset("@", "MX", "1 Mail")

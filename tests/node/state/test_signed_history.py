@@ -53,7 +53,7 @@ from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY
 from node.zone.zone import Zone
-from tests.node.state.conftest import ZONE, Cluster, rrset
+from tests.support.state.machine import ZONE, Cluster, rrset
 from tests.support.state.signing import DAY_S, KEYRING, TIME_S, findings
 
 SEEDS = int(os.environ.get("QDNS_DNSSEC_SEEDS", "2"))

@@ -57,8 +57,8 @@ from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY, CDNSKEY, CDS, DNSKEY, DS, GENERATED_TYPES, NS, NSEC3PARAM, RRSIG, SOA, A
 from node.zone.zone import new_zone
-from tests.node.state import conftest
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset
+from tests.support.state import machine
+from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset
 from tests.support.state.restore import restore
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
 
@@ -320,7 +320,7 @@ def test_signed_file_during_unsigning_does_not_stop_health_checks() -> None:
     """Its signatures would stay, and no address could change any more."""
     cluster = Cluster()
     cluster.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX + 1)))
-    cluster.do(PutService(conftest.service("192.0.2.1", "192.0.2.2")))
+    cluster.do(PutService(machine.service("192.0.2.1", "192.0.2.2")))
     cluster.do(SignZone(ZONE, KEY, TIME_S))
     signatures = cluster.zone.get(ZONE, RRSIG)
     assert signatures is not None

@@ -43,7 +43,7 @@ from node.zone.dnssec.signer import Signer
 from node.zone.name import from_text
 from node.zone.rrset import DNSKEY, DS, RRSIG, make_rrset
 from node.zone.zone import Replacement, with_changes
-from tests.node.state.conftest import SETTINGS, ZONE, rrset, service
+from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 from tests.support.state.restore import restore
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many
 

@@ -21,7 +21,7 @@ from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.state.state import Accepted, Refused
 from node.zone.lease import LeaseKey
 from node.zone.rrset import DS, NS
-from tests.node.state.conftest import SETTINGS, ZONE, rrset
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
 
 SUB_NS, SUB_DS = rrset("sub", "NS", "ns.example.net."), rrset("sub", "DS", f"1 13 2 {'0A' * 32}")

@@ -24,7 +24,7 @@ from node.state.snapshot import BadState, digest, dump, load
 from node.state.state import State, has_publisher
 from node.zone.name import from_text
 from node.zone.rrset import RRSIG, SOA, TXT, A, RRset
-from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
+from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, rrset, seeded
 from tests.support.state.restore import restore
 
 

@@ -22,11 +22,11 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import TXT
 from raft.formats import FORMAT
-from tests.node.state.conftest import WWW, ZONE, rrset, seeded, service
-from tests.node.state.examples import COMMANDS
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases import histories
 from tests.support.releases.files import KEYRING
+from tests.support.state.examples import COMMANDS
+from tests.support.state.machine import WWW, ZONE, rrset, seeded, service
 from tests.support.state.restore import restore
 
 Step = tuple[bytes, Applied]

@@ -26,8 +26,8 @@ from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Refused, State
 from node.zone.name import from_text
 from node.zone.rrset import SOA, make_rrset
-from tests.node.state.conftest import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
-from tests.node.state.strategies import interventions
+from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
+from tests.support.state.strategies import interventions
 
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 CHANGES = st.one_of(

@@ -35,9 +35,9 @@ from node.state.model.command_types import (
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import A, make_rrset
-from tests.node.state.strategies import WWW, ZONE, endpoint_keys
 from tests.support.state.hosts import put_alias
 from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceCluster
+from tests.support.state.strategies import WWW, ZONE, endpoint_keys
 
 SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))
 FOUR, FIVE, SIX = "192.0.2.4", "192.0.2.5", "2001:db8::6"

@@ -27,10 +27,10 @@ from node.state.texts.problems import describe_delivery
 from node.zone.dnssec.signer import VALIDITY_S
 from node.zone.name import from_text
 from node.zone.rrset import CDS, DS, RRSIG
-from tests.node.state.conftest import SETTINGS, ZONE, rrset, seeded
-from tests.node.state.strategies import WWW, endpoint_keys
+from tests.support.state.machine import SETTINGS, ZONE, rrset, seeded
 from tests.support.state.services import ADDRESSES, ONE, ServiceCluster
 from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.support.state.strategies import WWW, endpoint_keys
 from tests.support.state.users import HASH, names, run, token
 
 HOUR_S, YEAR_S = 3_600, 365 * DAY_S

@@ -25,7 +25,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import NS, SOA, A, RRset
 from node.zone.zone import Zone
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
 
 OTHER = from_text("example.net")
 

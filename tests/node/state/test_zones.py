@@ -21,7 +21,7 @@ from node.state.model.command_types import AddRdatas, DeleteRRset, Prerequisite,
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import ANY, CNAME, MX, NS, SOA, A, RRset, make_rrset
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
 
 
 def put(*rrsets: object) -> ChangeZone:

@@ -24,8 +24,8 @@ from node.stats.memory import RECORD, SAMPLES_PER_S, WORD_DNSTAP_INTERVAL, Captu
 from node.stats.recorder import AnsweredQuery, Recorder, Sampler
 from node.stats.samples import NO_ZONE, Sample
 from node.zone.name import Name, from_text
-from tests.node.dns.tables import LOOPBACK, AnswerTable, packet
-from tests.node.dns.zones import view, zones
+from tests.support.dns.answer_table import LOOPBACK, AnswerTable, packet
+from tests.support.dns.zones import view, zones
 
 ZONES = zones(
     {

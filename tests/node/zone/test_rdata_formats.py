@@ -9,7 +9,7 @@ from node.state.model.command_types import AddRdatas, PutRRset
 from node.state.state import Refused
 from node.zone.name import ROOT, from_text
 from node.zone.rrset import NSEC3PARAM, RRset, rdata_from_text, rdata_problem, type_from_text
-from tests.node.state.conftest import SETTINGS, ZONE, seeded
+from tests.support.state.machine import SETTINGS, ZONE, seeded
 
 RECORDS = (
     "A 192.0.2.1",

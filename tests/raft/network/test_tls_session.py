@@ -8,7 +8,7 @@ import pytest
 
 from raft.network.tls import SecretCredentials
 from raft.network.tls_session import TlsSession
-from tests.docs.commands import ROOT
+from tests.support.documents import ROOT
 
 PROGRAM = """
 import resource, sys

@@ -4,7 +4,7 @@ import hashlib
 from typing import Any
 
 from node.monitoring.context import Token
-from tests.node.api.conftest import Api, FakeCluster
+from tests.support.api.fake_cluster import Api, FakeCluster
 
 SECRET = "qdns_ci_0123456789"
 

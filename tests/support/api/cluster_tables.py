@@ -9,7 +9,7 @@ from node.daemon.settings import DevSettings, dev_settings
 from node.daemon.table_follower import TableFollower
 from node.push.settings import PusherSettings
 from node.zone.dnssec.keys import Keyring
-from tests.node.api.conftest import KEYRING, Api, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, Api, FakeCluster
 
 
 class Node:

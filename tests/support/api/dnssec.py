@@ -3,7 +3,7 @@
 from typing import Any
 
 from node.state.model.command_types import SignZone
-from tests.node.api.conftest import KEYRING, ZONE, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, ZONE, FakeCluster
 
 
 def sign(cluster: FakeCluster, zone: Any = ZONE) -> None:

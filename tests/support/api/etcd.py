@@ -2,7 +2,7 @@
 
 import httpx
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 KEYS = "/v2/keys/helix"
 FOO = f"{KEYS}/org/example/foo/A"

@@ -5,7 +5,7 @@ import re
 
 import httpx
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 SERVICE = "/services/www.example.org"
 

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from node.state.changes.plan import DesiredState, encode
-from tests.node.api.conftest import SEED, Api
+from tests.support.api.fake_cluster import SEED, Api
 from tests.support.state.records import record
 
 FILE = DesiredState(SEED.zones, SEED.services, SEED.objects)

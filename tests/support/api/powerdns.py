@@ -4,7 +4,7 @@ from typing import Any
 
 import httpx
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 SERVER = "/api/v1/servers/localhost"
 ZONE_PATH = f"{SERVER}/zones/example.org."

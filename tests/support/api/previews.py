@@ -2,7 +2,7 @@
 
 import httpx
 
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
 

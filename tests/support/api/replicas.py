@@ -9,7 +9,7 @@ from node.state.model.command import Member
 from node.state.node_tags import NodeTags
 from node.state.state import Learner
 from raft.membership import RaftMember
-from tests.node.api.conftest import FakeCluster, Peer
+from tests.support.api.fake_cluster import FakeCluster, Peer
 from tests.support.api.status import decided
 
 NAMES = tuple(f"r{number}" for number in range(30))

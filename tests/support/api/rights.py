@@ -43,7 +43,7 @@ from node.state.state import Accepted, State
 from node.zone.dnssec.keys import ZoneKey
 from node.zone.name import ROOT, Name, from_text, iter_ancestors
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
-from tests.node.api.conftest import KEYRING, NOW_MS, SEED, SETTINGS, FakeCluster
+from tests.support.api.fake_cluster import KEYRING, NOW_MS, SEED, SETTINGS, FakeCluster
 from tests.support.api.tokens import bearer
 from tests.support.api.users import password_hash
 from tests.support.repository import ROOT as REPOSITORY

@@ -2,7 +2,7 @@
 
 from node.zone.name import from_text
 from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
-from tests.node.api.conftest import ZONE
+from tests.support.api.fake_cluster import ZONE
 
 
 def rrset(name: str, type_: str, data: str, comment: str = "") -> RRset:

@@ -10,7 +10,7 @@ import httpx
 
 from node.api.http.sockets import ApiSettings
 from node.api.server import ApiServer
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 
 SETTINGS = ApiSettings(listen=("127.0.0.1:0",), body_bytes_max=10_000, stop_s=1)
 

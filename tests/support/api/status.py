@@ -8,7 +8,7 @@ from node.api.context import ApiContext
 from node.api.http.json_encoding import encode
 from node.cluster.peers import PeerAnswer
 from node.monitoring.cluster_status import build_status, local_row
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 
 
 def as_json(response: object) -> Any:

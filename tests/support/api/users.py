@@ -6,7 +6,7 @@ from functools import cache
 import httpx
 
 from node.util.passwords import hash_password
-from tests.node.api.conftest import Api
+from tests.support.api.fake_cluster import Api
 
 PASSWORD = "correct horse battery"
 

@@ -8,7 +8,7 @@ from node.state.node_tags import NodeTags
 from node.state.state import State
 from raft.proposal import Committed, Outcome
 from raft.status import PeerStatus, RaftStatus
-from tests.node.state.conftest import service
+from tests.support.state.machine import service
 
 SEED = Seed(tuple(Member(name) for name in ("ns1", "ns2", "ns3")), (), (service("192.0.2.1", "192.0.2.2"),))
 PEER = PeerStatus(

@@ -15,8 +15,8 @@ from node.zone.name import Name, from_text
 from node.zone.rrset import A
 from raft.proposal import Committed, Outcome
 from raft.status import RaftStatus
-from tests.node.state.conftest import SETTINGS, ZONE, rrset, service
 from tests.support.cluster.fake_log import LEADER, SEED, Clock
+from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 
 HOST = from_text("host.example.org")
 KEY = LeaseKey(ZONE, HOST, A)

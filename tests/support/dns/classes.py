@@ -20,11 +20,11 @@ from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote,
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import A
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.validator import validate
-from tests.node.state.conftest import WWW, ZONE, rrset
 from tests.support.config_tables import dns_table
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.validator import validate
 from tests.support.state.classes import KEYRING, with_classes
+from tests.support.state.machine import WWW, ZONE, rrset
 
 OFFICE, EU, US, OTHER = "10.1.2.3", "198.51.100.7", "203.0.113.9", "192.0.2.99"
 FRA, NYC, SIN = "192.0.2.1", "192.0.2.2", "192.0.2.3"

@@ -16,10 +16,10 @@ from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import SecondaryState, SecondaryZone
 from node.zone.name import Name, from_text
 from raft.proposal import Committed
-from tests.node.dns.log import KEYS
-from tests.node.state.conftest import SETTINGS, Cluster, rrset, seeded
+from tests.support.dns.log import KEYS
 from tests.support.ports import free_port
 from tests.support.state.commands import SHOP, accept
+from tests.support.state.machine import SETTINGS, Cluster, rrset, seeded
 
 KEY = KEYS[from_text("xfr")]
 

@@ -8,7 +8,7 @@ import pytest
 from node.dns.query_types import View
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import ListenFailed, read_address
-from tests.node.dns.zones import view, zones
+from tests.support.dns.zones import view, zones
 
 ZONES = zones(
     {"example.": "www A 192.0.2.1\n" + "".join(f"big TXT {'z' * 200}{number}\n" for number in range(100))}

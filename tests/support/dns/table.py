@@ -9,7 +9,7 @@ from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
-from tests.node.dns.tables import AnswerTable, packet
+from tests.support.dns.answer_table import AnswerTable, packet
 
 A, NS, CNAME, SOA, MX, TXT, AAAA, SRV, DNAME, DS, RRSIG, NSEC, HTTPS, ANY = (
     1,

@@ -20,9 +20,9 @@ from node.dns.sockets import read_address
 from node.dns.table.shared_memory import create_memory
 from node.dns.worker.policy import Policy
 from node.stats import memory
-from tests.node.dns.tables import AnswerTable
-from tests.node.dns.zones import view
+from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.tls import ZONES, server_context
+from tests.support.dns.zones import view
 
 WWW = dns.message.make_query("www.example.", "A")
 HOST = "127.0.0.1"

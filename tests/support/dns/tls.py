@@ -8,7 +8,7 @@ import trustme
 
 from node.certificates.files import CertificateFiles
 from node.certificates.server import Certificate
-from tests.node.dns.zones import zones
+from tests.support.dns.zones import zones
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 

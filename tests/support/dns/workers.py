@@ -15,7 +15,7 @@ from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.dns.zones import UDP, view, zones
+from tests.support.dns.zones import UDP, view, zones
 from tests.support.ports import free_port
 
 ZONE = "www A 192.0.2.1\nal CNAME www\n" + "".join(f"h{number} A 192.0.2.7\n" for number in range(50))

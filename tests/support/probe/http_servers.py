@@ -1,7 +1,7 @@
 """HTTP servers that redirect and record their requests."""
 
 from node.zone.name import from_text
-from tests.node.probe.faulty_servers import read_head
+from tests.support.probe.faulty_servers import read_head
 
 FQDN = from_text("www.example.test")
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"

@@ -3,7 +3,7 @@
 import contextlib
 
 from node.state.model.command import CastVotes
-from tests.node.probe.virtual_time import run_virtually
+from tests.support.probe.virtual_time import run_virtually
 
 
 @contextlib.asynccontextmanager

@@ -11,7 +11,7 @@ from node.state.model.command import Command
 from node.state.model.command_types import ReportPush
 from node.state.rendezvous import rendezvous_order
 from raft.proposal import Committed, NotCommitted, Outcome
-from tests.node.push.memory_target import NODES, Log, MemoryServer, run_virtually, state_of, with_target
+from tests.support.push.memory_target import NODES, Log, MemoryServer, run_virtually, state_of, with_target
 
 FIRST, SECOND, THIRD = rendezvous_order(NODES, "far")
 

@@ -15,7 +15,7 @@ from node.state.model.command_types import Target
 from node.state.state import Delivery
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import NS, TXT, A, RRset
-from tests.node.push.memory_target import NODES, ZONE, Log, MemoryClient, MemoryServer, state_of
+from tests.support.push.memory_target import NODES, ZONE, Log, MemoryClient, MemoryServer, state_of
 from tests.support.push.nodes import PusherNodes
 
 ZONES = (ZONE, from_text("example.net"))

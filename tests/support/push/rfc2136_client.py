@@ -8,8 +8,8 @@ from node.push.delivery import DeliveryOptions, PushReplacement, deliver
 from node.push.desired_rrsets import DesiredRRset, ZonePlan
 from node.push.rfc2136 import Rfc2136
 from node.zone.name import from_text
-from tests.node.push.memory_target import ZONE, A, addresses, replaced_or_raise
-from tests.node.push.servers import KEY_NAME, SECRET, NameServer
+from tests.support.push.memory_target import ZONE, A, addresses, replaced_or_raise
+from tests.support.push.servers import KEY_NAME, SECRET, NameServer
 
 
 def client(server: NameServer, secret: str = SECRET, name: str = KEY_NAME) -> Rfc2136:

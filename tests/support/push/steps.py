@@ -26,7 +26,7 @@ from node.state.state import Accepted
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ALIAS, NS, TXT, A, make_rrset
-from tests.node.push.memory_target import NODES, SETTINGS, Log, addresses, service, target, until
+from tests.support.push.memory_target import NODES, SETTINGS, Log, addresses, service, target, until
 from tests.support.push.nodes import PusherNodes
 from tests.support.push.promises import (
     ADDRESS_KEYS,

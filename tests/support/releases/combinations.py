@@ -61,12 +61,12 @@ from node.zone.catalog import Catalog, version_rrset
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import RRset
-from tests.node.state.conftest import SETTINGS, ZONE, rrset, service
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import KEYRING
 from tests.support.releases.histories import Recorder
 from tests.support.state.classes import for_class
 from tests.support.state.hosts import unvalidated
+from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 
 _NODES = ("ns1", "ns2", "ns3")
 _OTHER = from_text("example.com")

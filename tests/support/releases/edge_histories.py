@@ -36,11 +36,11 @@ from node.state.model.quota_types import DEFAULTS, Quota
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import RRset, type_from_text
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import KEYRING
 from tests.support.releases.histories import Recorder
 from tests.support.state.classes import for_class
+from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset, service
 
 _MEMBERS = (Member("ns1"), Member("ns2"), Member("ns3"))
 _RECORDS = r"""

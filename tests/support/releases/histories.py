@@ -80,13 +80,13 @@ from node.zone.rrset import DNSKEY, RRset
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
 from raft.membership import MemberRole, Membership, RaftMember, encode_membership
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
-from tests.node.state.examples import ENTRIES, HISTORY
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import CLUSTER, KEYRING, NODE, Branch, apply_record, describe
 from tests.support.releases.generator import ZONES, Generator
 from tests.support.state.classes import for_class
+from tests.support.state.examples import ENTRIES, HISTORY
 from tests.support.state.hosts import put_alias
+from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset, service
 
 START_MS = 1_700_000_000_000
 _DAY_MS = 86_400_000

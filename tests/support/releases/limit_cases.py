@@ -62,10 +62,10 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, WrittenForm, type_from_text
 from node.zone.zone import HISTORY_RRSETS_MAX
-from tests.node.state.conftest import SETTINGS, ZONE, rrset, service
 from tests.support.releases.files import KEYRING
 from tests.support.releases.histories import Recorder
 from tests.support.state.classes import for_class
+from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 from tests.support.state.restore import START, pieces
 
 _MEMBERS = (Member("ns1"), Member("ns2"), Member("ns3"))

@@ -34,13 +34,13 @@ from node.state.model.command import (
 from node.state.state import Accepted, State
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.formats import FORMAT
-from tests.node.api.conftest import KEYRING, SEED, Api, FakeCluster
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, service
 from tests.support.api.cluster_tables import Node
+from tests.support.api.fake_cluster import KEYRING, SEED, Api, FakeCluster
 from tests.support.api.server import serve
 from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.files import apply_record, describe
 from tests.support.releases.histories import restore_commands
+from tests.support.state.machine import SETTINGS, WWW, ZONE, service
 
 OLD_FORMAT = FORMAT - 1
 Outcomes = list[tuple[bytes, str, str]]

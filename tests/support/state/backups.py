@@ -2,7 +2,7 @@
 
 from node.state.backup import encode, iter_pieces, make_header
 from node.state.state import State
-from tests.node.state.conftest import seeded
+from tests.support.state.machine import seeded
 
 
 def backup_of(state: State) -> bytes:

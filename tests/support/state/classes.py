@@ -12,7 +12,7 @@ from node.zone.class_map import make_layer, network_range
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
-from tests.node.state.conftest import ZONE, Cluster, rrset, seeded
+from tests.support.state.machine import ZONE, Cluster, rrset, seeded
 
 KEYRING = Keyring(bytes(32))
 SIGN = SignZone(ZONE, KEYRING.new_key(ZONE), 1_900_000_000)

@@ -6,7 +6,7 @@ from node.state.changes.undo import plan_undo
 from node.state.model.command import BatchCommand, Command, RestorePieces, StartRestore
 from node.state.state import Accepted, Refused, State
 from node.zone.name import from_text
-from tests.node.state.conftest import Cluster
+from tests.support.state.machine import Cluster
 
 ONE, TWO, SHOP = map(from_text, ("one.invalid", "two.invalid", "shop.example"))
 

@@ -6,7 +6,7 @@ from node.state.backup import iter_pieces, pieces_for_log
 from node.state.model.command import Member, RestorePieces, StartRestore
 from node.state.state import Accepted, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
-from tests.node.state.conftest import Cluster
+from tests.support.state.machine import Cluster
 
 MEMBERS = (Member("a"), Member("b"), Member("c"))
 STEP = 1000

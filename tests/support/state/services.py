@@ -6,7 +6,7 @@ from node.health.check import Check
 from node.health.fail_open import FailOpen
 from node.health.service import Endpoint, Service
 from node.state.model.command import Member, PutService, Seed
-from tests.node.state.strategies import NODES, WWW, ZONE, TimedState
+from tests.support.state.strategies import NODES, WWW, ZONE, TimedState
 
 ONE, TWO, THREE = ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 

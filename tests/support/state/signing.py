@@ -11,8 +11,8 @@ from node.zone.dnssec.keys import Keyring, ZoneKey
 from node.zone.dnssec.signatures import SignatureCheck
 from node.zone.name import Name
 from node.zone.zone import Zone
-from tests.node.state import conftest
-from tests.node.state.conftest import SETTINGS, ZONE, rrset
+from tests.support.state import machine
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 
 KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
 KEY, NEW_KEY = KEYRING.new_key(ZONE), KEYRING.new_key(ZONE)
@@ -20,7 +20,7 @@ TIME_S = 1_900_000_000
 DAY_S = 86_400
 
 
-class Cluster(conftest.Cluster):
+class Cluster(machine.Cluster):
     """A cluster with one zone."""
 
     def __init__(self, keyring: Keyring = KEYRING) -> None:

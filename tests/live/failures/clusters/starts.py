@@ -17,11 +17,11 @@ from node.certificates.issuing import create_ca, issue
 from raft.errors import EXIT_TRY_AGAIN
 from raft.identity import NodeIdentity
 from raft.network.certificates import KeyPair
-from tests.docs.commands import ROOT
 from tests.live.disks import SmallDisks
 from tests.live.failures.incident import ADDRESS, PATIENCE_S, Incident, wait_for
 from tests.live.failures.scenario import Steps, common_tables, scenario
 from tests.live.loaded_cluster import DISK_BYTES, Clocks, LoadedCluster
+from tests.support.documents import ROOT
 from tests.support.netns import Lab, run_ip
 from tests.support.nodes import DNS_PORT, ENDPOINT, Nodes, ask
 from tests.support.repeatable_failures import excuse_crashes

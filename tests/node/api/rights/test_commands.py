@@ -60,8 +60,7 @@ from node.state.state import State
 from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import ANY, type_from_text
-from tests.node.api.conftest import NOW_MS, SETTINGS, FakeCluster
-from tests.node.state.examples import COMMANDS
+from tests.support.api.fake_cluster import NOW_MS, SETTINGS, FakeCluster
 from tests.support.api.rights import (
     changed_tables,
     first_state,
@@ -76,6 +75,7 @@ from tests.support.api.rights import (
 )
 from tests.support.api.users import PASSWORD
 from tests.support.kind_examples import EXAMPLES, put
+from tests.support.state.examples import COMMANDS
 
 TABLE = read_table("commands.txt")
 ORG, NET, SIGNED, SECONDARY = map(from_text, ("example.org", "example.net", "signed.test", "secondary.test"))

@@ -20,7 +20,7 @@ from node.state.apply.users import USER
 from node.state.model.command import Command
 from node.state.model.command_types import AddUserToken, ApiToken, PutUser, RevokeUserTokens, TryTotpCode
 from raft.proposal import Committed, Unknown
-from tests.node.api.conftest import NOW_MS, Api, FakeCluster
+from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster
 from tests.support.api.forms import fields, hidden
 from tests.support.api.rights import NODE_TOKEN, first_state, secret_of
 from tests.support.api.tokens import bearer

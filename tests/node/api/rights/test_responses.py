@@ -7,7 +7,7 @@ import pytest
 from node.api.dispatch import Dispatcher
 from node.api.http.http_types import Download
 from node.zone.name import from_text
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.rights import first_state, read_table, send
 
 TABLE = read_table("responses.txt")

@@ -9,7 +9,7 @@ import pytest
 from node.api.dispatch import Dispatcher
 from node.api.http.problem_details import Problem
 from node.api.http.routes import ROUTES, Route
-from tests.node.api.conftest import FakeCluster
+from tests.support.api.fake_cluster import FakeCluster
 from tests.support.api.rights import NODE_TOKEN, first_state, read_table, send
 
 TABLE = {

@@ -21,7 +21,7 @@ from node.cli.machine import local_cluster as processes
 from node.cli.machine.local_cluster import LocalCluster
 from node.config.reader import _find_local_secret, load
 from node.dns.worker.process import start_ticks
-from tests.node.cli.conftest import Qdns
+from tests.support.cli.results import Qdns
 from tests.support.ports import free_ports
 from tests.support.sleeps import replace_sleep
 

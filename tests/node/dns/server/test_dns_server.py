@@ -12,8 +12,8 @@ import pytest
 from node.dns.query_types import View
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
-from tests.node.dns.zones import query, view
 from tests.support.dns.server import ZONES, framed, read_frame, serve, start_error, until
+from tests.support.dns.zones import query, view
 from tests.support.ports import needs_ipv6
 
 QUICK = StreamSettings(connections_max=3, idle_s=0.2, lifetime_s=60)

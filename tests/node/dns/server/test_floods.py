@@ -22,8 +22,8 @@ from node.dns.worker.policy import Policy
 from node.dns.worker.supervisor import SupervisorSettings
 from node.dns.worker.udp_workers import UdpWorkers
 from node.util.faults import faults
-from tests.node.dns.zones import view, zones
 from tests.support.dns.workers import ask
+from tests.support.dns.zones import view, zones
 
 ZONES = zones({"one.": "old DNAME two.\n", "two.": "www A 192.0.2.1\n"})
 FLOOD = dns.message.make_query("www.old.one.", "A").to_wire()

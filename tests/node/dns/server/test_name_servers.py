@@ -20,11 +20,11 @@ from node.state.state import State
 from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
-from tests.node.dns.zones import zones
-from tests.node.probe.faulty_servers import descriptors
-from tests.node.probe.virtual_time import run_virtually
 from tests.support.dns.secondary import Secondary
 from tests.support.dns.server import until
+from tests.support.dns.zones import zones
+from tests.support.probe.faulty_servers import descriptors
+from tests.support.probe.virtual_time import run_virtually
 
 GOOD, WIDE = from_text("good."), from_text("wide0.")
 SECONDARY = "203.0.113.9"

@@ -22,11 +22,11 @@ from node.zone.catalog import Catalog
 from node.zone.name import Name, from_text
 from node.zone.zone import Zone
 from raft.consensus.clocks import wall_clock_ms
-from tests.node.dns.log import KEYS
-from tests.node.dns.zones import zones
+from tests.support.dns.log import KEYS
 from tests.support.dns.secondary import Secondary
 from tests.support.dns.server import until
 from tests.support.dns.tsig import dnspython_key
+from tests.support.dns.zones import zones
 from tests.support.ports import free_port
 
 ZONES = zones(

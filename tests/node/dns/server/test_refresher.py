@@ -38,8 +38,6 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import NSEC3PARAM, SOA, TXT, RRset
 from node.zone.zone import Replacement, with_changes
-from tests.node.state.conftest import SETTINGS, ZONE, service
-from tests.node.state.examples import _ZONE_KEY
 from tests.support.dns.refresher import (
     KEY,
     Pair,
@@ -49,6 +47,8 @@ from tests.support.dns.refresher import (
 )
 from tests.support.dns.tsig import dnspython_key
 from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
+from tests.support.state.examples import _ZONE_KEY
+from tests.support.state.machine import SETTINGS, ZONE, service
 
 
 def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None:

@@ -22,7 +22,6 @@ from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
 from node.zone.zone import Replacement, Zone, with_serial, with_served_rrsets
-from tests.node.state.conftest import SETTINGS, ZONE, rrset
 from tests.support.dns.refresher import (
     KEY,
     Pair,
@@ -31,6 +30,7 @@ from tests.support.dns.refresher import (
     view_of,
 )
 from tests.support.state.commands import ONE, SHOP, accept
+from tests.support.state.machine import SETTINGS, ZONE, rrset
 
 
 def serve(pair: Pair, zone: Zone) -> None:

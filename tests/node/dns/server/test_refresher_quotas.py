@@ -17,8 +17,7 @@ from node.zone.catalog import Catalog
 from node.zone.name import format_name
 from node.zone.rrset import TXT
 from raft.proposal import Committed
-from tests.node.dns.log import KEYS
-from tests.node.state.conftest import SETTINGS
+from tests.support.dns.log import KEYS
 from tests.support.dns.refresher import (
     Pair,
     _pair,  # noqa: F401 - a fixture
@@ -26,6 +25,7 @@ from tests.support.dns.refresher import (
     view_of,
 )
 from tests.support.state.commands import ONE, SHOP, accept
+from tests.support.state.machine import SETTINGS
 from tests.support.state.quotas import quota
 
 

@@ -18,10 +18,10 @@ from node.dns.server.tcp import Messages, StreamListeners, StreamSettings
 from node.dns.sockets import open_stream, read_address
 from node.dns.worker.native import StreamReader, load_library
 from node.util.tls import TlsProtocol
-from tests.node.dns.tables import AnswerTable
-from tests.node.dns.zones import query, view
+from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.server import framed, read_frame, serve, until
 from tests.support.dns.tls import ZONES, client_context, server_context
+from tests.support.dns.zones import query, view
 
 CONNECTIONS_MAX = 5
 

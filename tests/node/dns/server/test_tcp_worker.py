@@ -20,11 +20,11 @@ from node.dns.server.tcp import Messages
 from node.dns.worker import ipc, stats
 from node.dns.worker.native import load_library
 from node.dns.worker.policy import Policy
-from tests.node.dns.tables import AnswerTable
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.server import framed, read_frame, until
 from tests.support.dns.tcp_worker import HOST, WWW, Served, serve
 from tests.support.dns.tls import certificate_name, client_context, server_context
+from tests.support.dns.zones import zones
 
 pytestmark = pytest.mark.skipif(load_library() is None, reason="the compiled reader was not built")
 

@@ -15,8 +15,8 @@ from node.zone.budget import charge
 from node.zone.name import from_text
 from node.zone.rrset import MX, A
 from scripts.bench.queries import APEX, Shape, make_zone
-from tests.node.dns.tables import packet
-from tests.node.dns.zones import view, zones
+from tests.support.dns.answer_table import packet
+from tests.support.dns.zones import view, zones
 
 RECORDS = "* A 192.0.2.1\n" + "".join(
     f"few MX 1 m{number % 100}.example.\nmany MX 1 m{number}.example.\n" for number in range(600)

@@ -17,9 +17,9 @@ from node.certificates.server import Certificate
 from node.dns.query_types import QueryClient
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.sockets import read_address
-from tests.node.dns.zones import exchange, query, view
 from tests.support.dns.server import serve, start_error, until
 from tests.support.dns.tls import ZONES, certificate_name, client_context, issue, server_context
+from tests.support.dns.zones import exchange, query, view
 
 PADDING, KEEPALIVE = 12, 11
 

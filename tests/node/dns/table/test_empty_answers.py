@@ -10,12 +10,12 @@ from node.state.model.command import ChangeZone
 from node.state.model.command_types import PutRRset
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, ANY, DS, NSEC, NSEC3, SOA, TXT, A
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.validator import validate
-from tests.node.state.conftest import ZONE, rrset
 from tests.support.cluster.leases import Node
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.validator import validate
 from tests.support.state.classes import KEYRING, SIGN
 from tests.support.state.hosts import unchecked
+from tests.support.state.machine import ZONE, rrset
 
 DNSKEY, HTTPS = 48, 65
 IPV4, IPV6 = "192.0.2.1", "2001:db8::1"

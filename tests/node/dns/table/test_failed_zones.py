@@ -13,9 +13,9 @@ from node.util.faults import Fault, faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, NSEC3PARAM, TXT, A, RRset, make_rrset
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.dns.tables import AnswerTable
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.table import is_answered
+from tests.support.dns.zones import zones
 
 pytestmark = pytest.mark.usefixtures("reader")
 

@@ -13,8 +13,8 @@ from node.state.state import Changed
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.zones import zones
 
 READER = """
 import sys

@@ -11,8 +11,8 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
-from tests.node.dns.tables import AnswerTable, packet, refusal
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable, packet, refusal
+from tests.support.dns.zones import zones
 
 APEX, WWW, ALIAS, OTHER = (
     from_text(text) for text in ("example.", "www.example.", "al.example.", "other.example.")

@@ -8,8 +8,8 @@ from node.dns.table.render import Renderer
 from node.zone.name import from_text
 from node.zone.rrset import ANY, PTR, TXT, A
 from tests.node.dns.signed_zones import Elsewhere
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import zone
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.zones import zone
 
 APEX = from_text("2.0.192.in-addr.arpa.")
 RECORDS = """

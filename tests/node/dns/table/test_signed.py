@@ -29,10 +29,10 @@ from node.zone.rrset import (
 )
 from node.zone.zone import Replacement, Zone, new_zone
 from tests.node.dns.signed_zones import Elsewhere, signer
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.validator import validate
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.table import PLAIN, PLAIN_QUESTIONS, random_rrsets, soa, without_conflicts
+from tests.support.dns.validator import validate
+from tests.support.dns.zones import zones
 from tests.support.zone import signer as signing
 
 pytestmark = pytest.mark.usefixtures("reader")

@@ -15,8 +15,7 @@ from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import RRset, make_rrset, type_from_text
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.dns.tables import AnswerTable, packet, refusal
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable, packet, refusal
 from tests.support.dns.table import (
     AAAA,
     DNAME,
@@ -34,6 +33,7 @@ from tests.support.dns.table import (
     random_changes,
     random_zones,
 )
+from tests.support.dns.zones import zones
 
 pytestmark = pytest.mark.usefixtures("reader")
 

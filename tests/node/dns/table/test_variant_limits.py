@@ -15,12 +15,12 @@ from node.state.model.command import PutService
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import ANY, CNAME, RRSIG, A
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import zone
-from tests.node.state.conftest import ZONE
+from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.classes import EU, FRA, NYC, OFFICE, OTHER, Server, by_site, by_weight, put, question
+from tests.support.dns.zones import zone
 from tests.support.state.classes import SIGN, for_class
 from tests.support.state.hosts import put_alias, record
+from tests.support.state.machine import ZONE
 
 pytestmark = pytest.mark.usefixtures("reader")
 

@@ -15,8 +15,8 @@ from node.stats.memory import WORD_DNSTAP_INTERVAL, CaptureMemory, size_bytes
 from node.util import shared_words
 from node.zone.name import from_text
 from tests.node.dns.signed_zones import Elsewhere
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable, packet
+from tests.support.dns.zones import zones
 
 VERSIONS = 8
 

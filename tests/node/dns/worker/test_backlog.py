@@ -31,8 +31,8 @@ from node.dns.worker.backlog import (
 )
 from node.dns.worker.batch import SocketBatch
 from scripts.fuzz import mutated
-from tests.node.dns.tables import LOOPBACK, AnswerTable
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import LOOPBACK, AnswerTable
+from tests.support.dns.zones import zones
 from tests.support.ports import needs_ipv6
 
 pytestmark = pytest.mark.usefixtures("reader")

@@ -21,9 +21,9 @@ from node.state.state import Changed
 from node.zone.name import Name, from_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, Zone, with_changes
-from tests.node.dns.tables import AnswerTable, packet
-from tests.node.dns.zones import zones
+from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.table import random_queries, random_zones
+from tests.support.dns.zones import zones
 from tests.support.ports import needs_ipv6
 
 pytestmark = pytest.mark.usefixtures("reader")

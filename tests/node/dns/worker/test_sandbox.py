@@ -26,7 +26,7 @@ from node.dns.worker.policy import Policy
 from node.dns.worker.process import _PROGRAM, WorkerResources, kill, read_stderr
 from node.stats import memory
 from node.util.faults import faults
-from tests.node.dns.tables import packet
+from tests.support.dns.answer_table import packet
 from tests.support.dns.tcp_worker import Served, serve
 from tests.support.dns.tls import certificate_name, server_context
 from tests.support.dns.workers import WWW, MainProcess, expected, free_address, running, until, until_answers

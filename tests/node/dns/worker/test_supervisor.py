@@ -29,8 +29,7 @@ from node.util.native_library import checksum
 from node.zone.name import from_text
 from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
-from tests.node.dns.tables import packet
-from tests.node.dns.zones import view, zones
+from tests.support.dns.answer_table import packet
 from tests.support.dns.workers import (
     WWW,
     ZONE,
@@ -42,6 +41,7 @@ from tests.support.dns.workers import (
     until,
     until_answers,
 )
+from tests.support.dns.zones import view, zones
 from tests.support.repository import ROOT
 
 pytestmark = [

@@ -25,8 +25,11 @@ from node.util.egress import EgressPolicy
 from node.util.faults import faults
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A
-from tests.node.probe.faulty_servers import eventually, listening, responds, server_tls
-from tests.node.probe.virtual_time import (
+from tests.support.probe.faulty_servers import eventually, listening, responds, server_tls
+from tests.support.probe.http_servers import OK, moved, recording
+from tests.support.probe.probers import probe_times, run_probers
+from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
+from tests.support.probe.virtual_time import (
     ALONE,
     REFUSED,
     SILENT,
@@ -37,9 +40,6 @@ from tests.node.probe.virtual_time import (
     service,
     until,
 )
-from tests.support.probe.http_servers import OK, moved, recording
-from tests.support.probe.probers import probe_times, run_probers
-from tests.support.probe.resolvers import HANGS, SERVFAIL, StubResolver
 from tests.support.state.hosts import record
 
 LB = "lb.example.net"

@@ -10,11 +10,11 @@ from node.health.check import Check
 from node.probe.checks import run
 from node.probe.protocols.datagram import open_datagram
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import descriptors
 from tests.support.netns import Lab, why_not
 from tests.support.ports import free_port, needs_ipv6
+from tests.support.probe import faulty_servers
 from tests.support.probe.datagram_server import datagram_server
+from tests.support.probe.faulty_servers import descriptors
 
 FQDN = from_text("www.example.test")
 

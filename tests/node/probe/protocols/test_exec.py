@@ -14,8 +14,8 @@ from node.probe.checks import ProbeResources, run
 from node.probe.deadline import Deadline
 from node.util.programs import read_output
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import descriptors, eventually
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import descriptors, eventually
 from tests.support.wait import wait_until
 
 FQDN = from_text("db.example.test")

@@ -13,8 +13,8 @@ from node.probe.checks import run
 from node.probe.protocols.grpc import GrpcReader, build_call
 from node.probe.result import ProbeFailed
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import listening
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import listening
 
 FQDN = from_text("www.example.test")
 SETTINGS = bytes.fromhex("000000040000000000")

@@ -9,9 +9,9 @@ import pytest
 from node.health.check import Check
 from node.probe.checks import ProbeResources, run
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import descriptors, eventually, listening, responds, server_tls
 from tests.support.ports import free_port
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import descriptors, eventually, listening, responds, server_tls
 
 FQDN = from_text("www.example.test")
 TIMEOUT_S = 0.4

@@ -16,8 +16,8 @@ from node.probe.protocols.http_request import HttpRequest, encode_request
 from node.probe.protocols.http_response import BODY_BYTES_MAX, HttpReader
 from node.probe.result import ProbeFailed
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import (
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import (
     listening,
     responds,
     responds_and_stays_open,

@@ -12,7 +12,8 @@ from node.probe.checks import ProbeResources, run
 from node.probe.protocols import datagram, tcp
 from node.probe.protocols.http_request import HttpRequest, advise_acceptance, follow_redirect
 from node.probe.result import ProbeFailed, Progress
-from tests.node.probe.faulty_servers import (
+from tests.support.ports import free_port
+from tests.support.probe.faulty_servers import (
     PATIENCE_S,
     full_backlog,
     listening,
@@ -23,7 +24,6 @@ from tests.node.probe.faulty_servers import (
     responds_slowly,
     server_tls,
 )
-from tests.support.ports import free_port
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
 
 LOCAL = "127.0.0.1"

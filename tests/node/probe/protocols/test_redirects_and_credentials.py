@@ -20,7 +20,7 @@ from node.probe.credential_sources import credential_sources
 from node.probe.credentials import REREAD_S
 from node.probe.protocols.http_request import HttpRequest, describe_location, follow_redirect
 from node.zone.name import from_text
-from tests.node.probe.faulty_servers import listening, server_tls
+from tests.support.probe.faulty_servers import listening, server_tls
 from tests.support.probe.http_servers import FQDN, OK, moved, recording
 
 SECRETS = {"credentials": "shop", "headers": (("X-Key", "hunter2"),)}

@@ -11,9 +11,9 @@ from node.probe.checks import run
 from node.probe.protocols.tcp import explain_connect_error, explain_os_error
 from node.probe.result import Progress
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import listening, responds_by_line
 from tests.support.ports import free_port, needs_ipv6
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import listening, responds_by_line
 
 FQDN = from_text("db.example.test")
 

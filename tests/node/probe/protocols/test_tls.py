@@ -12,8 +12,8 @@ from node.probe.checks import ProbeResources, run, tls_name
 from node.probe.protocols.tcp import explain_os_error
 from node.probe.result import Progress
 from node.zone.name import from_text
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import listening, responds, server_tls
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import listening, responds, server_tls
 
 FQDN = from_text("www.example.test")
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

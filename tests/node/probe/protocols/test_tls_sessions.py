@@ -14,8 +14,8 @@ from node.probe.protocols import tls as sessions
 from node.probe.protocols.tls import RESUMED_S_MAX
 from node.state.model.command import CastVotes, HealthVote
 from node.zone.name import from_text
-from tests.node.probe.faulty_servers import listening, read_head, server_tls
-from tests.node.probe.virtual_time import ALONE, REFUSED, World, run_virtually, service, until
+from tests.support.probe.faulty_servers import listening, read_head, server_tls
+from tests.support.probe.virtual_time import ALONE, REFUSED, World, run_virtually, service, until
 
 FQDN = from_text("www.example.test")
 OTHER = from_text("other.example.test")

@@ -8,9 +8,9 @@ import pytest
 import trustme
 
 from node.probe.protocols.transport import REPEAT_S, TcpTransport, Tls, TlsTransport
-from tests.node.probe import faulty_servers
-from tests.node.probe.faulty_servers import descriptors, eventually, listening
 from tests.support.ports import free_port
+from tests.support.probe import faulty_servers
+from tests.support.probe.faulty_servers import descriptors, eventually, listening
 
 
 class RecordingProtocol(asyncio.Protocol):

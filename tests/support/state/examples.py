@@ -105,9 +105,9 @@ from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import A, RRset
-from tests.node.state.conftest import SETTINGS, WWW, ZONE, rrset, service
 from tests.support.kind_examples import EXAMPLES, put
 from tests.support.state.hosts import put_alias
+from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset, service
 
 _SETTINGS = ZoneSettings((from_text("ns1.example.org"),), from_text("host.example.org"), 1, 2, 3, 4, 5)
 _RRSET = RRset(WWW, 1, 60, (b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x02"), "a comment", disabled=True)

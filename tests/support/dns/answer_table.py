@@ -11,7 +11,7 @@ from node.dns.worker.native import NativeReader
 from node.state.state import Changed
 from node.zone.name import Name
 from node.zone.zone import Zone
-from tests.node.dns.zones import UDP, view
+from tests.support.dns.zones import UDP, view
 
 LOOPBACK = b"\x7f\x00\x00\x01"
 

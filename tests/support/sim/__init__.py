@@ -1,1 +1,0 @@
-"""Shared code for tests of simulated clusters."""

@@ -25,7 +25,7 @@ from raft.storage.compaction import QUIET_S
 from scripts.bench.raft import number_text, show_environment
 from scripts.bench.support import dns_load, dns_servers
 from scripts.bench.support.process_usage import memory_mb, processor_s
-from scripts.bench.support.raft_cluster import Cluster
+from scripts.bench.support.raft_cluster import BenchmarkCluster
 from scripts.bench.support.raft_etcd import Etcd
 from scripts.bench.support.raft_quorumdns import OursHttp
 
@@ -195,7 +195,7 @@ async def _import(ours: OursHttp, home: Path, records: int) -> None:
     await ours.import_zone((home / "zone").read_bytes())
 
 
-async def _until_idle(cluster: Cluster, window_s: float) -> None:
+async def _until_idle(cluster: BenchmarkCluster, window_s: float) -> None:
     before_s = -1.0
     while (used_s := processor_s(cluster.pids[0], with_children=False)) - before_s > 0.03 * window_s:
         before_s = used_s

@@ -3,7 +3,16 @@
 from collections import defaultdict
 from itertools import pairwise
 
-from tests.incidents.cluster import NO_QUORUM, OBSERVED, OBSERVER, Attempt, Cluster, Inbox, ProblemKey, Round
+from tests.incidents.cluster import (
+    NO_QUORUM,
+    OBSERVED,
+    OBSERVER,
+    Attempt,
+    Inbox,
+    IncidentCluster,
+    ProblemKey,
+    Round,
+)
 from tests.incidents.event_promises import (
     RETRY_MAX_S,
     TAKEOVER_S,
@@ -37,7 +46,7 @@ def _key_of(body: Body) -> ProblemKey:
     return NO_QUORUM if code == "no_quorum" else (code, body["subject"].removeprefix(f"{code} "))
 
 
-def check_alarms(cluster: Cluster, inbox: Inbox, end_s: float) -> None:
+def check_alarms(cluster: IncidentCluster, inbox: Inbox, end_s: float) -> None:
     by_problem: dict[ProblemKey, list[tuple[Attempt, Body]]] = defaultdict(list)
     for attempt in inbox.alarms:
         for body in attempt.bodies:
@@ -58,7 +67,7 @@ def check_alarms(cluster: Cluster, inbox: Inbox, end_s: float) -> None:
             _check_last_word(cluster, inbox, key, by_problem[key], at_s - 0.001)
 
 
-def _check_reason(cluster: Cluster, inbox: Inbox, body: Body, where: str) -> None:
+def _check_reason(cluster: IncidentCluster, inbox: Inbox, body: Body, where: str) -> None:
     """The node that has raised or ended an alarm has watched the problem, or its absence, for long enough."""
     key = _key_of(body)
     assert body["event"] == _events_of(key)[body["phase"] == "resolved"], where
@@ -108,7 +117,7 @@ def _latest_episode(rounds: list[Round], key: ProblemKey) -> list[str]:
     return severities
 
 
-def _check_repetitions(cluster: Cluster, inbox: Inbox, told: list[tuple[Attempt, Body]]) -> None:
+def _check_repetitions(cluster: IncidentCluster, inbox: Inbox, told: list[tuple[Attempt, Body]]) -> None:
     """While all is well with nodes and receiver, each message is news."""
     for (earlier, old), (attempt, new) in pairwise(told):
         where = f"{inbox.receiver.name}, {attempt.at_s:.1f} s, {new['id']} from {attempt.node}"
@@ -137,7 +146,7 @@ def _retries_end_s(
     return end_s
 
 
-def _find_truth(cluster: Cluster, key: ProblemKey, at_s: float) -> tuple[str | None, float]:
+def _find_truth(cluster: IncidentCluster, key: ProblemKey, at_s: float) -> tuple[str | None, float]:
     """Return the severity of a problem, "" if it is absent, or None if no node can tell; and since when that holds."""
     changed_s, running, majority = [change for change in cluster.node_changes if change[0] <= at_s][-1]
     is_complete = len(majority) == len(NODES)
@@ -165,7 +174,7 @@ def _find_truth(cluster: Cluster, key: ProblemKey, at_s: float) -> tuple[str | N
 
 
 def _check_last_word(
-    cluster: Cluster, inbox: Inbox, key: ProblemKey, told: list[tuple[Attempt, Body]], at_s: float
+    cluster: IncidentCluster, inbox: Inbox, key: ProblemKey, told: list[tuple[Attempt, Body]], at_s: float
 ) -> None:
     """When the delays have passed, the last message about a problem says how things are."""
     severity, since_s = _find_truth(cluster, key, at_s)

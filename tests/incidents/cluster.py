@@ -71,7 +71,7 @@ class Round:
     """The severity of each problem."""
 
 
-class Cluster:
+class IncidentCluster:
     """The log, the faults of the moment, and a record of all that has happened."""
 
     def __init__(self, receivers: Sequence[Receiver], folder: Path, *, sends_events: bool) -> None:
@@ -159,7 +159,7 @@ class Cluster:
 class Node:
     """One process. Its State stays as it is while it has no quorum."""
 
-    def __init__(self, name: str, cluster: Cluster) -> None:
+    def __init__(self, name: str, cluster: IncidentCluster) -> None:
         self._name = name
         self._cluster = cluster
         self._started_s = now_s()

@@ -13,7 +13,7 @@ from typing import Any
 from node.notify.settings import Receiver
 from node.state.state import ServiceState, State, newest_events
 from node.zone.name import to_text
-from tests.incidents.cluster import EPOCH_MS, Attempt, Cluster, Inbox
+from tests.incidents.cluster import EPOCH_MS, Attempt, Inbox, IncidentCluster
 
 Body = dict[str, Any]
 AlertKey = tuple[str, str]
@@ -58,11 +58,11 @@ def retry_s(failures: int) -> int:
     return min(2**failures, RETRY_MAX_S) if failures else 0
 
 
-def last_node_change_s(cluster: Cluster, at_s: float) -> float:
+def last_node_change_s(cluster: IncidentCluster, at_s: float) -> float:
     return max(changed_s for changed_s, _, _ in cluster.node_changes if changed_s <= at_s)
 
 
-def is_calm(cluster: Cluster, from_s: float, until_s: float) -> bool:
+def is_calm(cluster: IncidentCluster, from_s: float, until_s: float) -> bool:
     """Return whether all nodes were running and connected for this whole time."""
     changes = [change for change in cluster.node_changes if change[0] <= until_s]
     if not changes:
@@ -257,7 +257,7 @@ def _find_brief_outages(bodies: list[Body]) -> list[Body]:
     return [body for body in bodies if body["event"] == ENDPOINT_DOWN and body["subject"] in left]
 
 
-def check_alerts(cluster: Cluster) -> None:
+def check_alerts(cluster: IncidentCluster) -> None:
     """After each log entry, the open alerts of a receiver are the outages that are not muted."""
     outages: list[dict[AlertKey, Outage]] = []
     for state in cluster.states:
@@ -286,7 +286,7 @@ def _position(body: Body) -> tuple[int, int]:
 # --- when and how often ---------------------------------------------------------------------------
 
 
-def check_deliveries(cluster: Cluster, inbox: Inbox) -> None:
+def check_deliveries(cluster: IncidentCluster, inbox: Inbox) -> None:
     """Messages come in order and in time. They come twice only if a node fails."""
     name = inbox.receiver.name
     attempts_by_id: Counter[str] = Counter()
@@ -334,7 +334,7 @@ def _check_message(name: str, attempt: Attempt, where: str) -> None:
 
 
 def _check_time(
-    cluster: Cluster, name: str, attempt: Attempt, previous: Attempt | None, failures: int, where: str
+    cluster: IncidentCluster, name: str, attempt: Attempt, previous: Attempt | None, failures: int, where: str
 ) -> None:
     gather_s = GATHER_S if name in PEOPLE else 0
     due_s = min(map(happened_s, attempt.bodies)) + gather_s

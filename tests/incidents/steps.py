@@ -19,7 +19,7 @@ from node.state.model.command import (
 from node.state.model.command_types import ClearOverrides, EndHolds, EndpointKey, SetMaintenance, SetOverrides
 from node.state.state import Accepted, ServiceState
 from node.zone.name import Name, format_name, from_text
-from tests.incidents.cluster import OBSERVED, Cluster, now_s, wall_ms
+from tests.incidents.cluster import OBSERVED, IncidentCluster, now_s, wall_ms
 from tests.support.state.hosts import LB, NODES, pool
 
 SERVICES = ("www.example.org", "api.example.org")
@@ -37,7 +37,7 @@ PROBLEMS = (
 class ServiceSteps:
     """Servers fail and recover, host names change, and operators act."""
 
-    def __init__(self, cluster: Cluster, random: Random) -> None:
+    def __init__(self, cluster: IncidentCluster, random: Random) -> None:
         self._cluster = cluster
         self._random = random
         self._dead: set[str] = set()
@@ -185,7 +185,7 @@ class ServiceSteps:
 class ClusterSteps:
     """Nodes stop and are cut off, receivers fail, and problems of the status come and go."""
 
-    def __init__(self, cluster: Cluster, random: Random) -> None:
+    def __init__(self, cluster: IncidentCluster, random: Random) -> None:
         self._cluster = cluster
         self._random = random
 

@@ -12,7 +12,7 @@ from node.notify import alarm_file
 from node.notify.settings import Chat, Mail, Receiver, Subscription, Webhook
 from node.util.faults import faults
 from tests.incidents.alarm_promises import SETTLING_S, check_alarms
-from tests.incidents.cluster import Cluster, now_s
+from tests.incidents.cluster import IncidentCluster, now_s
 from tests.incidents.event_promises import RETRY_MAX_S, check_alerts, check_deliveries
 from tests.incidents.steps import PROBLEMS, SERVICES, ClusterSteps, ServiceSteps
 from tests.support.probe.virtual_time import run_virtually
@@ -54,7 +54,7 @@ def _save_alarms_without_threads(monkeypatch: pytest.MonkeyPatch) -> Iterator[No
     faults.end_all("receiver_failing")
 
 
-async def _fail_services(cluster: Cluster, random: Random, note: Note) -> None:
+async def _fail_services(cluster: IncidentCluster, random: Random, note: Note) -> None:
     services = ServiceSteps(cluster, random)
     others = ClusterSteps(cluster, random)
     for _ in range(60):
@@ -76,7 +76,7 @@ async def _fail_services(cluster: Cluster, random: Random, note: Note) -> None:
     await _wait_for_events(cluster)
 
 
-async def _wait_for_events(cluster: Cluster) -> None:
+async def _wait_for_events(cluster: IncidentCluster) -> None:
     """Wait until the receivers are through with the present events, or no node tries any more."""
     end = cluster.state.events_next
     inboxes = cluster.inboxes
@@ -90,7 +90,7 @@ async def _wait_for_events(cluster: Cluster) -> None:
         await asyncio.sleep(1)
 
 
-async def _fail_nodes(cluster: Cluster, random: Random, note: Note) -> None:
+async def _fail_nodes(cluster: IncidentCluster, random: Random, note: Note) -> None:
     steps = ClusterSteps(cluster, random)
     node_share = random.choice((0.05, 0.2, 0.4))
     receiver_share = random.choice((0, 0.1, 0.2))
@@ -111,11 +111,13 @@ async def _fail_nodes(cluster: Cluster, random: Random, note: Note) -> None:
     await asyncio.sleep(SETTLING_S + RETRY_MAX_S + 20)
 
 
-def _run(seed: int, folder: Path, play: Callable[[Cluster, Random, Note], Awaitable[None]]) -> Cluster:
+def _run(
+    seed: int, folder: Path, play: Callable[[IncidentCluster, Random, Note], Awaitable[None]]
+) -> IncidentCluster:
     """Play the steps of a seed, and check all promises."""
     lines = []
 
-    async def main() -> Cluster:
+    async def main() -> IncidentCluster:
         def note(step: str | None) -> None:
             if step is not None:
                 lines.append(f"{now_s():7.1f} s, entry {cluster.state.index}: {step}")
@@ -123,7 +125,7 @@ def _run(seed: int, folder: Path, play: Callable[[Cluster, Random, Note], Awaita
         receivers = [HOOK, OTHER_RECEIVERS[seed % len(OTHER_RECEIVERS)]]
         if play is _fail_services:
             receivers.append(Receiver("filtered", HOOK.channel, FILTERS[seed % len(FILTERS)]))
-        cluster = Cluster(receivers, folder, sends_events=play is _fail_services)
+        cluster = IncidentCluster(receivers, folder, sends_events=play is _fail_services)
         random = Random(seed)
         await ClusterSteps(cluster, random).restore_nodes()
         await asyncio.sleep(1)

@@ -31,7 +31,7 @@ class Load:
     """Processor time of all nodes for one request, in microseconds."""
 
 
-class Cluster:
+class BenchmarkCluster:
     """The base of both kinds of cluster: it runs the processes and times them."""
 
     name = ""

@@ -12,10 +12,10 @@ from typing import Any
 
 from scripts.bench.support import etcd_client, http_client
 from scripts.bench.support.load_loops import closed_loop, first_success
-from scripts.bench.support.raft_cluster import NODES, READY_S, Cluster, Load, free_ports, http_loop
+from scripts.bench.support.raft_cluster import NODES, READY_S, BenchmarkCluster, Load, free_ports, http_loop
 
 
-class Etcd(Cluster):
+class Etcd(BenchmarkCluster):
     """etcd with the defaults of its package. Its clients share one gRPC connection to the leader."""
 
     name = "etcd"

@@ -14,7 +14,7 @@ from typing import Any
 
 from scripts.bench.support import http_client
 from scripts.bench.support.dns_servers import UPDATE_SECRET, await_answer, stay_on, write_certificate
-from scripts.bench.support.raft_cluster import NODES, READY_S, Cluster, Load, free_ports, http_loop
+from scripts.bench.support.raft_cluster import NODES, READY_S, BenchmarkCluster, Load, free_ports, http_loop
 
 ROOT = Path(__file__).resolve().parents[3]
 CONFIG = """
@@ -45,7 +45,7 @@ def address_of(number: int) -> str:
     return f"127.0.0.{number + 1}"
 
 
-class Ours(Cluster):
+class Ours(BenchmarkCluster):
     """The log with the state it drives; writers run in the leader's process."""
 
     name = "ours"
@@ -128,7 +128,7 @@ class Ours(Cluster):
         return answer
 
 
-class OursHttp(Cluster):
+class OursHttp(BenchmarkCluster):
     """Complete nodes that get their writes through the HTTP API."""
 
     name = "ours"

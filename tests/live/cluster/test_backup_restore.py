@@ -19,7 +19,7 @@ from tests.support.nodes import ask
 from tests.support.ports import free_ports
 from tests.support.repository import ROOT
 from tests.support.single_node import Node
-from tests.support.state.machine import SETTINGS, Cluster
+from tests.support.state.machine import SETTINGS, MemoryCluster
 from tests.support.wait import wait_until
 
 pytestmark = [pytest.mark.xdist_group("fixed ports"), pytest.mark.safety]
@@ -197,7 +197,7 @@ def test_restore_needs_a_majority_and_one_copy_of_the_file(backup: tuple[Path, N
 
 def write_large_backup(path: Path) -> None:
     zone = from_text("write_large_backup.test")
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(Seed((Member("dev"),), (PutZone(zone, SETTINGS),)))
     for first in range(0, 40_000, 8_000):
         names = (from_text(f"h{number}", zone) for number in range(first, first + 8_000))

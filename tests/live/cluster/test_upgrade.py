@@ -100,7 +100,7 @@ class SignedQueries:
                 self.answered[number] += 1
 
 
-class Cluster:
+class UpgradableCluster:
     """Three nodes whose versions can be changed."""
 
     def __init__(self, nodes: Nodes) -> None:
@@ -275,11 +275,11 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def cluster_under_load(folder: Path, code: Path) -> Iterator[Cluster]:
+def cluster_under_load(folder: Path, code: Path) -> Iterator[UpgradableCluster]:
     """Start a cluster of one version. After the block, no query may be lost, and all nodes must have all writes."""
     transfers = 'allow_transfer = ["10.99.0.0/16"]'
     with three_nodes(folder, dns=transfers, more=common_tables(folder), code=code) as nodes:
-        cluster = Cluster(nodes)
+        cluster = UpgradableCluster(nodes)
         cluster.qdns(code, "dnssec", "sign", ZONE, "--yes")
         for number in nodes.numbers:
             wait_until(partial(nodes.answer, number, ZONE, "DNSKEY"), f"ns{number} has the signed zone")
@@ -390,7 +390,7 @@ def test_careless_and_skipped_versions_lose_no_write(tmp_path: Path) -> None:
         follow_versions_that_disagree(cluster, careless)
 
 
-def follow_versions_that_disagree(cluster: Cluster, careless: Path) -> None:
+def follow_versions_that_disagree(cluster: UpgradableCluster, careless: Path) -> None:
     """Upgrade a majority behind a snapshot, and go back with the commands of the page."""
     nodes = cluster.nodes
     section = read_section("Versions that disagree")
@@ -446,7 +446,7 @@ def test_steps_for_a_patch_release_that_corrects_a_rule(tmp_path: Path) -> None:
     fixed = versions.make_version_with_fix(tmp_path / "fixed")
     section = read_section("Patch releases that correct a rule")
     with three_nodes(tmp_path) as nodes:
-        cluster = Cluster(nodes)
+        cluster = UpgradableCluster(nodes)
         follow_check_that_refuses(cluster, fixed, section)
         follow_repair_from_upgraded_node(cluster, fixed, section)
 
@@ -458,7 +458,7 @@ def read_ttls(nodes: Nodes, name: str) -> list[int | None]:
     return [answer[0].ttl if answer else None for answer in answers]
 
 
-def follow_check_that_refuses(cluster: Cluster, fixed: Path, section: str) -> None:
+def follow_check_that_refuses(cluster: UpgradableCluster, fixed: Path, section: str) -> None:
     """Upgrade ns1, whose journal has an entry that the fix applies differently."""
     nodes, config = cluster.nodes, cluster.nodes.folder / "cluster.toml"
     cluster.write_short_ttl(1, "before")
@@ -486,7 +486,7 @@ def follow_check_that_refuses(cluster: Cluster, fixed: Path, section: str) -> No
     wait_for(lambda: read_ttls(nodes, "before") == [5, 5, 5], "the entry keeps its old effect")
 
 
-def follow_repair_from_upgraded_node(cluster: Cluster, fixed: Path, section: str) -> None:
+def follow_repair_from_upgraded_node(cluster: UpgradableCluster, fixed: Path, section: str) -> None:
     """Let the upgraded ns1 disagree with the majority, and give its data to the others."""
     nodes, config = cluster.nodes, ("-c", str(cluster.nodes.folder / "cluster.toml"))
     (options,) = map(shlex.split, re.findall(r"^ +qdns node repair (.*)", section, re.MULTILINE))

@@ -52,7 +52,7 @@ TOKENS = (
 )
 
 
-class Cluster(FakeCluster):
+class ThreadedCluster(FakeCluster):
     """One that applies in a thread, as the log does."""
 
     async def propose(
@@ -67,9 +67,9 @@ class Cluster(FakeCluster):
         return Committed(self.state.index, result)
 
 
-def filled() -> Cluster:
+def filled() -> ThreadedCluster:
     """Return a cluster with much in it."""
-    cluster = Cluster()
+    cluster = ThreadedCluster()
     cluster.do(SEED)
     cluster.do(BatchCommand(tuple(PutZone(from_text(f"z{each}.test"), SETTINGS) for each in range(ZONES))))
     rrsets = tuple(

@@ -64,7 +64,7 @@ def put_rrset(name: str, type_: int, text: str, **fields: Any) -> PutRRset:
     return PutRRset(msgspec.structs.replace(rrset, **fields))
 
 
-class Cluster(TimedState):
+class ExampleState(TimedState):
     """A state with names of all kinds, and a service with three endpoints."""
 
     def __init__(self, **fields: Any) -> None:
@@ -102,7 +102,7 @@ class Cluster(TimedState):
 
 
 def test_reason_for_name() -> None:
-    cluster = Cluster()
+    cluster = ExampleState()
     for name, type_, expected in (
         ("www.example.net", A, "www.example.net is not in any zone of this cluster; its zones: example.org"),
         ("nothing.example.org", A, "nothing.example.org does not exist in the zone example.org ("),
@@ -118,7 +118,7 @@ def test_reason_for_name() -> None:
 
 
 def test_explanation_ends_at_a_cname_to_another_zone() -> None:
-    cluster = Cluster()
+    cluster = ExampleState()
     other = from_text("example.net")
     cluster.do(PutZone(other, SETTINGS))
     cluster.do(ChangeZone(other, (put_rrset("shop.example.net", CNAME, "www.example.org."),)))
@@ -130,7 +130,7 @@ def test_explanation_ends_at_a_cname_to_another_zone() -> None:
 
 def test_reason_for_withdrawn_endpoint() -> None:
     """Votes, rule, and when it is published again."""
-    cluster = Cluster()
+    cluster = ExampleState()
     cluster.cast(ONE, False, "n1", "n2")
     text = cluster.text("alias.example.org")
     for expected in (
@@ -150,7 +150,7 @@ def test_reason_for_withdrawn_endpoint() -> None:
 
 
 def test_reason_for_override() -> None:
-    cluster = Cluster()
+    cluster = ExampleState()
     cluster.do(SetOverrides((EndpointKey(WWW, ONE),), "drain", until_ms=1_700_000_600_000))
     assert "drained since" in cluster.text("www.example.org")
     assert "by alice: work, until 2023-11-14 22:23:20 UTC" in cluster.text("www.example.org")
@@ -159,7 +159,7 @@ def test_reason_for_override() -> None:
 
 
 def test_reason_for_fail_open_and_kept_verdict() -> None:
-    cluster = Cluster()
+    cluster = ExampleState()
     for address in ADDRESSES:
         cluster.cast(address, False)
     assert "fail-open applies: 0 of 3 counted endpoints are up" in cluster.text("www.example.org")
@@ -211,7 +211,7 @@ NAMES = ("www", "alias", "loop", "x.wild", "deep", "off", "short", "nothing")
 @given(SERVICES, st.lists(ACTIONS, max_size=12))
 def test_explain_agrees_with_lookup(fields: dict[str, Any], actions: list[Any]) -> None:
     """Also after a restart from a snapshot."""
-    cluster = Cluster(**fields)
+    cluster = ExampleState(**fields)
     for action in actions:
         cluster.try_(action)
     restored = load(dump(cluster.state))

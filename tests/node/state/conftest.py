@@ -4,14 +4,14 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.state.machine import Cluster, seeded
+from tests.support.state.machine import MemoryCluster, seeded
 
 
 @pytest.fixture(name="cluster")
-def _cluster() -> Cluster:
+def _cluster() -> MemoryCluster:
     return seeded()
 
 
 @pytest.fixture(name="new_cluster")
-def _new_cluster() -> Callable[[], Cluster]:
-    return Cluster
+def _new_cluster() -> Callable[[], MemoryCluster]:
+    return MemoryCluster

@@ -48,7 +48,7 @@ from node.zone.zone import RENEWAL_HISTORY_RRSETS
 from tests.support.state.commands import accept
 from tests.support.state.examples import HISTORY, KEYRING
 from tests.support.state.machine import WWW, ZONE, rrset
-from tests.support.state.signing import DAY_S, TIME_S, Cluster, findings, many, signed
+from tests.support.state.signing import DAY_S, TIME_S, SigningCluster, findings, many, signed
 
 NODES = ("ns1", "ns2", "ns3")
 SHORT_LISTS = (
@@ -168,7 +168,7 @@ def test_newest_change_stays_although_it_is_larger_than_the_zone(monkeypatch: py
 
 @pytest.mark.parametrize(("is_signed", "addresses"), [(False, 1), (False, 50), (True, 1)])
 def test_estimate_covers_a_zone_after_a_restart(is_signed: bool, addresses: int) -> None:
-    cluster = signed() if is_signed else Cluster()
+    cluster = signed() if is_signed else SigningCluster()
     records = rrset("host", "A", *(f"192.0.2.{number}" for number in range(addresses)))
     for ttl in range(100):
         accept(cluster, ChangeZone(ZONE, (PutRRset(replace(records, ttl=ttl)),)))
@@ -183,7 +183,7 @@ def test_estimate_covers_a_zone_after_a_restart(is_signed: bool, addresses: int)
 @pytest.mark.parametrize("comment", ["", "ab"])
 def test_history_of_many_short_records_is_limited(monkeypatch: pytest.MonkeyPatch, comment: str) -> None:
     monkeypatch.setattr("node.zone.zone.HISTORY_RRSETS_MAX", 100)
-    cluster = Cluster()
+    cluster = SigningCluster()
     records = rrset("host", "A", *(f"192.0.2.{number}" for number in range(250)))
     records = with_comments(records, dict.fromkeys(records.rdatas[1:], comment))
     for ttl in range(25):
@@ -193,7 +193,7 @@ def test_history_of_many_short_records_is_limited(monkeypatch: pytest.MonkeyPatc
 
 
 def test_staged_copy_is_the_same_after_a_restart() -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     accept(cluster, StageImport("first", ZONE, 0, many(1)))
     accept(cluster, CommitImport(ZONE, "first", 1))
     accept(cluster, StageImport("second", ZONE, 0, many(2)))

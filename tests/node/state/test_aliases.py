@@ -52,7 +52,7 @@ from tests.support.dns.zones import ask, lines, query
 from tests.support.state import signing
 from tests.support.state.commands import accept, refusal, restored, undo_last
 from tests.support.state.hosts import ORG, HostCluster
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 from tests.support.state.quotas import quota
 
 SHOP = from_text("shop", ZONE)
@@ -65,18 +65,18 @@ def change(*changes: Change) -> ChangeZone:
     return ChangeZone(ZONE, changes, first_addresses=FOUND)
 
 
-def addresses(cluster: Cluster, name: Name = SHOP) -> list[str]:
+def addresses(cluster: MemoryCluster, name: Name = SHOP) -> list[str]:
     rrsets = filter(None, (cluster.state.zones[ZONE].get(name, type_) for type_ in (A, AAAA)))
     return [rdata_to_text(present.type, rdata) for present in rrsets for rdata in present.rdatas]
 
 
 @pytest.fixture(name="aliased")
-def _aliased(cluster: Cluster) -> Cluster:
+def _aliased(cluster: MemoryCluster) -> MemoryCluster:
     accept(cluster, change(PutRRset(TO_LB)))
     return cluster
 
 
-def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
+def test_addresses_come_and_go_with_the_record(cluster: MemoryCluster) -> None:
     applied = cluster.do(change(PutRRset(TO_LB)))
     assert addresses(cluster) == ["198.51.100.1", "2001:db8::1"]
     assert {event.kind for event in applied.changed.events} == {"zone.changed"}
@@ -90,12 +90,12 @@ def test_addresses_come_and_go_with_the_record(cluster: Cluster) -> None:
     assert SHOP not in cluster.state.aliases
 
 
-def test_cname_at_the_apex_suggests_an_alias(cluster: Cluster) -> None:
+def test_cname_at_the_apex_suggests_an_alias(cluster: MemoryCluster) -> None:
     cname = replace(rrset("shop", "CNAME", "lb.example.net."), name=ZONE)
     assert "use an ALIAS record" in cluster.do(change(PutRRset(cname))).result.hint
 
 
-def test_swaps_take_one_entry(aliased: Cluster) -> None:
+def test_swaps_take_one_entry(aliased: MemoryCluster) -> None:
     accept(aliased, change(AddRdatas(STATIC), DeleteRRset(SHOP, ALIAS)))
     assert addresses(aliased) == ["192.0.2.80"]
     assert SHOP not in aliased.state.aliases
@@ -127,16 +127,16 @@ def test_swaps_take_one_entry(aliased: Cluster) -> None:
         (SetOverrides((EndpointKey(SHOP, "lb.example.net"),), "down"), "is an ALIAS record"),
     ],
 )
-def test_refusals(aliased: Cluster, command: ChangeZone, reason: str) -> None:
+def test_refusals(aliased: MemoryCluster, command: ChangeZone, reason: str) -> None:
     assert reason in refusal(aliased, command)
 
 
-def test_deleting_an_alias_never_deletes_a_service(cluster: Cluster) -> None:
+def test_deleting_an_alias_never_deletes_a_service(cluster: MemoryCluster) -> None:
     accept(cluster, change(DeleteRRset(WWW, ALIAS)))
     assert WWW in cluster.state.services
 
 
-def test_quota(aliased: Cluster) -> None:
+def test_quota(aliased: MemoryCluster) -> None:
     accept(aliased, quota(aliases=2, services=0), change(PutRRset(rrset("a", "ALIAS", "www"))))
     assert "3 aliases" in refusal(aliased, change(PutRRset(rrset("b", "ALIAS", "www"))))
 
@@ -158,7 +158,7 @@ def test_the_default_quota_keeps_entries_short() -> None:
     assert not cluster.state.aliases
 
 
-def test_undo(cluster: Cluster) -> None:
+def test_undo(cluster: MemoryCluster) -> None:
     accept(cluster, DeleteService(WWW), change(PutRRset(STATIC)), change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))
     undo_last(cluster)
     assert addresses(cluster) == ["192.0.2.80"]
@@ -172,7 +172,7 @@ def test_undo(cluster: Cluster) -> None:
     assert SHOP in cluster.state.aliases
 
 
-def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: Cluster) -> None:
+def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: MemoryCluster) -> None:
     def is_limited() -> bool:
         return cluster.state.aliases[SHOP].host.is_limited
 
@@ -184,7 +184,7 @@ def test_the_author_of_the_target_decides_whether_it_is_limited(cluster: Cluster
     assert is_limited()
 
 
-def test_plan(aliased: Cluster) -> None:
+def test_plan(aliased: MemoryCluster) -> None:
     services = (aliased.state.services[WWW].service,)
     same = DesiredState((PutZone(ZONE, SETTINGS, (TO_LB,)),), services)
     assert make_plan(aliased.state, same, prune=True).differences == ()
@@ -194,7 +194,7 @@ def test_plan(aliased: Cluster) -> None:
     assert addresses(aliased) == ["192.0.2.80"]
 
 
-def test_import_in_parts(aliased: Cluster) -> None:
+def test_import_in_parts(aliased: MemoryCluster) -> None:
     accept(
         aliased,
         StageImport("id", ZONE, 0, (DeleteRRset(SHOP, ALIAS),)),
@@ -207,7 +207,7 @@ def test_import_in_parts(aliased: Cluster) -> None:
     assert set(aliased.state.aliases) == {ZONE}
 
 
-def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Cluster) -> None:
+def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: MemoryCluster) -> None:
     accept(
         aliased,
         StageImport("id", ZONE, 0, (DeleteRRset(SHOP, ALIAS),)),
@@ -217,7 +217,7 @@ def test_an_import_that_writes_an_alias_again_keeps_its_addresses(aliased: Clust
     assert addresses(aliased) == ["198.51.100.1", "2001:db8::1"]
 
 
-def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: Cluster) -> None:
+def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: MemoryCluster) -> None:
     accept(aliased, StageImport("id", ZONE, 0, (PutRRset(rrset("new", "TXT", "x")),)))
     loaded = snapshot.load(snapshot.dump(aliased.state))
     applied = aliased.do(CommitImport(ZONE, "id", 1))
@@ -226,7 +226,7 @@ def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: Cluster) -> No
     assert applied.steps == aliased.do(CommitImport(ZONE, "id", 1)).steps
 
 
-def test_an_import_ends_with_its_zone(aliased: Cluster) -> None:
+def test_an_import_ends_with_its_zone(aliased: MemoryCluster) -> None:
     serial = aliased.state.zones[ZONE].serial
     soa = aliased.state.zones[ZONE].get(ZONE, SOA)
     accept(aliased, StageImport("id", ZONE, 0, ()), DeleteService(WWW), DeleteZone(ZONE))
@@ -235,18 +235,18 @@ def test_an_import_ends_with_its_zone(aliased: Cluster) -> None:
     assert aliased.do(CommitImport(ZONE, "id", 1)).result.hint == "import the zone again"
 
 
-def test_the_quota_holds_for_the_parts_of_an_import(cluster: Cluster) -> None:
+def test_the_quota_holds_for_the_parts_of_an_import(cluster: MemoryCluster) -> None:
     accept(cluster, quota(aliases=1), StageImport("id", ZONE, 0, (PutRRset(TO_LB),)))
     assert "2 aliases" in refusal(cluster, StageImport("id", ZONE, 1, (PutRRset(rrset("a", "ALIAS", "www")),)))
 
 
-def test_a_leased_address_replaces_an_alias(aliased: Cluster) -> None:
+def test_a_leased_address_replaces_an_alias(aliased: MemoryCluster) -> None:
     lease = LeaseRequest(LeaseKey(ZONE, SHOP, A), 60)
     accept(aliased, ChangeZone(ZONE, (DeleteRRset(SHOP, ALIAS), PutRRset(STATIC)), leases=(lease,)))
     assert (["192.0.2.80"], [lease.key]) == (addresses(aliased), list(aliased.state.leases))
 
 
-def transfer(cluster: Cluster, *rrsets: RRset) -> Refused | Accepted:
+def transfer(cluster: MemoryCluster, *rrsets: RRset) -> Refused | Accepted:
     """Make the zone a secondary zone, and let its primary send these records."""
     accept(cluster, DeleteService(WWW), DeleteZone(ZONE))
     accept(cluster, SECONDARY_ZONE.put(SecondaryZone(ZONE, ("192.0.2.53:53",))))
@@ -264,7 +264,9 @@ def transfer(cluster: Cluster, *rrsets: RRset) -> Refused | Accepted:
     ],
     ids=["address", "delegation", "ttl", "target", "signed"],
 )
-def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: tuple[RRset, ...]) -> None:
+def test_promotion_disables_an_alias_that_cannot_work(
+    cluster: MemoryCluster, rrsets: tuple[RRset, ...]
+) -> None:
     assert isinstance(transfer(cluster, *rrsets), Accepted)
     before = addresses(cluster)
     applied = cluster.do(PromoteZone(ZONE))
@@ -279,13 +281,13 @@ def test_promotion_disables_an_alias_that_cannot_work(cluster: Cluster, rrsets: 
     assert "shop.example.org" in event_text(event)
 
 
-def test_a_loop_does_not_prevent_promotion(cluster: Cluster) -> None:
+def test_a_loop_does_not_prevent_promotion(cluster: MemoryCluster) -> None:
     transfer(cluster, rrset("shop", "ALIAS", "a"), rrset("a", "ALIAS", "shop"))
     accept(cluster, PromoteZone(ZONE))
     assert "loop" in describe_host_problem(cluster.state.aliases[SHOP].host.problem)
 
 
-def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:
+def test_a_former_primary_does_not_read_other_zones(cluster: MemoryCluster) -> None:
     internal = from_text("internal.example")
     accept(cluster, PutZone(internal, SETTINGS, (replace(STATIC, name=internal),)))
     transfer(
@@ -299,12 +301,12 @@ def test_a_former_primary_does_not_read_other_zones(cluster: Cluster) -> None:
     assert addresses(cluster, from_text("a", ZONE)) == ["192.0.2.2"]
 
 
-def test_the_quota_holds_for_a_primary(cluster: Cluster) -> None:
+def test_the_quota_holds_for_a_primary(cluster: MemoryCluster) -> None:
     accept(cluster, quota(aliases=0))
     assert isinstance(transfer(cluster, TO_LB), Refused)
 
 
-def test_snapshots_and_backups(aliased: Cluster) -> None:
+def test_snapshots_and_backups(aliased: MemoryCluster) -> None:
     assert SHOP in snapshot.load(snapshot.dump(aliased.state)).aliases
     assert SHOP in restored(aliased.state).aliases
 
@@ -329,7 +331,7 @@ def test_an_alias_without_addresses_gives_a_signed_nodata(owner: str, asked: str
         assert "TYPE65401" not in "".join(map(str, response.authority))
 
 
-def test_a_secondary_never_gets_a_version_without_addresses(cluster: Cluster) -> None:
+def test_a_secondary_never_gets_a_version_without_addresses(cluster: MemoryCluster) -> None:
     accept(cluster, change(PutRRset(STATIC), *signing.many(20)))  # a smaller zone is sent as a whole
     serial = cluster.state.zones[ZONE].serial
     accept(cluster, change(DeleteRRset(SHOP, A), PutRRset(TO_LB)))

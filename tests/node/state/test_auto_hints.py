@@ -50,7 +50,7 @@ from node.zone.rrset import SOA, BadRdata, rdata_from_input, rdata_to_text, serv
 from tests.support.dns.classes import OFFICE, OTHER, Server, put, question
 from tests.support.state.classes import SIGN, for_class
 from tests.support.state.hosts import HostCluster, pool, put_alias
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 from tests.support.state.signing import findings
 
 HTTPS = 65
@@ -188,7 +188,7 @@ def test_failover_during_an_import() -> None:
     assert WITHOUT_SECOND.replace(" . ", " www.example.org. ") == answered(server, "new")
 
 
-def test_new_zone_has_hints(cluster: Cluster) -> None:
+def test_new_zone_has_hints(cluster: MemoryCluster) -> None:
     apex = from_text("example.net")
     rrsets = (rrset("example.net.", "HTTPS", AUTO), rrset("example.net.", "A", "192.0.2.9"))
     cluster.do(PutZone(apex, SETTINGS, rrsets))
@@ -216,7 +216,7 @@ def test_refusals() -> None:
     assert isinstance(cluster.do(put("www", "HTTPS", AUTO)).result, Accepted)
 
 
-def test_zone_check(cluster: Cluster) -> None:
+def test_zone_check(cluster: MemoryCluster) -> None:
     cluster.do(put("www", "HTTPS", "1 . ipv4hint=192.0.2.2,192.0.2.99"))
     cluster.do(put("bare", "HTTPS", AUTO))
     zone = cluster.state.zones[ZONE]
@@ -278,7 +278,7 @@ def test_mark_is_not_read_from_a_message() -> None:
         list(iter_records(update.to_wire()))
 
 
-def test_plan_has_no_difference(cluster: Cluster) -> None:
+def test_plan_has_no_difference(cluster: MemoryCluster) -> None:
     cluster.do(put("www", "HTTPS", AUTO))
 
     def count_differences(text: str) -> int:

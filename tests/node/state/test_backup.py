@@ -15,7 +15,7 @@ from node.state.model.command_types import PutRRset
 from node.state.snapshot import summarize
 from node.zone.zone import with_history
 from tests.support.state.backups import backup_of, small_backup
-from tests.support.state.machine import COMMANDS, WWW, ZONE, Cluster, rrset, seeded
+from tests.support.state.machine import COMMANDS, WWW, ZONE, MemoryCluster, rrset, seeded
 
 
 @given(st.lists(COMMANDS, max_size=20))
@@ -36,7 +36,7 @@ def test_backup_round_trip(history: list) -> None:  # type: ignore[type-arg]
     )
 
 
-def test_summarize_has_counts_and_digest(cluster: Cluster) -> None:
+def test_summarize_has_counts_and_digest(cluster: MemoryCluster) -> None:
     """It keeps no records in memory."""
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.1", "192.0.2.2")),)))
     summary = summarize(snapshot.dump(cluster.state))

@@ -25,7 +25,7 @@ from node.zone.name import from_text
 from node.zone.rrset import TXT
 from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
 from tests.support.state.examples import _ZONE_KEY, KEYRING
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, seeded
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, seeded
 
 ALL = Catalog(ONE, ("*",), (("shop.*", "shops"),), ("192.0.2.53:53",))
 
@@ -54,7 +54,7 @@ def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -
             assert len(listed) == len(set(listed) & set(state.zones))
 
 
-def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> None:
+def test_a_zone_that_is_created_again_has_another_label(cluster: MemoryCluster) -> None:
     accept(
         cluster, CATALOG.put(ALL), StageImport("id", SHOP, 0, (), create=SETTINGS), CommitImport(SHOP, "id", 1)
     )
@@ -67,7 +67,7 @@ def test_a_zone_that_is_created_again_has_another_label(cluster: Cluster) -> Non
     assert before[SHOP] != after[SHOP]
 
 
-def test_a_moved_zone_keeps_its_label(cluster: Cluster) -> None:
+def test_a_moved_zone_keeps_its_label(cluster: MemoryCluster) -> None:
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
     label = members_of(cluster.state, ONE)[SHOP]
     rest = CATALOG.put(Catalog(ONE, ("*", "!shop.*")))
@@ -98,18 +98,18 @@ _WRITE = ChangeZone(ONE, (PutRRset(rrset("a.one.invalid.", "TXT", "a")),))
         (BatchCommand((CATALOG.put(ALL), _WRITE)), "is a catalog"),
     ],
 )
-def test_refusals(cluster: Cluster, command: Command, words: str) -> None:
+def test_refusals(cluster: MemoryCluster, command: Command, words: str) -> None:
     accept(cluster, CATALOG.put(ALL))
     assert words in refusal(cluster, command)
 
 
-def test_a_signed_zone_does_not_delegate_a_catalog(cluster: Cluster) -> None:
+def test_a_signed_zone_does_not_delegate_a_catalog(cluster: MemoryCluster) -> None:
     cluster.keyring, name = KEYRING, from_text("catalog", ZONE)
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), CATALOG.put(Catalog(name, ("*",))))
     assert cluster.state.zones[ZONE].node(name) is None
 
 
-def test_plan_backup_and_undo(cluster: Cluster) -> None:
+def test_plan_backup_and_undo(cluster: MemoryCluster) -> None:
     desired = decode(encode(DesiredState(objects=(CATALOG.put(ALL),)))).desired
     accept(cluster, BatchCommand(make_plan(cluster.state, desired).steps))
     assert make_plan(cluster.state, desired).steps == ()
@@ -134,7 +134,7 @@ def test_plan_backup_and_undo(cluster: Cluster) -> None:
         ("unreachable", 105, ("unreachable", None, True)),
     ],
 )
-def test_lag(cluster: Cluster, serial: Serial, now_s: int, expected: object) -> None:
+def test_lag(cluster: MemoryCluster, serial: Serial, now_s: int, expected: object) -> None:
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS))
     cluster.do(ChangeZone(SHOP, (PutRRset(rrset("shop.example.", "TXT", "a")),)), 100_000)
     lag = find_lag(cluster.state, SHOP, "192.0.2.53:53", serial, 1000 * now_s)

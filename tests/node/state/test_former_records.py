@@ -340,7 +340,7 @@ def test_after_a_restore_anything_may_be_cached_for_the_longest_ttl(log: HostClu
 
 
 def test_ds_waits_for_a_ttl_that_has_fallen() -> None:
-    cluster = signing.Cluster()
+    cluster = signing.SigningCluster()
     at_ms = 1000 * (signing.TIME_S - SLACK_S)
     cluster.do(put("www", SERVER, ttl=signing.DAY_S), at_ms)
     cluster.do(put("www", SERVER, ttl=60), at_ms)

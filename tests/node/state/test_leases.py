@@ -21,7 +21,7 @@ from node.state.state import Accepted, Lease, Refused
 from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, MX, NS, TXT, A, RRset, rdata_from_text
-from tests.support.state.machine import WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import WWW, ZONE, MemoryCluster, rrset, service
 
 HOST = from_text("host.example.org")
 KEY = LeaseKey(ZONE, HOST, A)
@@ -37,11 +37,11 @@ def lease_subtree(ttl_s: int | None, name: Name = HOST, *prerequisites: Prerequi
     return ChangeZone(ZONE, (), prerequisites, leases=(LeaseRequest(LeaseKey(ZONE, name), ttl_s),))
 
 
-def expiry_of(cluster: Cluster, *keys: LeaseKey) -> ExpireLeases:
+def expiry_of(cluster: MemoryCluster, *keys: LeaseKey) -> ExpireLeases:
     return ExpireLeases(tuple(LeasePeriod(key, cluster.state.leases[key].index) for key in keys))
 
 
-def test_expiry_deletes_records(cluster: Cluster) -> None:
+def test_expiry_deletes_records(cluster: MemoryCluster) -> None:
     cluster.do(put_with_lease(30))
     serial = cluster.state.zones[ZONE].serial
     applied = cluster.do(expiry_of(cluster, KEY))
@@ -55,7 +55,7 @@ def test_expiry_deletes_records(cluster: Cluster) -> None:
     assert len(cluster.state.leases) == 0
 
 
-def test_renewal_cancels_expiry(cluster: Cluster) -> None:
+def test_renewal_cancels_expiry(cluster: MemoryCluster) -> None:
     """Without a new serial."""
     cluster.do(put_with_lease(30))
     late = expiry_of(cluster, KEY)
@@ -70,7 +70,7 @@ def test_renewal_cancels_expiry(cluster: Cluster) -> None:
     assert cluster.addresses(A, HOST) == (b"\xc0\x00\x02\x07",)
 
 
-def test_expired_lease_cannot_be_renewed(cluster: Cluster) -> None:
+def test_expired_lease_cannot_be_renewed(cluster: MemoryCluster) -> None:
     cluster.do(put_with_lease(30))
     cluster.do(expiry_of(cluster, KEY))
     refused = cluster.do(ChangeZone(ZONE, (), leases=(LeaseRequest(KEY, 30),))).result
@@ -80,7 +80,7 @@ def test_expired_lease_cannot_be_renewed(cluster: Cluster) -> None:
     assert len(cluster.state.leases) == 0
 
 
-def test_ttl_is_at_most_half_the_lease(cluster: Cluster) -> None:
+def test_ttl_is_at_most_half_the_lease(cluster: MemoryCluster) -> None:
     for lease_s, ttl in ((30, 15), (3, 1), (1, 1), (1_000, 60)):
         cluster.do(put_with_lease(lease_s))
         rrset_ = cluster.state.zones[ZONE].get(HOST, A)
@@ -100,13 +100,13 @@ def test_ttl_is_at_most_half_the_lease(cluster: Cluster) -> None:
         (PutRRset(rrset("other", "A", "192.0.2.8")), True),
     ],
 )
-def test_put_without_lease_ends_lease(cluster: Cluster, change: PutRRset, is_kept: bool) -> None:
+def test_put_without_lease_ends_lease(cluster: MemoryCluster, change: PutRRset, is_kept: bool) -> None:
     cluster.do(put_with_lease(30))
     assert isinstance(cluster.do(ChangeZone(ZONE, (change,))).result, Accepted)
     assert is_kept == (KEY in cluster.state.leases)
 
 
-def test_leases_of_single_records(cluster: Cluster) -> None:
+def test_leases_of_single_records(cluster: MemoryCluster) -> None:
     keys = [LeaseKey(ZONE, HOST, A, rdata_from_text(A, f"192.0.2.{last}", ZONE)) for last in (7, 8)]
     cluster.do(put_with_lease(30, HOST_A, key=keys[0]))
     addition = ChangeZone(
@@ -121,7 +121,7 @@ def test_leases_of_single_records(cluster: Cluster) -> None:
     assert cluster.addresses(A, HOST) == ()
 
 
-def test_lease_of_record_ignores_case(cluster: Cluster) -> None:
+def test_lease_of_record_ignores_case(cluster: MemoryCluster) -> None:
     for text in ("1 Mail", "1 mAIL"):
         added = rrset("host", "MX", text)
         request = LeaseRequest(LeaseKey(ZONE, HOST, MX, added.rdatas[0]), 30)
@@ -131,7 +131,7 @@ def test_lease_of_record_ignores_case(cluster: Cluster) -> None:
     assert cluster.addresses(MX, HOST) == ()
 
 
-def test_keep_leases(cluster: Cluster) -> None:
+def test_keep_leases(cluster: MemoryCluster) -> None:
     keys = [LeaseKey(ZONE, HOST, A, rdata_from_text(A, f"192.0.2.{last}", ZONE)) for last in (7, 8)]
     rrset_ = rrset("host", "A", "192.0.2.7", "192.0.2.8")
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset_),), leases=tuple(LeaseRequest(key, 30) for key in keys)))
@@ -139,7 +139,7 @@ def test_keep_leases(cluster: Cluster) -> None:
     assert [keys[1]] == sorted(cluster.state.leases)
 
 
-def test_lease_of_subtree(cluster: Cluster) -> None:
+def test_lease_of_subtree(cluster: MemoryCluster) -> None:
     top = LeaseKey(ZONE, HOST)
     cluster.do(lease_subtree(30))
     longer = LeaseKey(ZONE, from_text("a.host.example.org"), A)
@@ -156,7 +156,7 @@ def test_lease_of_subtree(cluster: Cluster) -> None:
     assert len([event for event in applied.changed.events if event.kind == "lease.expired"]) == 1
 
 
-def test_a_large_directory_expires_in_parts(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_directory_expires_in_parts(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """No heartbeats are sent while an entry is applied. The lease is due until all is gone."""
     monkeypatch.setattr(leases, "EXPIRED_RRSETS_MAX", 5)
     top = LeaseKey(ZONE, HOST)
@@ -171,7 +171,7 @@ def test_a_large_directory_expires_in_parts(cluster: Cluster, monkeypatch: pytes
     assert len(cluster.state.leases) == 0
 
 
-def test_directory_lists_its_rrsets(cluster: Cluster) -> None:
+def test_directory_lists_its_rrsets(cluster: MemoryCluster) -> None:
     inner = from_text("a.host.example.org")
 
     def listed(name: Name = HOST) -> set[tuple[Name, int]]:
@@ -196,7 +196,7 @@ def test_directory_lists_its_rrsets(cluster: Cluster) -> None:
     assert set() == listed()
 
 
-def test_rrsets_of_a_directory_count_as_leases(cluster: Cluster) -> None:
+def test_rrsets_of_a_directory_count_as_leases(cluster: MemoryCluster) -> None:
     cluster.do(QUOTA.put(Quota("zone", "example.org", (("leases", 2),))))
     cluster.do(put_with_lease(30, key=LeaseKey(ZONE, HOST)))
     refused = cluster.do(ChangeZone(ZONE, (PutRRset(rrset("a.host", "A", "192.0.2.9")),))).result
@@ -204,7 +204,7 @@ def test_rrsets_of_a_directory_count_as_leases(cluster: Cluster) -> None:
     assert "would have 3 leases" in refused.detail
 
 
-def test_expiry_of_a_directory_does_not_depend_on_the_size_of_the_zone(cluster: Cluster) -> None:
+def test_expiry_of_a_directory_does_not_depend_on_the_size_of_the_zone(cluster: MemoryCluster) -> None:
     steps = []
     for count in (1, 4_000):
         others = [rrset(f"h{number}", "A", "192.0.2.9") for number in range(count)]
@@ -214,7 +214,7 @@ def test_expiry_of_a_directory_does_not_depend_on_the_size_of_the_zone(cluster: 
     assert steps[1] < steps[0] + 100
 
 
-def test_leases_expire_together(cluster: Cluster) -> None:
+def test_leases_expire_together(cluster: MemoryCluster) -> None:
     other = LeaseKey(ZONE, HOST, AAAA)
     cluster.do(put_with_lease(30))
     cluster.do(put_with_lease(30, rrset("host", "AAAA", "2001:db8::1"), key=other))
@@ -224,7 +224,7 @@ def test_leases_expire_together(cluster: Cluster) -> None:
     assert cluster.state.zones[ZONE].node(HOST) is None
 
 
-def test_directory_prerequisites(cluster: Cluster) -> None:
+def test_directory_prerequisites(cluster: MemoryCluster) -> None:
     exists = Prerequisite("directory-exists", HOST)
     absent = Prerequisite("directory-absent", HOST)
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Refused)
@@ -238,7 +238,7 @@ def test_directory_prerequisites(cluster: Cluster) -> None:
     assert isinstance(cluster.do(lease_subtree(30, HOST, exists)).result, Accepted)
 
 
-def test_directory_without_lease_never_expires(cluster: Cluster) -> None:
+def test_directory_without_lease_never_expires(cluster: MemoryCluster) -> None:
     cluster.do(lease_subtree(0))
     assert Accepted(3, False) == cluster.do(expiry_of(cluster, LeaseKey(ZONE, HOST))).result
 
@@ -261,7 +261,7 @@ def test_directory_without_lease_never_expires(cluster: Cluster) -> None:
         (put_with_lease(30, key=LeaseKey(ZONE, HOST, A, b"\1\2\3\4")), "not-found", "1.2.3.4 does not exist"),
     ],
 )
-def test_invalid_leases(cluster: Cluster, command: ChangeZone, code: str, fragment: str) -> None:
+def test_invalid_leases(cluster: MemoryCluster, command: ChangeZone, code: str, fragment: str) -> None:
     before = cluster.state
     refused = cluster.do(command).result
     assert isinstance(refused, Refused)
@@ -271,14 +271,14 @@ def test_invalid_leases(cluster: Cluster, command: ChangeZone, code: str, fragme
     assert before.leases == cluster.state.leases
 
 
-def test_lease_of_a_directory_names_no_record(cluster: Cluster) -> None:
+def test_lease_of_a_directory_names_no_record(cluster: MemoryCluster) -> None:
     request = LeaseRequest(LeaseKey(ZONE, HOST, rdata=b"x"), 30)
     refused = cluster.do(ChangeZone(ZONE, (), leases=(request,))).result
     assert isinstance(refused, Refused)
     assert "cannot name a single record" in refused.detail
 
 
-def test_service_below_lease_is_refused(cluster: Cluster) -> None:
+def test_service_below_lease_is_refused(cluster: MemoryCluster) -> None:
     cluster.do(lease_subtree(30))
     fqdn = from_text("api.host.example.org")
     refused = cluster.do(PutService(service("192.0.2.9", fqdn=fqdn))).result
@@ -286,7 +286,7 @@ def test_service_below_lease_is_refused(cluster: Cluster) -> None:
     assert "would be deleted when the lease on everything at and below host.example.org" in refused.detail
 
 
-def test_number_of_leases_is_limited(cluster: Cluster) -> None:
+def test_number_of_leases_is_limited(cluster: MemoryCluster) -> None:
     names = [from_text(f"h{number}.example.org") for number in range(LEASES_MAX)]
     requests = tuple(LeaseRequest(LeaseKey(ZONE, name), 30) for name in names)
     cluster.do(QUOTA.put(Quota("zone", "*", (("leases", 2 * LEASES_MAX),))))
@@ -298,7 +298,7 @@ def test_number_of_leases_is_limited(cluster: Cluster) -> None:
     assert isinstance(cluster.do(lease_subtree(40, names[0])).result, Accepted)
 
 
-def test_deleted_zone_ends_leases(cluster: Cluster) -> None:
+def test_deleted_zone_ends_leases(cluster: MemoryCluster) -> None:
     other = from_text("example.net")
     host = from_text("host.example.net")
     key = LeaseKey(other, host)
@@ -309,7 +309,7 @@ def test_deleted_zone_ends_leases(cluster: Cluster) -> None:
     assert len(cluster.state.leases) == 0
 
 
-def test_leases_in_snapshot_and_digest(cluster: Cluster) -> None:
+def test_leases_in_snapshot_and_digest(cluster: MemoryCluster) -> None:
     cluster.do(put_with_lease(30))
     before = snapshot.digest(cluster.state)
     restored = snapshot.load(snapshot.dump(cluster.state))
@@ -318,7 +318,7 @@ def test_leases_in_snapshot_and_digest(cluster: Cluster) -> None:
     assert before != snapshot.digest(cluster.state)
 
 
-def test_invalid_names_are_refused(cluster: Cluster) -> None:
+def test_invalid_names_are_refused(cluster: MemoryCluster) -> None:
     refused = cluster.do(
         ChangeZone(ZONE, (), leases=(LeaseRequest(LeaseKey(ZONE, Name(b"\x05ab")), 5),))
     ).result

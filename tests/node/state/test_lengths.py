@@ -59,7 +59,7 @@ from tests.support.kind_examples import EXAMPLES
 from tests.support.releases.variations import iter_parts, replaced, resized
 from tests.support.state.commands import accept, refusal, restored
 from tests.support.state.examples import HISTORY, KEYRING
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 
 LONG_TEXT, LONG_LIST = 300_000, 10_001
 EXEMPT = {
@@ -207,7 +207,7 @@ def test_long_value_is_not_stored(field: str) -> None:
 LONG_COMMENT = replace(RECORDS, comments="x" * (COMMENT_CHARACTERS_MAX + 1))
 
 
-def test_limit_of_a_comment(cluster: Cluster) -> None:
+def test_limit_of_a_comment(cluster: MemoryCluster) -> None:
     single = replace(LONG_COMMENT, rdatas=(ONE,))
     assert "at most 255 characters, not 256" in refusal(cluster, ChangeZone(ZONE, (PutRRset(single),)))
     accept(cluster, ChangeZone(ZONE, (PutRRset(replace(single, comments="x" * 255)),)))
@@ -219,7 +219,7 @@ def test_file_with_a_long_comment_is_refused() -> None:
         plan.decode(request, lambda: None)
 
 
-def test_stored_long_comment_stops_nothing(cluster: Cluster) -> None:
+def test_stored_long_comment_stops_nothing(cluster: MemoryCluster) -> None:
     zone = with_new_rrsets(cluster.state.zones[ZONE], [LONG_COMMENT], 1)
     state = replace(cluster.state, zones=cluster.state.zones.set(ZONE, zone))
     cluster.state = restored(snapshot.load(snapshot.dump(state)))
@@ -234,7 +234,7 @@ def test_stored_long_comment_stops_nothing(cluster: Cluster) -> None:
     assert restore.problems == ["a long comment at new.example.org is shortened"]
 
 
-def test_common_comment_counts_before_it_is_copied(cluster: Cluster) -> None:
+def test_common_comment_counts_before_it_is_copied(cluster: MemoryCluster) -> None:
     plain = rrset("new", "A", *(f"192.0.2.{number}" for number in range(200)))
     accept(cluster, ChangeZone(ZONE, (PutRRset(plain),)))
     commenting = ChangeZone(ZONE, (AddRdatas(replace(plain, comments="x" * 255)),))

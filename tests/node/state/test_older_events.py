@@ -9,12 +9,14 @@ from node.state.snapshot import dump, load
 from node.state.state import ZoneView, newest_events
 from node.state.zone_view import update_view
 from node.zone.name import from_text
-from tests.support.state.machine import SETTINGS, ZONE, Cluster, rrset
+from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, rrset
 
 BUSY = from_text("busy.test")
 
 
-def test_each_reader_gets_its_older_events_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_reader_gets_its_older_events_once(
+    cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("node.state.draft.EVENTS_MAX", 10)
     view = update_view(ZoneView(readable=frozenset({ZONE})), cluster.state)
     expected = [(event.index, event.number) for event in newest_events(view) if event.kind != "zone.changed"]

@@ -42,7 +42,7 @@ from node.zone.name import format_name, from_text
 from node.zone.rrset import TXT, RRset
 from tests.support.state.commands import SHOP, accept, restored
 from tests.support.state.examples import _ZONE_KEY, KEYRING
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 from tests.support.state.quotas import quota
 
 HOST = from_text("host", ZONE)
@@ -53,11 +53,11 @@ def puts(prefix: str, count: int) -> tuple[PutRRset, ...]:
     return tuple(PutRRset(rrset(f"{prefix}{number}", "TXT", "a")) for number in range(count))
 
 
-def used(cluster: Cluster, limit: str) -> int:
+def used(cluster: MemoryCluster, limit: str) -> int:
     return zone_usage(cluster.state, ZONE)[limit]
 
 
-def refuse(cluster: Cluster, command: Command) -> Refused:
+def refuse(cluster: MemoryCluster, command: Command) -> Refused:
     before = snapshot.digest(cluster.state)
     result = cluster.do(command).result
     assert isinstance(result, Refused)
@@ -83,7 +83,9 @@ _TXT = PutRRset(rrset("host", "TXT", "a"))
         ("class_records", ChangeClassRRset((ZONE, HOST, TXT, "office"), (_TXT,))),
     ],
 )
-def test_growth_is_refused_until_the_quota_is_raised(cluster: Cluster, limit: str, command: Command) -> None:
+def test_growth_is_refused_until_the_quota_is_raised(
+    cluster: MemoryCluster, limit: str, command: Command
+) -> None:
     cluster.keyring = KEYRING
     before = used(cluster, limit)
     accept(cluster, OFFICE, quota(**{limit: before}))
@@ -93,7 +95,7 @@ def test_growth_is_refused_until_the_quota_is_raised(cluster: Cluster, limit: st
     assert used(cluster, limit) > before
 
 
-def test_full_zone_shrinks_and_fails_over(cluster: Cluster) -> None:
+def test_full_zone_shrinks_and_fails_over(cluster: MemoryCluster) -> None:
     def vote(*, up: bool) -> None:
         accept(
             cluster, *(CastVotes(node, (HealthVote(WWW, "192.0.2.1", up),)) for node in ("ns1", "ns2", "ns3"))
@@ -110,7 +112,7 @@ def test_full_zone_shrinks_and_fails_over(cluster: Cluster) -> None:
     accept(cluster, ChangeZone(ZONE, (PutRRset(rrset("a1", "TXT", "b")),)))
 
 
-def test_default_and_quota_outlive_the_zone(cluster: Cluster) -> None:
+def test_default_and_quota_outlive_the_zone(cluster: MemoryCluster) -> None:
     accept(cluster, quota(ALL, records=2, leases=7), quota(format_name(SHOP), records=3))
     one, two = (rrset(f"{name}.shop.example.", "TXT", "a") for name in "ab")
     accept(cluster, PutZone(SHOP, SETTINGS, (one,)), DeleteZone(SHOP))
@@ -121,7 +123,7 @@ def test_default_and_quota_outlive_the_zone(cluster: Cluster) -> None:
     refuse(cluster, PutZone(SHOP, SETTINGS, (one,)))
 
 
-def test_comments_and_empty_names_count(cluster: Cluster) -> None:
+def test_comments_and_empty_names_count(cluster: MemoryCluster) -> None:
     before = used(cluster, "bytes")
     name = from_text("a." * 50 + "b", ZONE)
     accept(cluster, ChangeZone(ZONE, (PutRRset(RRset(name, TXT, 5, (b"\x01a",), "x" * 200)),)))
@@ -130,7 +132,7 @@ def test_comments_and_empty_names_count(cluster: Cluster) -> None:
     assert before == used(cluster, "bytes")
 
 
-def test_usage_and_quotas_survive_snapshots_and_backups(cluster: Cluster) -> None:
+def test_usage_and_quotas_survive_snapshots_and_backups(cluster: MemoryCluster) -> None:
     cluster.keyring = KEYRING
     accept(cluster, ChangeZone(ZONE, puts("a", 5)), quota(records=50))
     copy = restored(cluster.state)
@@ -145,7 +147,7 @@ def test_usage_and_quotas_survive_snapshots_and_backups(cluster: Cluster) -> Non
         )
 
 
-def test_imports_cannot_pile_up(cluster: Cluster) -> None:
+def test_imports_cannot_pile_up(cluster: MemoryCluster) -> None:
     accept(cluster, quota(records=20), StageImport("id", ZONE, 0, puts("a", 15)))
     refuse(cluster, StageImport("id", ZONE, 1, puts("b", 15)))
     accept(cluster, *(StageImport(f"id{number}", ZONE, 0, puts("a", 15)) for number in range(10)))
@@ -153,7 +155,7 @@ def test_imports_cannot_pile_up(cluster: Cluster) -> None:
     accept(cluster, CommitImport(ZONE, "id9", 1))
 
 
-def test_import_may_add_before_it_deletes(cluster: Cluster) -> None:
+def test_import_may_add_before_it_deletes(cluster: MemoryCluster) -> None:
     old = puts("a", 15)
     accept(cluster, quota(records=20), ChangeZone(ZONE, old), StageImport("id", ZONE, 0, puts("b", 15)))
     deletions = tuple(DeleteRRset(change.rrset.name, TXT) for change in old)
@@ -161,7 +163,7 @@ def test_import_may_add_before_it_deletes(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("limits", [{"writes_per_s": 5}, {"records": -1}])
-def test_invalid_quotas(cluster: Cluster, limits: dict[str, int]) -> None:
+def test_invalid_quotas(cluster: MemoryCluster, limits: dict[str, int]) -> None:
     assert isinstance(cluster.do(quota(**limits)).result, Refused)
 
 
@@ -177,7 +179,7 @@ def test_rate_has_a_burst_and_a_debt() -> None:
     assert rates.wait_s(state, "ci", 1_000.0) == 1
 
 
-def test_raised_rate_ends_the_wait(cluster: Cluster) -> None:
+def test_raised_rate_ends_the_wait(cluster: MemoryCluster) -> None:
     rates = WriteRates()
     rates.count(cluster.state, "ci", 3_000, 0.0)
     assert rates.wait_s(cluster.state, "ci", 0.0) > 0
@@ -185,7 +187,7 @@ def test_raised_rate_ends_the_wait(cluster: Cluster) -> None:
     assert rates.wait_s(cluster.state, "ci", 0.0) == 0
 
 
-def test_history_of_long_records_is_short(cluster: Cluster) -> None:
+def test_history_of_long_records_is_short(cluster: MemoryCluster) -> None:
     for number in range(200):
         accept(cluster, ChangeZone(ZONE, (PutRRset(RRset(HOST, 65_300, 5, (bytes([number]) * 60_000,))),)))
     assert 100 < len(cluster.state.zones[ZONE].history) < 20_000_000 / 120_000
@@ -207,7 +209,7 @@ def test_keys_with_a_slash_are_clients_of_their_own() -> None:
     assert owner_of("tsig:0/26.2.0.192.in-addr.arpa") != owner_of("tsig:0/26.100.51.198.in-addr.arpa")
 
 
-def test_records_of_classes_count_as_bytes(cluster: Cluster) -> None:
+def test_records_of_classes_count_as_bytes(cluster: MemoryCluster) -> None:
     large = PutRRset(RRset(HOST, TXT, 5, ((b"\xff" + 255 * b"a") * 40,)))
     command = ChangeClassRRset((ZONE, HOST, TXT, "office"), (large,))
     accept(cluster, OFFICE, quota(bytes=used(cluster, "bytes") + 10_300), command)
@@ -220,7 +222,7 @@ _CATALOG = from_text("catalog.example")
 _LEASE = ChangeZone(ZONE, (_TXT,), leases=(LeaseRequest(LeaseKey(ZONE, HOST, TXT), 30),))
 
 
-def follow_shop(cluster: Cluster) -> FinishRefresh:
+def follow_shop(cluster: MemoryCluster) -> FinishRefresh:
     """Follow a catalog with one member, and return the first transfer of that."""
     accept(cluster, SECONDARY_ZONE.put(SecondaryZone(_CATALOG, ("192.0.2.54:53",), is_catalog=True)))
     accept(cluster, FollowCatalog(_CATALOG, cluster.state.index, 1, (SHOP,), (b"a",)))
@@ -228,7 +230,7 @@ def follow_shop(cluster: Cluster) -> FinishRefresh:
     return FinishRefresh(zone=SHOP, since=cluster.state.index, if_serial=1, serial=2, changes=changes)
 
 
-def test_usage_is_the_same_on_a_node_with_a_snapshot(cluster: Cluster) -> None:
+def test_usage_is_the_same_on_a_node_with_a_snapshot(cluster: MemoryCluster) -> None:
     transfer = follow_shop(cluster)
     commands = (
         transfer,
@@ -270,7 +272,7 @@ class Unlisted:
         return Unlisted(self._items.set(key, value))
 
 
-def test_growth_is_found_without_looking_at_everything(cluster: Cluster) -> None:
+def test_growth_is_found_without_looking_at_everything(cluster: MemoryCluster) -> None:
     transfer = follow_shop(cluster)
     fields = {name: Unlisted(getattr(cluster.state, name)) for name in ("services", "secondary_zones")}
     state = replace(cluster.state, **fields)

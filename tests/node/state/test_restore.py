@@ -41,7 +41,7 @@ from node.zone.name import from_text
 from node.zone.rrset import SOA
 from node.zone.zone import Zone
 from tests.support.state.hosts import KEYRING
-from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
+from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, MemoryCluster, rrset, seeded, service
 from tests.support.state.restore import MEMBERS, START, STEP, parts, pieces, restore
 
 
@@ -84,7 +84,7 @@ def test_restart_during_restore(count: int) -> None:
     before = seeded()
     before.do(TARGET.put(Target("t1", "rfc2136")))
     before.do(ChangeZone(ZONE, (PutRRset(rrset("x", "A", "192.0.2.7")),)))
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(START)
     remaining = parts(pieces(before.state))
     for part in remaining[:count]:
@@ -102,7 +102,7 @@ def test_restart_during_restore(count: int) -> None:
 def test_state_is_empty_until_last_piece() -> None:
     before = seeded()
     before.do(TARGET.put(Target("t1", "rfc2136")))
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(START)
     for part in parts(pieces(before.state)):
         state = cluster.state
@@ -123,11 +123,11 @@ def test_state_is_empty_until_last_piece() -> None:
 
 def test_repeated_pieces_are_accepted() -> None:
     before = seeded()
-    cluster = Cluster()
+    cluster = MemoryCluster()
     for command in (START, START, *(each for part in parts(pieces(before.state)) for each in (part, part))):
         assert isinstance(cluster.do(command).result, Accepted)
     overlapping = parts(pieces(before.state), 2)
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(START)
     cluster.do(parts(pieces(before.state))[0])
     for part in overlapping:
@@ -136,9 +136,9 @@ def test_repeated_pieces_are_accepted() -> None:
 
 
 def test_restore_needs_empty_cluster() -> None:
-    seeded_cluster = Cluster()
-    written = Cluster()
-    restoring = Cluster()
+    seeded_cluster = MemoryCluster()
+    written = MemoryCluster()
+    restoring = MemoryCluster()
     seeded_cluster.do(Seed(MEMBERS))
     written.do(PutZone(ZONE, SETTINGS))
     restoring.do(START)
@@ -149,9 +149,9 @@ def test_restore_needs_empty_cluster() -> None:
         (restoring, RestorePieces("0ther", 0, ()), "is not being restored"),
         (restoring, RestorePieces("f11e", 1, ()), "piece 0 of the backup is missing"),
         (seeded_cluster, RestorePieces("f11e", 0, ()), "already been seeded"),
-        (Cluster(), msgspec.structs.replace(START, format=2), "has format 2, and this cluster has 1"),
-        (Cluster(), msgspec.structs.replace(START, members=()), "needs nodes"),
-        (Cluster(), msgspec.structs.replace(START, serial_step=0), "a step for the serials"),
+        (MemoryCluster(), msgspec.structs.replace(START, format=2), "has format 2, and this cluster has 1"),
+        (MemoryCluster(), msgspec.structs.replace(START, members=()), "needs nodes"),
+        (MemoryCluster(), msgspec.structs.replace(START, serial_step=0), "a step for the serials"),
     )
     for cluster, command, reason in cases:
         before = snapshot.digest(cluster.state)
@@ -188,7 +188,7 @@ FIRST = pieces(seeded().state)[:2]
     ],
 )
 def test_invalid_pieces_are_refused(bad: bytes, reason: str) -> None:
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(START)
     cluster.do(RestorePieces("f11e", 0, tuple(FIRST)))
     before = snapshot.digest(cluster.state)
@@ -201,7 +201,7 @@ def test_invalid_pieces_are_refused(bad: bytes, reason: str) -> None:
 @pytest.mark.parametrize("times", [{"time_s": 0}, {"time_s": -1}, {"time_s": 2**32}, {"ahead_s": 2**32}])
 def test_signing_time_that_no_signature_can_have_is_refused(times: dict[str, int]) -> None:
     source = seeded()
-    cluster = Cluster(KEYRING)
+    cluster = MemoryCluster(KEYRING)
     source.keyring = KEYRING
     source.do(SignZone(ZONE, KEYRING.new_key(ZONE), SIGNING_TIME_MAX))
     signing = source.state.signing.set(ZONE, msgspec.structs.replace(source.state.signing[ZONE], **times))
@@ -214,7 +214,7 @@ def test_signing_time_that_no_signature_can_have_is_refused(times: dict[str, int
 
 def test_signed_zone_without_soa_is_refused() -> None:
     source = seeded()
-    cluster = Cluster(KEYRING)
+    cluster = MemoryCluster(KEYRING)
     source.keyring = KEYRING
     source.do(SignZone(ZONE, KEYRING.new_key(ZONE), SIGNING_TIME_MAX))
     without_records = [piece for piece in pieces(source.state) if snapshot.split_piece(piece)[0] != "rrsets"]
@@ -228,7 +228,7 @@ def test_signed_zone_without_soa_is_refused() -> None:
     st.binary(max_size=80), st.sampled_from(["zone", "rrsets", "services", "targets", "deliveries", "leases"])
 )
 def test_any_bytes_in_pieces_raise_nothing(data: bytes, kind: str) -> None:
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(START)
     cluster.do(RestorePieces("f11e", 0, tuple(FIRST)))
     for piece in (data, b"\x92" + msgspec.msgpack.encode(kind) + data):
@@ -237,7 +237,7 @@ def test_any_bytes_in_pieces_raise_nothing(data: bytes, kind: str) -> None:
 
 def test_serial_wraps() -> None:
     """RFC 1982."""
-    before = Cluster()
+    before = MemoryCluster()
     soa = rrset("@", "SOA", "ns1 host 4294967295 1 2 3 4")
     before.do(Seed(MEMBERS, (PutZone(ZONE, SETTINGS, (soa,)),)))
     after = restore(before.state).state.zones[ZONE]
@@ -334,7 +334,7 @@ def test_size_of_pieces_is_limited() -> None:
 
 
 def test_set_format_during_restore() -> None:
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(START)
     entry = Entry(SetFormat(1), 0)
     assert isinstance(machine.apply_entry(cluster.state, 2, entry).result, Accepted)

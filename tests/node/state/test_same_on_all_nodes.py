@@ -28,7 +28,7 @@ from node.zone.catalog import Catalog
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import ALIAS, type_from_text, type_to_text
-from tests.support.state.machine import WWW, ZONE, Cluster, rrset, seeded, service
+from tests.support.state.machine import WWW, ZONE, MemoryCluster, rrset, seeded, service
 
 
 def test_value_that_equals_its_default_counts_as_the_default() -> None:
@@ -48,7 +48,7 @@ def with_unknown_field(data: bytes, depth: int) -> bytes:
 
 
 @pytest.mark.parametrize("depth", [stable_msgpack.DEPTH_MAX + 1, 800, 5_000, 500_000])
-def test_deep_entry_is_refused_whatever_the_stack_allows(depth: int, cluster: Cluster) -> None:
+def test_deep_entry_is_refused_whatever_the_stack_allows(depth: int, cluster: MemoryCluster) -> None:
     entry = Entry(ClearVotes("ns1"), 0)
     format_byte = encode(entry)[:1]
     body = encode(entry)[1:]
@@ -98,7 +98,7 @@ def test_defaults_are_left_out_in_dictionaries() -> None:
     assert stable_msgpack.encode({"a": spelled_out}) == stable_msgpack.encode({"a": HostState()})
 
 
-def test_international_names_must_be_converted_before_the_log(cluster: Cluster) -> None:
+def test_international_names_must_be_converted_before_the_log(cluster: MemoryCluster) -> None:
     for name, expected in (("bücher.example", Refused), ("xn--bcher-kva.example", Accepted)):
         token = ApiToken("ci", bytes(32), (f"records:write zone={name}",))
         settings = ClusterSettings((f"192.0.2.53:53 key:{name}",))

@@ -26,7 +26,7 @@ from node.state.model.command_types import DeleteRRset, Prerequisite, PutRRset, 
 from node.state.state import Accepted, Refused
 from node.zone.name import Name, from_text
 from node.zone.rrset import AAAA, A, make_rrset
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, service
 
 IP1, IP2, IP3 = (bytes((192, 0, 2, each)) for each in (1, 2, 3))
 
@@ -35,11 +35,11 @@ def cast(node: str, address: str, up: bool, epoch: int = 0) -> CastVotes:
     return CastVotes(node, (HealthVote(WWW, address, up, 3, "HTTP 503"),), epoch)
 
 
-def test_unknown_endpoints_are_published(cluster: Cluster) -> None:
+def test_unknown_endpoints_are_published(cluster: MemoryCluster) -> None:
     assert cluster.addresses() == (IP1, IP2, IP3)
 
 
-def test_majority_withdraws_and_publishes(cluster: Cluster) -> None:
+def test_majority_withdraws_and_publishes(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     assert cluster.addresses() == (IP1, IP2, IP3)
     cluster.do(cast("ns2", "192.0.2.1", up=False))
@@ -52,21 +52,21 @@ def test_majority_withdraws_and_publishes(cluster: Cluster) -> None:
     assert kinds == [event.kind for event in applied.changed.events]
 
 
-def test_same_vote_changes_nothing(cluster: Cluster) -> None:
+def test_same_vote_changes_nothing(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     before = cluster.state
     assert Accepted(3, False) == cluster.do(cast("ns1", "192.0.2.1", up=False)).result
     assert before.services is cluster.state.services
 
 
-def test_cleared_votes_do_not_count(cluster: Cluster) -> None:
+def test_cleared_votes_do_not_count(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     cluster.do(ClearVotes("ns1"))
     cluster.do(cast("ns2", "192.0.2.1", up=False))
     assert cluster.addresses() == (IP1, IP2, IP3)
 
 
-def test_vote_of_old_epoch_is_refused(cluster: Cluster) -> None:
+def test_vote_of_old_epoch_is_refused(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=True))
     cluster.do(ClearVotes("ns1"))
     late = cluster.do(cast("ns1", "192.0.2.1", up=False)).result
@@ -75,11 +75,11 @@ def test_vote_of_old_epoch_is_refused(cluster: Cluster) -> None:
     assert isinstance(cluster.do(cast("ns1", "192.0.2.1", up=False, epoch=1)).result, Accepted)
 
 
-def test_clear_votes_without_votes(cluster: Cluster) -> None:
+def test_clear_votes_without_votes(cluster: MemoryCluster) -> None:
     assert Accepted(2, False) == cluster.do(ClearVotes("ns2")).result
 
 
-def test_fail_open_begins_when_no_endpoint_is_up(cluster: Cluster) -> None:
+def test_fail_open_begins_when_no_endpoint_is_up(cluster: MemoryCluster) -> None:
     for address in ("192.0.2.1", "192.0.2.2"):
         cluster.do(cast("ns1", address, up=False))
         cluster.do(cast("ns2", address, up=False))
@@ -93,19 +93,19 @@ def test_fail_open_begins_when_no_endpoint_is_up(cluster: Cluster) -> None:
     assert cluster.addresses() == (IP2,)
 
 
-def test_no_fail_open_with_half_down(cluster: Cluster) -> None:
+def test_no_fail_open_with_half_down(cluster: MemoryCluster) -> None:
     cluster.do(PutService(service("192.0.2.1", "192.0.2.2")))
     for node in ("ns1", "ns3"):
         cluster.do(cast(node, "192.0.2.1", up=False))
     assert cluster.addresses() == (IP2,)
 
 
-def test_non_member_cannot_vote(cluster: Cluster) -> None:
+def test_non_member_cannot_vote(cluster: MemoryCluster) -> None:
     assert isinstance(cluster.do(cast("ns9", "192.0.2.1", up=False)).result, Refused)
     assert Accepted(3, False) == cluster.do(cast("ns1", "192.0.2.77", up=False)).result
 
 
-def test_only_probe_from_nodes_vote(cluster: Cluster) -> None:
+def test_only_probe_from_nodes_vote(cluster: MemoryCluster) -> None:
     local = msgspec.structs.replace(
         service("192.0.2.1", "192.0.2.2"),
         endpoints=(Endpoint("192.0.2.1", probe_from=("ns2",)), Endpoint("192.0.2.2")),
@@ -117,7 +117,7 @@ def test_only_probe_from_nodes_vote(cluster: Cluster) -> None:
     assert cluster.addresses() == (IP2,)
 
 
-def test_active_standby(cluster: Cluster) -> None:
+def test_active_standby(cluster: MemoryCluster) -> None:
     endpoints = (Endpoint("192.0.2.1"), Endpoint("192.0.2.2", priority=2))
     cluster.do(PutService(msgspec.structs.replace(service(), endpoints=endpoints, mode="active-standby")))
     assert cluster.addresses() == (IP1,)
@@ -126,7 +126,7 @@ def test_active_standby(cluster: Cluster) -> None:
     assert cluster.addresses() == (IP2,)
 
 
-def test_ipv6_endpoints_have_aaaa_records(cluster: Cluster) -> None:
+def test_ipv6_endpoints_have_aaaa_records(cluster: MemoryCluster) -> None:
     cluster.do(PutService(service("192.0.2.1", "2001:db8::1")))
     assert (bytes.fromhex("20010db8000000000000000000000001"),) == cluster.addresses(AAAA)
     cluster.do(DeleteEndpoint(WWW, "2001:db8::1"))
@@ -134,19 +134,19 @@ def test_ipv6_endpoints_have_aaaa_records(cluster: Cluster) -> None:
     assert cluster.addresses(A) == (IP1,)
 
 
-def test_new_endpoint_keeps_votes_of_others(cluster: Cluster) -> None:
+def test_new_endpoint_keeps_votes_of_others(cluster: MemoryCluster) -> None:
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     cluster.do(cast("ns2", "192.0.2.1", up=False))
     cluster.do(PutEndpoint(WWW, Endpoint("192.0.2.4")))
     assert (IP2, IP3, bytes((192, 0, 2, 4))) == cluster.addresses()
 
 
-def test_deleted_service_removes_records(cluster: Cluster) -> None:
+def test_deleted_service_removes_records(cluster: MemoryCluster) -> None:
     cluster.do(DeleteService(WWW))
     assert cluster.state.zones[ZONE].node(WWW) is None
 
 
-def test_service_without_zone(new_cluster: type[Cluster]) -> None:
+def test_service_without_zone(new_cluster: type[MemoryCluster]) -> None:
     """Its records appear when the zone is created."""
     cluster = new_cluster()
     cluster.do(Seed((Member("ns1"),), (), (service("192.0.2.1"),)))
@@ -155,7 +155,7 @@ def test_service_without_zone(new_cluster: type[Cluster]) -> None:
     assert cluster.addresses() == (IP1,)
 
 
-def test_seed_is_atomic(new_cluster: type[Cluster]) -> None:
+def test_seed_is_atomic(new_cluster: type[MemoryCluster]) -> None:
     cluster = new_cluster()
     bad = service("192.0.2.1", fqdn=from_text("www.example.net"))
     assert isinstance(cluster.do(Seed((Member("ns1"),), (PutZone(ZONE, SETTINGS),), (bad,))).result, Refused)
@@ -166,7 +166,7 @@ def test_seed_is_atomic(new_cluster: type[Cluster]) -> None:
     assert (Member("ns1"),) == cluster.state.members
 
 
-def test_node_removed_from_probe_from_loses_votes(cluster: Cluster) -> None:
+def test_node_removed_from_probe_from_loses_votes(cluster: MemoryCluster) -> None:
     one = service("192.0.2.1", "192.0.2.2", "192.0.2.3")
     cluster.do(cast("ns1", "192.0.2.1", up=False))
     narrow = (Endpoint("192.0.2.1", probe_from=("ns2", "ns3")), *one.endpoints[1:])
@@ -176,14 +176,14 @@ def test_node_removed_from_probe_from_loses_votes(cluster: Cluster) -> None:
     assert cluster.addresses() == (IP1, IP2, IP3)
 
 
-def test_unknown_node_in_probe_from_is_refused(cluster: Cluster) -> None:
+def test_unknown_node_in_probe_from_is_refused(cluster: MemoryCluster) -> None:
     endpoints = (Endpoint("192.0.2.1", probe_from=("ns1", "n2")),)
     result = cluster.do(PutService(msgspec.structs.replace(service(), endpoints=endpoints))).result
     assert isinstance(result, Refused)
     assert "n2 in probe_from is not a node" in result.detail
 
 
-def test_ipv4_mapped_address_is_refused(cluster: Cluster) -> None:
+def test_ipv4_mapped_address_is_refused(cluster: MemoryCluster) -> None:
     """Python versions write it differently, so replicas would differ."""
     for address in ("::ffff:c000:201", "::ffff:192.0.2.1"):
         result = cluster.do(PutService(service(address))).result
@@ -191,7 +191,7 @@ def test_ipv4_mapped_address_is_refused(cluster: Cluster) -> None:
         assert "write 192.0.2.1" in result.detail
 
 
-def test_cost_of_vote_is_linear(cluster: Cluster) -> None:
+def test_cost_of_vote_is_linear(cluster: MemoryCluster) -> None:
     addresses = [f"10.0.0.{each}" for each in range(256)]
     cluster.do(DeleteService(WWW))
     cluster.do(PutService(service(*addresses)))
@@ -210,7 +210,7 @@ def test_cost_of_vote_is_linear(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("bad", [b"", b"\x05ab", b"\x03WWW\x00", b"\x00\x00", b"\xff" * 300])
-def test_invalid_names_are_refused(cluster: Cluster, bad: bytes) -> None:
+def test_invalid_names_are_refused(cluster: MemoryCluster, bad: bytes) -> None:
     name = Name(bad)
     settings = msgspec.structs.replace(SETTINGS, contact=name)
     commands = (

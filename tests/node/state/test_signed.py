@@ -20,7 +20,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import from_text
 from node.zone.rrset import ANY, MX, RRSIG, SOA, A, RRset
 from node.zone.zone import serial_of
-from tests.support.state.machine import SETTINGS, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, rrset, service
 from tests.support.state.restore import restore
 
 HOST_A, MAIL = rrset("host", "A", "192.0.2.7"), rrset("@", "MX", "1 Mail")
@@ -33,7 +33,7 @@ def version(serial: int) -> tuple[RRset, RRset]:
     return rrset("@", "SOA", f"ns1 host {serial} 3600 600 604800 60"), rrset("@", "RRSIG", signature)
 
 
-def bring(cluster: Cluster, changes: tuple[Change, ...], serial: int, *, is_large: bool) -> Applied:
+def bring(cluster: MemoryCluster, changes: tuple[Change, ...], serial: int, *, is_large: bool) -> Applied:
     """Import a version of the whole zone, in one entry or in parts."""
     if not is_large:
         return cluster.do(ChangeZone(ZONE, changes, serial=serial))
@@ -42,8 +42,8 @@ def bring(cluster: Cluster, changes: tuple[Change, ...], serial: int, *, is_larg
 
 
 @pytest.fixture(name="signed")
-def _signed() -> Cluster:
-    cluster = Cluster()
+def _signed() -> MemoryCluster:
+    cluster = MemoryCluster()
     created = cluster.do(PutZone(ZONE, SETTINGS, (*version(70), HOST_A, MAIL)))
     assert Accepted(1, True, 70) == created.result
     return cluster
@@ -66,7 +66,7 @@ def _signed() -> Cluster:
         BatchCommand((ChangeZone(ZONE, (DeleteRRset(HOST, A),)), PutZone(from_text("example.net"), SETTINGS))),
     ],
 )
-def test_a_signed_zone_takes_no_single_change(signed: Cluster, command: Command) -> None:
+def test_a_signed_zone_takes_no_single_change(signed: MemoryCluster, command: Command) -> None:
     """Whatever would change a record, now or one day, is refused with what to do instead."""
     before = signed.state.zones
     result = signed.do(command).result
@@ -78,14 +78,14 @@ def test_a_signed_zone_takes_no_single_change(signed: Cluster, command: Command)
     assert before == signed.state.zones
 
 
-def test_what_changes_nothing_in_a_signed_zone_is_accepted(signed: Cluster) -> None:
+def test_what_changes_nothing_in_a_signed_zone_is_accepted(signed: MemoryCluster) -> None:
     """A program that repeats itself or cleans up what is not there gets no error."""
     nothing = ChangeZone(ZONE, (PutRRset(HOST_A), DeleteRRset(from_text("gone.example.org"), ANY)))
     assert Accepted(2, False, 70) == signed.do(nothing).result
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_a_whole_version_replaces_a_signed_zone(signed: Cluster, is_large: bool) -> None:
+def test_a_whole_version_replaces_a_signed_zone(signed: MemoryCluster, is_large: bool) -> None:
     """An import takes the signer's serial, which the signature covers, whatever the zone's policy."""
     changes = (*(PutRRset(each) for each in version(90)), DeleteRRset(HOST, A))
     bring(signed, changes, 90, is_large=is_large)
@@ -97,14 +97,14 @@ def test_a_whole_version_replaces_a_signed_zone(signed: Cluster, is_large: bool)
     assert restore(signed.state).state.zones[ZONE].serial == 90
 
 
-def test_settings_of_a_signed_zone_are_no_difference(signed: Cluster) -> None:
+def test_settings_of_a_signed_zone_are_no_difference(signed: MemoryCluster) -> None:
     """The signer decides the SOA; a plan that wants another one could never be applied."""
     wanted = PutZone(ZONE, msgspec.structs.replace(SETTINGS, refresh_s=9), (*version(70), HOST_A, MAIL))
     assert make_plan(signed.state, DesiredState((wanted,), (), ())).differences == ()
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_a_signed_version_takes_no_zone_with_a_service(cluster: Cluster, is_large: bool) -> None:
+def test_a_signed_version_takes_no_zone_with_a_service(cluster: MemoryCluster, is_large: bool) -> None:
     """Health checks could not change its addresses any more."""
     changes = tuple(PutRRset(each) for each in version(90))
     result = bring(cluster, changes, 90, is_large=is_large).result
@@ -115,7 +115,7 @@ def test_a_signed_version_takes_no_zone_with_a_service(cluster: Cluster, is_larg
 @pytest.mark.parametrize("is_large", [False, True])
 def test_leases_end_when_a_signed_version_comes(is_large: bool) -> None:
     """What is signed cannot expire."""
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(PutZone(ZONE, SETTINGS))
     cluster.do(ChangeZone(ZONE, (PutRRset(MAIL),), leases=(LeaseRequest(LeaseKey(ZONE, ZONE, MX), 30),)))
     changes = tuple(PutRRset(each) for each in version(90))

@@ -53,7 +53,7 @@ from node.zone.lease import SUBTREE, LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import ANY
 from node.zone.zone import Zone
-from tests.support.state.machine import ZONE, Cluster, rrset
+from tests.support.state.machine import ZONE, MemoryCluster, rrset
 from tests.support.state.signing import DAY_S, KEYRING, TIME_S, findings
 
 SEEDS = int(os.environ.get("QDNS_DNSSEC_SEEDS", "2"))
@@ -80,8 +80,8 @@ class History:
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.node = Cluster(KEYRING)
-        self.other = Cluster(KEYRING)
+        self.node = MemoryCluster(KEYRING)
+        self.other = MemoryCluster(KEYRING)
         self.now_s = TIME_S
         self.imports = 0
         self.do(Seed(tuple(map(Member, NODES[:3])), (PutZone(ZONE, self.settings()),)))

@@ -60,14 +60,24 @@ from node.zone.zone import new_zone
 from tests.support.state import machine
 from tests.support.state.machine import SETTINGS, WWW, ZONE, rrset
 from tests.support.state.restore import restore
-from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.support.state.signing import (
+    DAY_S,
+    KEY,
+    KEYRING,
+    NEW_KEY,
+    TIME_S,
+    SigningCluster,
+    findings,
+    many,
+    signed,
+)
 
 
 @pytest.mark.parametrize("nsec3", [False, True])
 @pytest.mark.parametrize("ttl", [7200, 9 * DAY_S])
 def test_the_ds_waits_until_resolvers_have_forgotten_unsigned_answers(nsec3: bool, ttl: int) -> None:
     """They would reject them. The longest TTL of the zone counts, but at most a day."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7", ttl=ttl)),)))
     cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3))
     end_s = TIME_S + min(ttl, DAY_S)
@@ -87,7 +97,7 @@ def test_the_ds_waits_until_resolvers_have_forgotten_unsigned_answers(nsec3: boo
 @pytest.mark.parametrize("nsec3", [False, True])
 def test_a_large_zone_is_signed_in_parts(nsec3: bool) -> None:
     """It is complete when all parts are there, with the changes made meanwhile."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX + 50)))
     cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3))
     assert cluster.step == "signing"
@@ -151,7 +161,7 @@ def test_delegations_of_signed_zones_have_no_leases() -> None:
     result = cluster.do(ChangeZone(ZONE, (put,), leases=(request,))).result
     assert isinstance(result, Refused)
     assert "cannot be leased in a signed zone" in result.detail
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, (put,), leases=(request,)))
     result = cluster.do(SignZone(ZONE, KEY, TIME_S)).result
     assert isinstance(result, Refused)
@@ -241,7 +251,7 @@ def test_a_node_without_the_secret_cannot_apply() -> None:
     """It must stop: its zones would differ from those of the other nodes."""
     for keyring in (Keyring(), Keyring(b"another secret of thirty-two byte")):
         with pytest.raises(CannotSign, match="secret"):
-            Cluster(keyring).do(SignZone(ZONE, KEY, TIME_S))
+            SigningCluster(keyring).do(SignZone(ZONE, KEY, TIME_S))
 
 
 @pytest.mark.parametrize(
@@ -318,7 +328,7 @@ def test_an_emergency_interrupts_another_roll_over(step: str) -> None:
 
 def test_signed_file_during_unsigning_does_not_stop_health_checks() -> None:
     """Its signatures would stay, and no address could change any more."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX + 1)))
     cluster.do(PutService(machine.service("192.0.2.1", "192.0.2.2")))
     cluster.do(SignZone(ZONE, KEY, TIME_S))
@@ -426,7 +436,7 @@ def test_a_parent_zone_in_the_cluster_gets_the_ds() -> None:
 
 def test_undo_does_not_bring_back_the_ds_of_an_unsigned_zone() -> None:
     """Resolvers would reject all its names."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     child = from_text("sub", ZONE)
     cluster.do(PutZone(child, SETTINGS))
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns1")),)))
@@ -442,7 +452,7 @@ def test_undo_does_not_bring_back_the_ds_of_an_unsigned_zone() -> None:
 @pytest.mark.parametrize("is_signed_first", [False, True])
 def test_a_signed_zone_delegates_the_other_zones_of_the_cluster(is_signed_first: bool) -> None:
     """Else its NSEC records deny them, and resolvers reject all their names."""
-    cluster = signed() if is_signed_first else Cluster()
+    cluster = signed() if is_signed_first else SigningCluster()
     child = from_text("sub", ZONE)
     cluster.do(PutZone(child, ZoneSettings((from_text("ns9.example.org"),), from_text("h.example.org"))))
     assert is_signed_first == (cluster.zone.get(child, NS) is not None)
@@ -491,7 +501,7 @@ def test_a_signed_zone_keeps_delegating_the_other_zones_of_the_cluster(label: st
 
 def test_many_missing_delegations_are_refused() -> None:
     """One entry cannot add and sign any number of them."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     for number in range(DELEGATIONS_MAX + 1):
         cluster.do(PutZone(from_text(f"sub{number}", ZONE), SETTINGS))
     result = cluster.do(SignZone(ZONE, KEY, TIME_S)).result
@@ -522,7 +532,7 @@ def test_only_the_cluster_s_ns_records_go_with_a_deleted_zone(is_own: bool) -> N
 def test_a_zone_signed_elsewhere_moves_in_with_its_key() -> None:
     """Its signatures stay until the cluster's replace them; without the key it is refused."""
     zone = signed().zone
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(DeleteZone(ZONE))
     cds = rrset("@", "CDS", f"{KEY.tag} 13 4 {'AB' * 48}")
     cluster.do(PutZone(ZONE, SETTINGS, (*(each for each in zone.iter_rrsets() if each.type != CDS), cds)))
@@ -539,7 +549,7 @@ def test_a_zone_signed_elsewhere_moves_in_with_its_key() -> None:
 def test_keys_that_strangers_wrote_are_never_signed(is_signed_elsewhere: bool) -> None:
     """Who may write records could add his key before the zone is signed, and sign with it for ever."""
     stranger = PutRRset(rrset("@", "DNSKEY", f"257 3 13 {'A' * 86}=="))
-    cluster = Cluster()
+    cluster = SigningCluster()
     if is_signed_elsewhere:
         rrsets = {(each.name, each.type): each for each in signed().zone.iter_rrsets()}
         keys = rrsets[ZONE, DNSKEY]
@@ -566,7 +576,7 @@ def test_a_zone_with_two_keys_moves_in_with_its_ksk(count: int) -> None:
         (key, dns.dnssec.make_dnskey(key.public_key(), 13, flags)) for key, flags in ((ksk, 257), (zsk, 256))
     ]
     dns.dnssec.sign_zone(foreign, keys=keys, inception=TIME_S - DAY_S, expiration=TIME_S + 30 * DAY_S)
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(DeleteZone(ZONE))
     cluster.do(PutZone(ZONE, SETTINGS, parse(foreign.to_text(), ZONE, 300).rrsets))
     private = ksk.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()

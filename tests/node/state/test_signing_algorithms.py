@@ -45,7 +45,7 @@ from node.zone.rrset import DNSKEY, DS, RRSIG, make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 from tests.support.state.restore import restore
-from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many
+from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, SigningCluster, findings, many
 
 
 @cache
@@ -53,10 +53,10 @@ def rsa_pair() -> tuple[ZoneKey, ZoneKey]:
     return KEYRING.new_key(ZONE, RSASHA256), replace(KEYRING.new_key(ZONE, RSASHA256), flags=ZSK_FLAGS)
 
 
-def rsa_cluster(names: int = 3) -> Cluster:
+def rsa_cluster(names: int = 3) -> SigningCluster:
     """Return a zone with a KSK and a ZSK, and with the DS of the KSK."""
     ksk, zsk = rsa_pair()
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, many(names)))
     assert isinstance(cluster.do(SignZone(ZONE, ksk, TIME_S - 2 * DAY_S, zsk=zsk)).result, Accepted)
     cluster.keep(TIME_S - 2 * DAY_S)
@@ -65,7 +65,7 @@ def rsa_cluster(names: int = 3) -> Cluster:
     return cluster
 
 
-def algorithms(cluster: Cluster) -> tuple[set[int], set[int]]:
+def algorithms(cluster: SigningCluster) -> tuple[set[int], set[int]]:
     """Return the algorithms of the DNSKEY records, and those of the signatures of one host."""
     keys = cluster.zone.get(ZONE, DNSKEY)
     signatures = cluster.zone.get(rrset("n0001", "A", "192.0.2.1").name, RRSIG)
@@ -77,8 +77,8 @@ def algorithms(cluster: Cluster) -> tuple[set[int], set[int]]:
 @pytest.mark.parametrize("algorithm", BY_NUMBER)
 def test_all_nodes_make_the_same_valid_signatures(algorithm: int) -> None:
     key = KEYRING.new_key(ZONE, algorithm)
-    first = Cluster()
-    second = Cluster(Keyring(b"0123456789abcdef" * 2))
+    first = SigningCluster()
+    second = SigningCluster(Keyring(b"0123456789abcdef" * 2))
     for cluster in (first, second):
         assert isinstance(cluster.do(SignZone(ZONE, key, TIME_S)).result, Accepted)
     assert first.zone.is_signed
@@ -89,7 +89,7 @@ def test_all_nodes_make_the_same_valid_signatures(algorithm: int) -> None:
 
 
 def test_entries_with_slow_keys_sign_fewer_names() -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, many(50)))
     cluster.do(SignZone(ZONE, rsa_pair()[0], TIME_S))
     assert cluster.step == "signing"
@@ -192,7 +192,7 @@ def test_a_restore_goes_on_with_a_change_of_the_algorithm() -> None:
 
 
 def test_the_parent_keeps_a_ds_with_another_digest_while_the_zone_is_signed() -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     child = from_text("sub", ZONE)
     key = KEYRING.new_key(child, RSASHA256)
     ds = f"{key.tag} 8 4 {hashlib.sha384(child + key.dnskey).hexdigest()}"
@@ -217,7 +217,7 @@ def test_hostile_keys_in_commands_are_refused() -> None:
         SignZone(ZONE, ksk, TIME_S, zsk=key) for key in (*keys, KEY, ksk)
     ]
     commands.append(SignZone(ZONE, KEYRING.new_key(ZONE, RSASHA1), TIME_S, nsec3=True))
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.1")),)))
     for command in commands:
         assert isinstance(cluster.do(command).result, Refused), command
@@ -260,7 +260,7 @@ def test_an_rsa_key_whose_factors_are_not_prime_is_refused() -> None:
 @pytest.mark.parametrize("is_roll", [True, False], ids=["roll", "unsign"])
 def test_waits_last_for_the_ttl_that_the_ds_had_before(is_roll: bool) -> None:
     """The cluster writes the DS with a shorter TTL, but resolvers still have the former record."""
-    cluster, child = Cluster(), from_text("sub", ZONE)
+    cluster, child = SigningCluster(), from_text("sub", ZONE)
     key = KEYRING.new_key(child)
     ds = make_rrset(child, DS, 2 * DAY_S, [key.ds(child)])
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")), PutRRset(ds))))
@@ -284,7 +284,7 @@ def test_waits_last_for_the_ttl_that_the_ds_had_before(is_roll: bool) -> None:
 
 def test_a_roll_over_waits_for_the_dnskey_ttl_of_the_old_server() -> None:
     """A resolver with the old server's DNSKEY records would find no key for the new DS."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     zone = with_changes(
         cluster.zone, [Replacement(ZONE, DNSKEY, make_rrset(ZONE, DNSKEY, DAY_S, [KEY.dnskey]))], 2
     )

@@ -22,13 +22,23 @@ from node.state.state import Accepted, Refused
 from node.zone.lease import LeaseKey
 from node.zone.rrset import DS, NS
 from tests.support.state.machine import SETTINGS, ZONE, rrset
-from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.support.state.signing import (
+    DAY_S,
+    KEY,
+    KEYRING,
+    NEW_KEY,
+    TIME_S,
+    SigningCluster,
+    findings,
+    many,
+    signed,
+)
 
 SUB_NS, SUB_DS = rrset("sub", "NS", "ns.example.net."), rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
 SUB = SUB_NS.name
 
 
-def accept(cluster: Cluster, *commands: Command) -> None:
+def accept(cluster: SigningCluster, *commands: Command) -> None:
     for command in commands:
         result = cluster.do(command).result
         assert isinstance(result, Accepted), result
@@ -37,7 +47,7 @@ def accept(cluster: Cluster, *commands: Command) -> None:
 @pytest.mark.parametrize("step", ["signing", "resign"])
 def test_import_during_a_pass_starts_it_again(step: str) -> None:
     """Its copy of the zone lacks the signatures that were made meanwhile."""
-    cluster = Cluster() if step == "signing" else signed()
+    cluster = SigningCluster() if step == "signing" else signed()
     start = SignZone(ZONE, KEY, TIME_S) if step == "signing" else RollKey(ZONE, NEW_KEY, TIME_S, emergency=True)
     accept(cluster, ChangeZone(ZONE, many(SIGNED_NAMES_MAX)), start)
     *parts, last = filter(None, signing_work(cluster.state, ZONE, TIME_S))
@@ -50,7 +60,7 @@ def test_import_during_a_pass_starts_it_again(step: str) -> None:
 
 
 def test_parts_may_end_between_ns_and_ds() -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     for pair in ((PutRRset(SUB_DS), PutRRset(SUB_NS)), (DeleteRRset(SUB, NS), DeleteRRset(SUB, DS))):
         parts = stage_changes("x", ZONE, (*many(PART_CHANGES - 1), *pair), None, None, signing=None)
         accept(cluster, *parts, CommitImport(ZONE, "x", 2))
@@ -59,7 +69,7 @@ def test_parts_may_end_between_ns_and_ds() -> None:
 
 def test_stray_ds_does_not_stop_transfers() -> None:
     """Nobody here could remove it, and the zone would expire."""
-    cluster = Cluster()
+    cluster = SigningCluster()
     accept(cluster, SECONDARY_ZONE.put(SecondaryZone(ZONE, ("127.0.0.1:53",)), force=True))
     accept(cluster, FinishRefresh(ZONE, cluster.state.index, cluster.zone.serial, 9, (PutRRset(SUB_DS),)))
     assert cluster.zone.get(SUB, DS) == SUB_DS
@@ -72,7 +82,7 @@ def test_import_brings_no_ds_to_the_apex() -> None:
 
 
 def test_ds_ends_with_a_leased_delegation() -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     key = LeaseKey(ZONE, SUB, NS)
     accept(cluster, ChangeZone(ZONE, (PutRRset(SUB_NS), PutRRset(SUB_DS)), leases=(LeaseRequest(key, 60),)))
     accept(cluster, ExpireLeases((LeasePeriod(key, cluster.state.index),)))
@@ -80,7 +90,7 @@ def test_ds_ends_with_a_leased_delegation() -> None:
 
 
 def test_disabled_delegation_gets_no_ds() -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     accept(cluster, PutZone(SUB, SETTINGS), ChangeZone(ZONE, (PutRRset(replace(SUB_NS, disabled=True)),)))
     accept(cluster, SignZone(SUB, KEYRING.new_key(SUB), TIME_S))
     cluster.keep(TIME_S + DAY_S, SUB)
@@ -94,7 +104,7 @@ def test_disabled_delegation_gets_no_ds() -> None:
 def test_stray_denial_is_not_signed(label: str, type_: str, is_signed: bool) -> None:
     """It would break the chain. An owner that is no hash cannot even be linked."""
     stray = rrset(label, type_, "zz.example.org. A" if type_ == "NSEC" else f"1 0 0 - {'1' * 32} A")
-    cluster = Cluster()
+    cluster = SigningCluster()
     rrsets = signed(nsec3=True).zone.iter_rrsets() if is_signed else ()
     accept(cluster, DeleteZone(ZONE), PutZone(ZONE, SETTINGS, (*rrsets, stray)))
     result = cluster.do(SignZone(ZONE, KEY, TIME_S, type_ == "NSEC3")).result

@@ -26,7 +26,7 @@ from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Refused, State
 from node.zone.name import from_text
 from node.zone.rrset import SOA, make_rrset
-from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, Cluster, rrset, seeded, service
+from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, MemoryCluster, rrset, seeded, service
 from tests.support.state.strategies import interventions
 
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -70,13 +70,13 @@ def definitions(state: State) -> dict[str, Any]:
     }
 
 
-def plan(cluster: Cluster, index: int) -> Plan:
+def plan(cluster: MemoryCluster, index: int) -> Plan:
     entry = find_entry(cluster.state.audit, index)
     assert entry is not None
     return plan_undo(cluster.state, entry, lambda: None)
 
 
-def undo(cluster: Cluster, index: int) -> None:
+def undo(cluster: MemoryCluster, index: int) -> None:
     applied = cluster.do(BatchCommand(plan(cluster, index).steps))
     assert not isinstance(applied.result, Refused), applied.result
 
@@ -100,7 +100,7 @@ def test_undo_restores_the_former_state(history: list[Command], command: Command
     assert after == definitions(cluster.state)
 
 
-def test_a_new_zone_stays_if_it_got_other_records_at_the_name_of_its_service(cluster: Cluster) -> None:
+def test_a_new_zone_stays_if_it_got_other_records_at_the_name_of_its_service(cluster: MemoryCluster) -> None:
     name = from_text("example.net")
     new = msgspec.structs.replace(service("192.0.2.1", fqdn=name), zone=name)
     index = cluster.do(BatchCommand((PutZone(name, SETTINGS), PutService(new)))).result.index
@@ -111,7 +111,7 @@ def test_a_new_zone_stays_if_it_got_other_records_at_the_name_of_its_service(clu
     assert cluster.state.zones[name].get(name, 15) is not None
 
 
-def test_another_serial_policy_leaves_the_ttl_of_the_name_servers(cluster: Cluster) -> None:
+def test_another_serial_policy_leaves_the_ttl_of_the_name_servers(cluster: MemoryCluster) -> None:
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("@", "NS", "ns1", ttl=86_400)),)))
     before = cluster.state.zones[ZONE].digest
     index = cluster.do(PutZone(ZONE, SETTINGS, serial_policy="date")).result.index

@@ -29,7 +29,17 @@ from node.zone.name import from_text
 from node.zone.rrset import CDS, DS, RRSIG
 from tests.support.state.machine import SETTINGS, ZONE, rrset, seeded
 from tests.support.state.services import ADDRESSES, ONE, ServiceCluster
-from tests.support.state.signing import DAY_S, KEY, KEYRING, NEW_KEY, TIME_S, Cluster, findings, many, signed
+from tests.support.state.signing import (
+    DAY_S,
+    KEY,
+    KEYRING,
+    NEW_KEY,
+    TIME_S,
+    SigningCluster,
+    findings,
+    many,
+    signed,
+)
 from tests.support.state.strategies import WWW, endpoint_keys
 from tests.support.state.users import HASH, names, run, token
 
@@ -37,7 +47,7 @@ HOUR_S, YEAR_S = 3_600, 365 * DAY_S
 NOW_MS, AHEAD_MS, MINUTE_MS = 1000 * TIME_S, 1000 * (TIME_S + YEAR_S), 60_000
 
 
-def set_back(cluster: Cluster, now_s: int) -> None:
+def set_back(cluster: SigningCluster, now_s: int) -> None:
     """Do what the leader does when the signing time is in the future."""
     cluster.do(KeepSignatures(ZONE, now_s, cluster.state.signing[ZONE].index))
     cluster.keep(now_s)
@@ -47,7 +57,7 @@ def set_back(cluster: Cluster, now_s: int) -> None:
 @pytest.mark.parametrize("name_count", [1, 150])
 @pytest.mark.parametrize("ahead_s", [3 * HOUR_S, 69 * YEAR_S])
 def test_signatures_from_the_future_are_replaced(nsec3: bool, name_count: int, ahead_s: int) -> None:
-    cluster = Cluster()
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, many(name_count)))
     cluster.do(SignZone(ZONE, KEY, TIME_S + ahead_s, nsec3))
     cluster.keep(TIME_S + ahead_s)

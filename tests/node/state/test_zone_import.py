@@ -25,7 +25,7 @@ from node.zone.lease import LeaseKey
 from node.zone.name import Name, from_text
 from node.zone.rrset import NS, SOA, A, RRset
 from node.zone.zone import Zone
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 
 OTHER = from_text("example.net")
 
@@ -46,7 +46,7 @@ def contents(zone: Zone) -> set[RRset]:
     return {each for each in zone.iter_rrsets() if each.type != SOA}
 
 
-def test_import_is_visible_after_commit(cluster: Cluster) -> None:
+def test_import_is_visible_after_commit(cluster: MemoryCluster) -> None:
     before = cluster.state.zones[ZONE]
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("old", "A", "192.0.2.9")),)))
     zone = cluster.state.zones[ZONE]
@@ -70,9 +70,9 @@ def test_import_is_visible_after_commit(cluster: Cluster) -> None:
     assert zone.nodes[WWW].index == after.nodes[WWW].index
 
 
-def test_import_equals_single_change(cluster: Cluster) -> None:
+def test_import_equals_single_change(cluster: MemoryCluster) -> None:
     changes = (PutRRset(rrset("a", "A", "192.0.2.1")), PutRRset(rrset("@", "MX", "10 a")))
-    replica = Cluster()
+    replica = MemoryCluster()
     replica.state = cluster.state
     replica.do(ChangeZone(ZONE, changes))
     cluster.do(stage(0, changes[0]))
@@ -83,7 +83,7 @@ def test_import_equals_single_change(cluster: Cluster) -> None:
     assert (one.digest, one.rrset_count, contents(one)) == (other.digest, other.rrset_count, contents(other))
 
 
-def test_order_of_parts(cluster: Cluster) -> None:
+def test_order_of_parts(cluster: MemoryCluster) -> None:
     part = stage(0, rrset("a", "A", "192.0.2.1"))
     cluster.do(part)
     state = cluster.state
@@ -102,7 +102,7 @@ def test_order_of_parts(cluster: Cluster) -> None:
     assert refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[0] == "precondition"
 
 
-def test_verdict_during_import_is_kept(cluster: Cluster) -> None:
+def test_verdict_during_import_is_kept(cluster: MemoryCluster) -> None:
     for node in ("ns1", "ns2", "ns3"):
         cluster.do(CastVotes(node, tuple(HealthVote(WWW, f"192.0.2.{n}", True) for n in (1, 2, 3))))
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
@@ -115,7 +115,7 @@ def test_verdict_during_import_is_kept(cluster: Cluster) -> None:
     assert cluster.addresses(A, from_text("a.example.org"))
 
 
-def test_commit_fails_after_concurrent_change(cluster: Cluster) -> None:
+def test_commit_fails_after_concurrent_change(cluster: MemoryCluster) -> None:
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     cluster.do(ChangeZone(ZONE, (AddRdatas(rrset("b", "A", "192.0.2.1")),)))
     zone = cluster.state.zones[ZONE]
@@ -123,14 +123,14 @@ def test_commit_fails_after_concurrent_change(cluster: Cluster) -> None:
     assert zone is cluster.state.zones[ZONE]
 
 
-def test_commit_cannot_hide_new_service(cluster: Cluster) -> None:
+def test_commit_cannot_hide_new_service(cluster: MemoryCluster) -> None:
     cluster.do(stage(0, rrset("sub", "NS", "ns.example.com.")))
     cluster.do(PutService(service("192.0.2.9", fqdn=from_text("api.sub.example.org"))))
     assert "would hide the service" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
     assert isinstance(cluster.do(DeleteService(from_text("api.sub.example.org"))).result, Accepted)
 
 
-def test_commit_cannot_add_cname_at_new_service(cluster: Cluster) -> None:
+def test_commit_cannot_add_cname_at_new_service(cluster: MemoryCluster) -> None:
     cluster.do(stage(0, rrset("x", "CNAME", "y")))
     cluster.do(PutService(service("192.0.2.9", fqdn=from_text("x.example.org"))))
     for node in ("ns1", "ns2", "ns3"):
@@ -138,7 +138,7 @@ def test_commit_cannot_add_cname_at_new_service(cluster: Cluster) -> None:
     assert "CNAME beside A" in refusal(cluster.do(CommitImport(ZONE, "i", 1)).result)[1]
 
 
-def test_parts_are_validated(cluster: Cluster) -> None:
+def test_parts_are_validated(cluster: MemoryCluster) -> None:
     for change, fragment in (
         (PutRRset(rrset("www", "A", "192.0.2.99")), "belongs to the service"),
         (PutRRset(rrset("a.example.com.", "A", "192.0.2.99")), "not inside the zone"),
@@ -148,7 +148,7 @@ def test_parts_are_validated(cluster: Cluster) -> None:
         assert len(cluster.state.imports) == 0
 
 
-def test_import_creates_zone(cluster: Cluster) -> None:
+def test_import_creates_zone(cluster: MemoryCluster) -> None:
     first = stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS)
     cluster.do(first)
     assert OTHER not in cluster.state.zones
@@ -158,7 +158,7 @@ def test_import_creates_zone(cluster: Cluster) -> None:
     assert zone_settings(cluster.state.zones[OTHER]) == SETTINGS
 
 
-def test_commit_fails_after_zone_was_created(cluster: Cluster) -> None:
+def test_commit_fails_after_zone_was_created(cluster: MemoryCluster) -> None:
     cluster.do(stage(0, rrset("a.example.net.", "A", "192.0.2.1"), zone=OTHER, create=SETTINGS))
     cluster.do(PutZone(OTHER, SETTINGS))
     assert "was created or deleted" in refusal(cluster.do(CommitImport(OTHER, "i", 1)).result)[1]
@@ -166,7 +166,7 @@ def test_commit_fails_after_zone_was_created(cluster: Cluster) -> None:
     assert refusal(cluster.do(stage(0, id_="k", zone=OTHER, if_serial=77)).result)[0] == "precondition"
 
 
-def test_import_without_changes(cluster: Cluster) -> None:
+def test_import_without_changes(cluster: MemoryCluster) -> None:
     zone = cluster.state.zones[ZONE]
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     cluster.do(stage(1, DeleteRRset(from_text("a.example.org"), A)))
@@ -174,7 +174,7 @@ def test_import_without_changes(cluster: Cluster) -> None:
     assert zone is cluster.state.zones[ZONE]
 
 
-def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
+def test_import_ends_leases_of_deleted_records(cluster: MemoryCluster) -> None:
     host = rrset("host", "A", "192.0.2.7")
     key = LeaseKey(ZONE, host.name, A)
     cluster.do(ChangeZone(ZONE, (PutRRset(host),), leases=(LeaseRequest(key, 30),)))
@@ -183,7 +183,7 @@ def test_import_ends_leases_of_deleted_records(cluster: Cluster) -> None:
     assert len(cluster.state.leases) == 0
 
 
-def test_import_changes_the_list_of_a_leased_directory(cluster: Cluster) -> None:
+def test_import_changes_the_list_of_a_leased_directory(cluster: MemoryCluster) -> None:
     old = rrset("a.host", "A", "192.0.2.7")
     new = rrset("b.c.host", "A", "192.0.2.8")
     key = LeaseKey(ZONE, from_text("host", ZONE))
@@ -193,7 +193,7 @@ def test_import_changes_the_list_of_a_leased_directory(cluster: Cluster) -> None
     assert ((new.name, A),) == cluster.state.leases[key].rrsets
 
 
-def test_number_of_imports_is_limited(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_number_of_imports_is_limited(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zone_import, "IMPORTS_MAX", 4)
     monkeypatch.setattr(zone_import, "ZONE_IMPORTS_MAX", 5)
     for number in range(4):
@@ -204,7 +204,7 @@ def test_number_of_imports_is_limited(cluster: Cluster, monkeypatch: pytest.Monk
     assert "1 to 64 characters" in refusal(cluster.do(stage(0, id_="x" * 65)).result)[1]
 
 
-def test_import_survives_snapshot(cluster: Cluster) -> None:
+def test_import_survives_snapshot(cluster: MemoryCluster) -> None:
     cluster.do(PutZone(ZONE, SETTINGS, serial_policy="date"))
     cluster.do(stage(0, rrset("a", "A", "192.0.2.1")))
     restored = snapshot.load(snapshot.dump(cluster.state))
@@ -213,7 +213,7 @@ def test_import_survives_snapshot(cluster: Cluster) -> None:
         msgspec.structs.replace(restored, zones=cluster.state.zones, imports=cluster.state.imports)
         == cluster.state
     )
-    replica = Cluster()
+    replica = MemoryCluster()
     replica.state = restored
     for command in (stage(1, rrset("b", "A", "192.0.2.1")), CommitImport(ZONE, "i", 2)):
         assert cluster.do(command).result == replica.do(command).result
@@ -232,7 +232,7 @@ def test_import_survives_snapshot(cluster: Cluster) -> None:
     ],
 )
 def test_serial_policies(policy: str, serial: int | None, expected: int) -> None:
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(PutZone(ZONE, SETTINGS, serial_policy=policy))  # type: ignore[arg-type]
     change = ChangeZone(ZONE, (PutRRset(rrset("b", "A", "192.0.2.1")),), serial=serial)
     before = cluster.state.zones[ZONE].serial
@@ -244,7 +244,7 @@ def test_serial_policies(policy: str, serial: int | None, expected: int) -> None
 
 
 def test_serial_policy_is_kept() -> None:
-    cluster = Cluster()
+    cluster = MemoryCluster()
     cluster.do(PutZone(ZONE, SETTINGS, serial_policy="date"))
     cluster.do(PutZone(ZONE, msgspec.structs.replace(SETTINGS, default_ttl=9)))
     assert cluster.state.serial_policies[ZONE] == "date"
@@ -252,7 +252,7 @@ def test_serial_policy_is_kept() -> None:
     assert State().serial_policies == cluster.state.serial_policies
 
 
-def test_if_serial(cluster: Cluster) -> None:
+def test_if_serial(cluster: MemoryCluster) -> None:
     serial = cluster.state.zones[ZONE].serial
     change = ChangeZone(ZONE, (PutRRset(rrset("a", "A", "192.0.2.1")),), if_serial=serial)
     assert isinstance(cluster.do(change).result, Accepted)
@@ -261,7 +261,7 @@ def test_if_serial(cluster: Cluster) -> None:
     assert "it changed in the meantime" in refusal(cluster.do(change).result)[1]
 
 
-def test_imports_have_shares_and_a_reserve(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_imports_have_shares_and_a_reserve(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zone_import, "IMPORTS_MAX", 4)
     zones = [from_text(f"customer{number}.test") for number in range(4)]
     for zone in zones:

@@ -21,14 +21,14 @@ from node.state.model.command_types import AddRdatas, DeleteRRset, Prerequisite,
 from node.state.state import Accepted, Refused
 from node.zone.name import from_text
 from node.zone.rrset import ANY, CNAME, MX, NS, SOA, A, RRset, make_rrset
-from tests.support.state.machine import SETTINGS, WWW, ZONE, Cluster, rrset, service
+from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 
 
 def put(*rrsets: object) -> ChangeZone:
     return ChangeZone(ZONE, tuple(PutRRset(each) for each in rrsets))  # type: ignore[arg-type]
 
 
-def test_change_increments_serial(cluster: Cluster) -> None:
+def test_change_increments_serial(cluster: MemoryCluster) -> None:
     before = cluster.state.zones[ZONE].serial
     applied = cluster.do(put(rrset("mail", "A", "192.0.2.25")))
     assert Accepted(2, True, before + 1) == applied.result
@@ -38,7 +38,7 @@ def test_change_increments_serial(cluster: Cluster) -> None:
     assert (before + 1).to_bytes(4, "big") == soa.rdatas[0][-20:-16]
 
 
-def test_same_records_change_nothing(cluster: Cluster) -> None:
+def test_same_records_change_nothing(cluster: MemoryCluster) -> None:
     cluster.do(put(rrset("mail", "A", "192.0.2.25")))
     before = cluster.state
     applied = cluster.do(put(rrset("mail", "A", "192.0.2.25")))
@@ -96,7 +96,7 @@ TWO_CONFLICTS = (
         (PutZone(ZONE, SETTINGS, if_index=0), "precondition", "the zone already exists"),
     ],
 )
-def test_refused_commands(cluster: Cluster, command: object, code: str, fragment: str) -> None:
+def test_refused_commands(cluster: MemoryCluster, command: object, code: str, fragment: str) -> None:
     before = cluster.state
     result = cluster.do(command).result  # type: ignore[arg-type]
     assert isinstance(result, Refused)
@@ -106,12 +106,12 @@ def test_refused_commands(cluster: Cluster, command: object, code: str, fragment
     assert before.events is cluster.state.events
 
 
-def test_change_is_atomic(cluster: Cluster) -> None:
+def test_change_is_atomic(cluster: MemoryCluster) -> None:
     cluster.do(put(rrset("good", "A", "192.0.2.1"), rrset("www", "A", "192.0.2.9")))
     assert cluster.state.zones[ZONE].get(from_text("good.example.org"), A) is None
 
 
-def test_add_and_remove_rdatas(cluster: Cluster) -> None:
+def test_add_and_remove_rdatas(cluster: MemoryCluster) -> None:
     """RFC 2136 section 2.5."""
     name = from_text("m.example.org")
     cluster.do(put(rrset("m", "A", "192.0.2.1", ttl=5)))
@@ -124,7 +124,7 @@ def test_add_and_remove_rdatas(cluster: Cluster) -> None:
     assert cluster.state.zones[ZONE].node(name) is None
 
 
-def test_names_in_rdata_ignore_case(cluster: Cluster) -> None:
+def test_names_in_rdata_ignore_case(cluster: MemoryCluster) -> None:
     """RFC 4343."""
     written = rrset("@", "MX", "1 Mail")
     other = rrset("@", "MX", "1 mAIL")
@@ -140,7 +140,7 @@ def test_names_in_rdata_ignore_case(cluster: Cluster) -> None:
     assert other == cluster.state.zones[ZONE].get(ZONE, MX)
 
 
-def test_delete_at_apex_keeps_soa_and_ns(cluster: Cluster) -> None:
+def test_delete_at_apex_keeps_soa_and_ns(cluster: MemoryCluster) -> None:
     """RFC 2136 section 3.4.2.3."""
     cluster.do(put(rrset("@", "TXT", "hello")))
     cluster.do(ChangeZone(ZONE, (DeleteRRset(ZONE, ANY),)))
@@ -149,7 +149,7 @@ def test_delete_at_apex_keeps_soa_and_ns(cluster: Cluster) -> None:
     assert [each.type for each in node.rrsets] == [NS, SOA]
 
 
-def test_delete_at_service_is_refused(cluster: Cluster) -> None:
+def test_delete_at_service_is_refused(cluster: MemoryCluster) -> None:
     result = cluster.do(ChangeZone(ZONE, (DeleteRRset(WWW, ANY),))).result
     assert isinstance(result, Refused)
     assert "belongs to the service" in result.detail
@@ -173,7 +173,7 @@ def test_delete_at_service_is_refused(cluster: Cluster) -> None:
         (Prerequisite("rrset-equals", WWW, A, (b"\xc0\x00\x02\x01",)), False),
     ],
 )
-def test_prerequisites(cluster: Cluster, prerequisite: Prerequisite, met: bool) -> None:
+def test_prerequisites(cluster: MemoryCluster, prerequisite: Prerequisite, met: bool) -> None:
     """RFC 2136 section 2.4."""
     change = PutRRset(rrset("new", "A", "192.0.2.7"))
     result = cluster.do(ChangeZone(ZONE, (change,), (prerequisite,))).result
@@ -182,7 +182,7 @@ def test_prerequisites(cluster: Cluster, prerequisite: Prerequisite, met: bool) 
         assert result.code == "precondition"
 
 
-def test_if_index(cluster: Cluster) -> None:
+def test_if_index(cluster: MemoryCluster) -> None:
     cluster.do(put(rrset("x", "A", "192.0.2.1")))
     index = cluster.state.index
     first = ChangeZone(ZONE, (PutRRset(rrset("x", "A", "192.0.2.2")),), if_index=index)
@@ -191,7 +191,7 @@ def test_if_index(cluster: Cluster) -> None:
     assert isinstance(cluster.do(second).result, Refused)
 
 
-def test_first_record_creates_zone(cluster: Cluster) -> None:
+def test_first_record_creates_zone(cluster: MemoryCluster) -> None:
     zone = from_text("example.com")
     record = make_rrset(from_text("foo.example.com"), A, 5, [b"\x7b\x7b\x7b\x7b"])
     assert isinstance(cluster.do(ChangeZone(zone, (PutRRset(record),), create=SETTINGS)).result, Accepted)
@@ -201,7 +201,7 @@ def test_first_record_creates_zone(cluster: Cluster) -> None:
     assert from_text("example.info") not in cluster.state.zones
 
 
-def test_changed_settings_change_soa_and_ns(cluster: Cluster) -> None:
+def test_changed_settings_change_soa_and_ns(cluster: MemoryCluster) -> None:
     other = from_text("ns9.example.org")
     settings = type(SETTINGS)(nameservers=(other,), contact=SETTINGS.contact)
     cluster.do(PutZone(ZONE, settings))
@@ -211,7 +211,7 @@ def test_changed_settings_change_soa_and_ns(cluster: Cluster) -> None:
     assert len(cluster.addresses()) == 3
 
 
-def test_new_zone_keeps_serial_of_soa(cluster: Cluster) -> None:
+def test_new_zone_keeps_serial_of_soa(cluster: MemoryCluster) -> None:
     zone = from_text("moved.test")
     soa = make_rrset(
         zone, SOA, 300, [b"\x02ns\x00" + b"\x04host\x00" + (2026112501).to_bytes(4, "big") + bytes(16)]
@@ -220,7 +220,7 @@ def test_new_zone_keeps_serial_of_soa(cluster: Cluster) -> None:
     assert cluster.state.zones[zone].serial == 2026112501
 
 
-def test_new_serial_does_not_change_index_of_apex(cluster: Cluster) -> None:
+def test_new_serial_does_not_change_index_of_apex(cluster: MemoryCluster) -> None:
     cluster.do(put(rrset("@", "MX", "10 mail")))
     index = cluster.state.index
     cluster.do(put(rrset("mail", "A", "192.0.2.25")))
@@ -228,7 +228,7 @@ def test_new_serial_does_not_change_index_of_apex(cluster: Cluster) -> None:
     assert isinstance(cluster.do(change).result, Accepted)
 
 
-def test_soa_and_apex_ns_cannot_be_disabled(cluster: Cluster) -> None:
+def test_soa_and_apex_ns_cannot_be_disabled(cluster: MemoryCluster) -> None:
     for type_ in (SOA, NS):
         present = cluster.state.zones[ZONE].get(ZONE, type_)
         assert present is not None
@@ -237,7 +237,7 @@ def test_soa_and_apex_ns_cannot_be_disabled(cluster: Cluster) -> None:
         assert result.code == "conflict"
 
 
-def test_added_records_are_validated_with_existing_ones(cluster: Cluster) -> None:
+def test_added_records_are_validated_with_existing_ones(cluster: MemoryCluster) -> None:
     """RFC 2181 section 10.1."""
     cluster.do(put(rrset("a", "CNAME", "b")))
     assert isinstance(cluster.do(ChangeZone(ZONE, (AddRdatas(rrset("a", "CNAME", "c")),))).result, Refused)
@@ -249,21 +249,21 @@ def test_added_records_are_validated_with_existing_ones(cluster: Cluster) -> Non
     assert "at most 1000" in more.detail
 
 
-def test_older_serial_in_soa_is_ignored(cluster: Cluster) -> None:
+def test_older_serial_in_soa_is_ignored(cluster: MemoryCluster) -> None:
     old = rrset("@", "SOA", "ns1 host 1 3600 600 604800 60", ttl=SETTINGS.default_ttl)
     before = cluster.state.zones[ZONE]
     cluster.do(put(old))
     assert before is cluster.state.zones[ZONE]
 
 
-def test_newer_serial_in_soa_is_used(cluster: Cluster) -> None:
+def test_newer_serial_in_soa_is_used(cluster: MemoryCluster) -> None:
     cluster.do(put(rrset("@", "SOA", "ns1 host 2026122201 3600 600 604800 60"), rrset("a", "A", "192.0.2.1")))
     assert cluster.state.zones[ZONE].serial == 2026122201
     cluster.do(put(rrset("b", "A", "192.0.2.1")))
     assert cluster.state.zones[ZONE].serial == 2026122202
 
 
-def test_new_zone_has_records_of_services(new_cluster: type[Cluster]) -> None:
+def test_new_zone_has_records_of_services(new_cluster: type[MemoryCluster]) -> None:
     cluster = new_cluster()
     cluster.do(Seed((Member("ns1"),), (), (service("192.0.2.1"),)))
     put_x = PutRRset(rrset("x", "A", "192.0.2.9"))
@@ -278,7 +278,7 @@ def test_new_zone_has_records_of_services(new_cluster: type[Cluster]) -> None:
     [rrset("www", "NS", "ns.elsewhere."), rrset("@", "DNAME", "elsewhere.")],
     ids=["delegation", "DNAME"],
 )
-def test_delegation_cannot_hide_service(cluster: Cluster, record: RRset) -> None:
+def test_delegation_cannot_hide_service(cluster: MemoryCluster, record: RRset) -> None:
     result = cluster.do(put(record)).result
     assert isinstance(result, Refused)
     assert "hide the service www.example.org." in result.detail
@@ -289,7 +289,7 @@ def test_delegation_cannot_hide_service(cluster: Cluster, record: RRset) -> None
     assert "hide the service" in again.detail
 
 
-def test_service_below_delegation_has_no_records(cluster: Cluster) -> None:
+def test_service_below_delegation_has_no_records(cluster: MemoryCluster) -> None:
     fqdn = from_text("www.sub.example.org")
     below = from_text("sub.example.org")
     elsewhere = msgspec.structs.replace(service("192.0.2.1", fqdn=fqdn), zone=below)
@@ -299,7 +299,7 @@ def test_service_below_delegation_has_no_records(cluster: Cluster) -> None:
     assert cluster.state.zones[ZONE].get(fqdn, A) is None
 
 
-def test_service_of_child_zone_can_be_changed(new_cluster: type[Cluster]) -> None:
+def test_service_of_child_zone_can_be_changed(new_cluster: type[MemoryCluster]) -> None:
     fqdn = from_text("www.sub.example.org")
     below = from_text("sub.example.org")
     elsewhere = msgspec.structs.replace(service("192.0.2.1", fqdn=fqdn), zone=below)
@@ -309,7 +309,7 @@ def test_service_of_child_zone_can_be_changed(new_cluster: type[Cluster]) -> Non
     assert isinstance(cluster.do(PutEndpoint(fqdn, Endpoint("192.0.2.2"))).result, Accepted)
 
 
-def test_cost_of_delegations_is_linear(cluster: Cluster) -> None:
+def test_cost_of_delegations_is_linear(cluster: MemoryCluster) -> None:
     for each in range(400):
         cluster.do(PutService(service("192.0.2.1", fqdn=from_text(f"s{each}.example.org"))))
     names = [from_text(f"d{each}.example.org") for each in range(1_000)]
@@ -328,7 +328,7 @@ def test_cost_of_delegations_is_linear(cluster: Cluster) -> None:
     assert calls < 100 * len(names)
 
 
-def test_largest_change_is_accepted(cluster: Cluster) -> None:
+def test_largest_change_is_accepted(cluster: MemoryCluster) -> None:
     names = [from_text(f"h{number}", ZONE) for number in range(10_000)]
     applied = cluster.do(put(*(make_rrset(name, A, 60, [b"\xc0\x00\x02\x01"]) for name in names)))
     assert isinstance(applied.result, Accepted)

@@ -19,12 +19,12 @@ from raft.proposal import Committed
 from tests.support.dns.log import KEYS
 from tests.support.ports import free_port
 from tests.support.state.commands import SHOP, accept
-from tests.support.state.machine import SETTINGS, Cluster, rrset, seeded
+from tests.support.state.machine import SETTINGS, MemoryCluster, rrset, seeded
 
 KEY = KEYS[from_text("xfr")]
 
 
-def view_of(cluster: Cluster) -> View:
+def view_of(cluster: MemoryCluster) -> View:
     return View(cluster.state.zones, True, "ns1", RespondSettings(keys=KEYS), state=cluster.state)
 
 

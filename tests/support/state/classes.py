@@ -12,7 +12,7 @@ from node.zone.class_map import make_layer, network_range
 from node.zone.dnssec.keys import Keyring
 from node.zone.name import from_text
 from node.zone.rrset import type_from_text
-from tests.support.state.machine import ZONE, Cluster, rrset, seeded
+from tests.support.state.machine import ZONE, MemoryCluster, rrset, seeded
 
 KEYRING = Keyring(bytes(32))
 SIGN = SignZone(ZONE, KEYRING.new_key(ZONE), 1_900_000_000)
@@ -35,7 +35,7 @@ def for_class(name: str, label: str, type_: str, *texts: str) -> ChangeClassRRse
     )
 
 
-def with_classes(*more: Command) -> Cluster:
+def with_classes(*more: Command) -> MemoryCluster:
     cluster = seeded()
     cluster.keyring = KEYRING
     for command in (

@@ -56,7 +56,7 @@ def service(*addresses: str, fqdn: Name = WWW, **fields: object) -> Service:
     return Service(fqdn=fqdn, zone=ZONE, check=Check("http", 80), endpoints=endpoints, **fields)  # type: ignore[arg-type]
 
 
-class Cluster:
+class MemoryCluster:
     """The state of one replica, and the log entries that it applied."""
 
     def __init__(self, keyring: Keyring = NO_KEYRING) -> None:
@@ -77,9 +77,9 @@ class Cluster:
         return known.rdatas if known is not None else ()
 
 
-def seeded() -> Cluster:
+def seeded() -> MemoryCluster:
     """Return a cluster with a zone and a service."""
-    cluster = Cluster()
+    cluster = MemoryCluster()
     members = tuple(Member(name) for name in ("ns1", "ns2", "ns3"))
     endpoints = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
     cluster.do(Seed(members, (PutZone(ZONE, SETTINGS),), (service(*endpoints),)))

@@ -6,7 +6,7 @@ from node.state.backup import iter_pieces, pieces_for_log
 from node.state.model.command import Member, RestorePieces, StartRestore
 from node.state.state import Accepted, State
 from node.zone.dnssec.keys import NO_KEYRING, Keyring
-from tests.support.state.machine import Cluster
+from tests.support.state.machine import MemoryCluster
 
 MEMBERS = (Member("a"), Member("b"), Member("c"))
 STEP = 1000
@@ -24,8 +24,8 @@ def parts(all_pieces: Sequence[bytes], size: int = 1) -> list[RestorePieces]:
     ]
 
 
-def restore(state: State, size: int = 1, keyring: Keyring = NO_KEYRING) -> Cluster:
-    cluster = Cluster(keyring)
+def restore(state: State, size: int = 1, keyring: Keyring = NO_KEYRING) -> MemoryCluster:
+    cluster = MemoryCluster(keyring)
     assert isinstance(cluster.do(START).result, Accepted)
     for part in parts(pieces(state), size):
         assert isinstance(cluster.do(part).result, Accepted)

@@ -20,7 +20,7 @@ TIME_S = 1_900_000_000
 DAY_S = 86_400
 
 
-class Cluster(machine.Cluster):
+class SigningCluster(machine.MemoryCluster):
     """A cluster with one zone."""
 
     def __init__(self, keyring: Keyring = KEYRING) -> None:
@@ -50,8 +50,8 @@ def findings(zone: Zone, now_s: int = TIME_S) -> list[str]:
     return [str(each) for each in SignatureCheck(names, zone.name, now_s, 100_000).findings(lambda: None)]
 
 
-def signed(*, nsec3: bool = False) -> Cluster:
-    cluster = Cluster()
+def signed(*, nsec3: bool = False) -> SigningCluster:
+    cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7")),)))
     assert isinstance(cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3)).result, Accepted)
     return cluster

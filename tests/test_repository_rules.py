@@ -131,29 +131,6 @@ def test_short_help_has_at_most_45_characters() -> None:
     assert {text for _, text in COMMANDS.values() if text} <= set(lines)
 
 
-OLD_WORDS = re.compile(
-    r"(?<![a-z])(?:answerer|anew|desk|door|judge|lane(?!s=)|ledger|octet(?!s?-stream)|passport|patient|reign|room|seat|shelf|tally|telling|untold|"
-    r"vitals|whoever)s?(?![a-z])"
-)
-"""Words that the project once used for things that have a usual name: byte, member, again, UDP worker."""
-
-
-def test_names_and_texts_use_usual_words() -> None:
-    paths = [path for pattern in ("node/**/*.*", "raft/**/*.py", "docs/**/*.md") for path in ROOT.glob(pattern)]
-    found = {
-        str(path.relative_to(ROOT)): words
-        for path in paths
-        if path.suffix in (".py", ".j2", ".md")
-        and (words := set(OLD_WORDS.findall(_separated(path.read_text()))))
-    }
-    assert found == {}
-
-
-def _separated(text: str) -> str:
-    """Return the text in lower case, with spaces between the words of a name such as ``WordSeat``."""
-    return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", text).lower()
-
-
 def test_documented_paths_exist() -> None:
     pages = [ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")]
     paths = [

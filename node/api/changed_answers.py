@@ -188,10 +188,10 @@ def _iter_differences(name: Name, before: _Answers, after: _Answers) -> Iterator
                 format_name(name),
                 type_to_text(type_),
                 clients,
-                list(old.records),
-                list(new.records),
-                old.ttl,
-                new.ttl,
+                before=list(old.records),
+                after=list(new.records),
+                ttl_before=old.ttl,
+                ttl=new.ttl,
             )
 
 

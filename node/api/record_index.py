@@ -399,7 +399,14 @@ class RecordIndexes:
             source, old = _Source(state, state.zones[apex]), slot.index
             names = None if old is None else _changed_names(old, source)
             blocks, counts = _build(source) if old is None or names is None else _update(old, source, names)
-            index = _Index(blocks, counts, state.index, source.zone.digest, source.is_signing, source.services)
+            index = _Index(
+                blocks,
+                type_counts=counts,
+                log_index=state.index,
+                digest=source.zone.digest,
+                is_signing=source.is_signing,
+                services=source.services,
+            )
             slot.index, slot.characters = index, sum(len(block.text) for block in blocks)
         self._drop_oldest()
         return RecordList(source, index)

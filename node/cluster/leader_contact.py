@@ -90,7 +90,12 @@ class LeaderContact:
             return
         now_s = time.monotonic()
         saved = _Saved(
-            self._boot_id, now_s, now_s - self._monotonic_s, self._unix_s, self._spans_boots, self.delays
+            self._boot_id,
+            monotonic_s=now_s,
+            measured_s=now_s - self._monotonic_s,
+            contact_unix_s=self._unix_s,
+            spans_boots=self._spans_boots,
+            delays=self.delays,
         )
         try:
             replace_file(self._path, msgspec.json.encode(saved))

@@ -80,14 +80,16 @@ def parse_toml(source: Source) -> dict[str, Any]:
         message = _POSITION.sub("", error.msg)
         diagnostic = Diagnostic(
             f"invalid TOML: {message[:1].lower()}{message[1:]}",
-            "syntax",
-            source.name,
-            error.lineno,
-            error.colno,
+            code="syntax",
+            file=source.name,
+            line=error.lineno,
+            column=error.colno,
         )
     except (ValueError, RecursionError) as error:
         reason = "too many nested levels" if isinstance(error, RecursionError) else str(error)
-        diagnostic = Diagnostic(f"invalid TOML: {reason}", "syntax", source.name, 1, 1)
+        diagnostic = Diagnostic(
+            message=f"invalid TOML: {reason}", code="syntax", file=source.name, line=1, column=1
+        )
     raise ConfigError([diagnostic], {source.name: source.text})
 
 
@@ -103,7 +105,7 @@ def _decoded(content: bytes, name: str) -> str:
         line = content.count(b"\n", 0, error.start) + 1
         column = error.start - (content.rfind(b"\n", 0, error.start) + 1) + 1
         message = f"byte 0x{content[error.start]:02x} is not UTF-8 text"
-        diagnostic = Diagnostic(message, "syntax", name, line, column)
+        diagnostic = Diagnostic(message, code="syntax", file=name, line=line, column=column)
     raise ConfigError([diagnostic], {name: content.decode("utf-8", "replace")})
 
 

@@ -167,7 +167,10 @@ def _parsed(source: Source) -> dict[str, Any]:
         message = f"invalid JSON: {reason}"
     if isinstance(given, dict):
         return given
-    raise ConfigError([Diagnostic(message, "syntax", source.name, line, column)], {source.name: source.text})
+    raise ConfigError(
+        [Diagnostic(message, code="syntax", file=source.name, line=line, column=column)],
+        {source.name: source.text},
+    )
 
 
 def _without_comments(value: Any) -> Any:

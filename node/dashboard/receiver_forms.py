@@ -57,7 +57,7 @@ def _ntfy_url(values: Mapping[str, str]) -> str:
 
 
 def _webhook_field(hint: str, pattern: str, example: str) -> tuple[ChatField]:
-    return (ChatField("url", "Webhook URL", hint, pattern, example),)
+    return (ChatField(name="url", label="Webhook URL", hint=hint, pattern=pattern, example=example),)
 
 
 RECEIVER_FORMS = {
@@ -86,13 +86,19 @@ RECEIVER_FORMS = {
         "Send messages from a bot",
         destination="tgram",
         fields=(
-            ChatField("token", "Bot token", "@BotFather gives you one", r"\d+:[\w-]+", "123456789:AAE…"),
             ChatField(
-                "chat",
-                "Chat ID",
-                "The number of a user, group or channel that the bot may write to",
-                r"-?\d+|@\w+",
-                "-1001234567890",
+                name="token",
+                label="Bot token",
+                hint="@BotFather gives you one",
+                pattern=r"\d+:[\w-]+",
+                example="123456789:AAE…",
+            ),
+            ChatField(
+                name="chat",
+                label="Chat ID",
+                hint="The number of a user, group or channel that the bot may write to",
+                pattern=r"-?\d+|@\w+",
+                example="-1001234567890",
                 is_secret=False,
             ),
         ),
@@ -114,18 +120,18 @@ RECEIVER_FORMS = {
         destination="ntfys?",
         fields=(
             ChatField(
-                "secret",
-                "Topic",
-                "On a public server, anyone who guesses the topic can read it",
-                r"[A-Za-z0-9_-]{1,64}",
-                "dns-alerts-7f3k",
+                name="secret",
+                label="Topic",
+                hint="On a public server, anyone who guesses the topic can read it",
+                pattern=r"[A-Za-z0-9_-]{1,64}",
+                example="dns-alerts-7f3k",
             ),
             ChatField(
-                "server",
-                "Server",
-                "Leave empty for ntfy.sh",
-                r"https?://[\w.-]+(:\d+)?/?",
-                "https://ntfy.example.com",
+                name="server",
+                label="Server",
+                hint="Leave empty for ntfy.sh",
+                pattern=r"https?://[\w.-]+(:\d+)?/?",
+                example="https://ntfy.example.com",
                 is_secret=False,
                 is_required=False,
             ),
@@ -139,10 +145,18 @@ RECEIVER_FORMS = {
         destination="pover",
         fields=(
             ChatField(
-                "secret", "User or group key", "Shown on your Pushover dashboard", "[A-Za-z0-9]+", "u7Kd2…"
+                name="secret",
+                label="User or group key",
+                hint="Shown on your Pushover dashboard",
+                pattern="[A-Za-z0-9]+",
+                example="u7Kd2…",
             ),
             ChatField(
-                "token", "API token", "Create an application at Pushover to get one", "[A-Za-z0-9]+", "a9Xm4…"
+                name="token",
+                label="API token",
+                hint="Create an application at Pushover to get one",
+                pattern="[A-Za-z0-9]+",
+                example="a9Xm4…",
             ),
         ),
         make_url=lambda values: f"pover://{values['secret']}@{values['token']}",
@@ -153,13 +167,21 @@ RECEIVER_FORMS = {
         destination="pagerduty",
         fields=(
             ChatField(
-                "secret",
-                "Integration key",
-                "Add an Events API v2 integration to your PagerDuty service",
-                "[A-Za-z0-9]+",
-                "e93fac04…",
+                name="secret",
+                label="Integration key",
+                hint="Add an Events API v2 integration to your PagerDuty service",
+                pattern="[A-Za-z0-9]+",
+                example="e93fac04…",
             ),
-            ChatField("region", "Region", "Enter eu for an account in Europe", "us|eu", "eu", False, False),
+            ChatField(
+                name="region",
+                label="Region",
+                hint="Enter eu for an account in Europe",
+                pattern="us|eu",
+                example="eu",
+                is_secret=False,
+                is_required=False,
+            ),
         ),
         # Apprise wants an API key too, which the Events API does not need.
         make_url=lambda values: f"pagerduty://{values['secret']}@unused?region={values['region'] or 'us'}",

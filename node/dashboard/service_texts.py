@@ -42,27 +42,33 @@ def summarize_endpoint(service: ServiceSummary, endpoint: EndpointRow) -> Endpoi
     if endpoint.override is not None:
         note = f"down: {cause}" if endpoint.verdict == "down" and cause else _PRESENCE_NOTES[endpoint.presence]
         if endpoint.inherits_override:
-            return EndpointSummary(badge, tone, "with its host name", None, note)
+            return EndpointSummary(badge, tone, cause="with its host name", since_at=None, note=note)
         by_whom = describe_author(endpoint.override.author, "").lstrip()
         return EndpointSummary(badge, tone, by_whom, endpoint.override.since_at, note)
 
     if state == "unresolved":
-        return EndpointSummary(badge, tone, "the host name has no address", None, "")
+        return EndpointSummary(badge, tone, cause="the host name has no address", since_at=None, note="")
     if not service.checked:
-        return EndpointSummary("Not checked" if endpoint.published else badge, "", "", None, "")
+        return EndpointSummary(
+            "Not checked" if endpoint.published else badge, tone="", cause="", since_at=None, note=""
+        )
     if not endpoint.voted_on and not endpoint.host:
         verdicts = [row.verdict for row in service.addresses_of(endpoint)]
         tone = "warn" if tone == "ok" and "down" in verdicts else tone
-        return EndpointSummary(badge, tone, describe_addresses(verdicts) if verdicts else "", None, "")
+        return EndpointSummary(
+            badge, tone, cause=describe_addresses(verdicts) if verdicts else "", since_at=None, note=""
+        )
 
     if endpoint.verdict == "down":
         note = "kept in DNS" if endpoint.published else ""
         return EndpointSummary(STATES["down"].badge, STATES["down"].tone, cause, endpoint.since_at, note)
     if failures:
         nodes = ", ".join(vote.node for vote in failures)
-        return EndpointSummary(badge, tone, f"{cause} from {nodes} only", None, "")
+        return EndpointSummary(badge, tone, f"{cause} from {nodes} only", since_at=None, note="")
     if any(is_rate_limited(vote.evidence) for vote in endpoint.votes):
-        return EndpointSummary(badge, tone, RATE_LIMITED, None, _PRESENCE_NOTES[endpoint.presence])
+        return EndpointSummary(
+            badge, tone, cause=RATE_LIMITED, since_at=None, note=_PRESENCE_NOTES[endpoint.presence]
+        )
     return EndpointSummary(badge, tone, "", endpoint.since_at, _PRESENCE_NOTES[endpoint.presence])
 
 

@@ -99,7 +99,13 @@ def _read_form(state: State, request: Request, apex: Name, generated_max: int) -
         )
     except ValueError:
         raise invalid_body([("/file", "the file is damaged; choose it again")]) from None
-    return UploadedFile(format_name(apex), content, names, default_ttl(state, apex), generated_max)
+    return UploadedFile(
+        zone=format_name(apex),
+        content=content,
+        nameservers=names,
+        default_ttl=default_ttl(state, apex),
+        generated_records_max=generated_max,
+    )
 
 
 def _summarize(problems: list[str]) -> str:

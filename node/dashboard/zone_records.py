@@ -253,7 +253,7 @@ def _save(state: State, zone: Zone, request: Request) -> Proposal:
     stays = old is not None and (old.rrset.name, old.rrset.type) == (name, type_)
     if ttl is None:  # an empty field must not reset the TTL of the records that this one joins
         ttl = default_ttl(state, zone.name) if others is None or stays else others.ttl
-    new = RRset(name, type_, ttl, (rdata,), comment, disabled="disabled" in sent)
+    new = RRset(name, type_, ttl, rdatas=(rdata,), comments=comment, disabled="disabled" in sent)
     edit.add(new)
     verb = "Added" if old is None else "Saved"
     message = (

@@ -149,7 +149,14 @@ def _explain_unserved(state: State, zone: Name, name: Name, type_: int) -> Expla
     )
     lines = head, Line(1, f"{format_name(zone)} {why}")
     return Explanation(
-        state.index, to_text(name), type_to_text(type_), kind.value[0], kind.rcode, (), lines, ()
+        state.index,
+        to_text(name),
+        type_to_text(type_),
+        kind.value[0],
+        kind.rcode,
+        records=(),
+        lines=lines,
+        endpoints=(),
     )
 
 

@@ -143,7 +143,14 @@ def _dissent_problem(node: str, severity: FaultSeverity, dissents: list[_Dissent
         text += ", or leave it out with probe_from"
     fqdn = oldest.endpoint.partition(" ")[0]
     command = ["qdns", "service", "show", fqdn]
-    return StatusProblem("node_votes_down", node, severity, text, format_time(oldest.since_ms), command)
+    return StatusProblem(
+        code="node_votes_down",
+        subject=node,
+        severity=severity,
+        text=text,
+        since_at=format_time(oldest.since_ms),
+        next=command,
+    )
 
 
 # --- failover that has stopped --------------------------------------------------------------------

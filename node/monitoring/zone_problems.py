@@ -145,7 +145,9 @@ def find_record_faults(checks: ZoneChecks, state: State, now_s: int) -> Iterator
 
 
 def _find(state: State) -> ZoneFindings:
-    findings = ZoneFindings([], [], {}, {}, {})
+    findings = ZoneFindings(
+        undelegated=[], wrong_ds=[], signed_elsewhere={}, unusable_nsec3={}, marked_deleted={}
+    )
     for name, zone in state.zones.items():
         if not is_served(state, name):
             continue

@@ -437,7 +437,9 @@ def _report_of(alarm: Alarm) -> ReportNode | ReportProblem:
     if alarm.code == "node_unreachable":
         return ReportNode(alarm.subject, alarm.has_ended, event_text(alarm_event(alarm)))
     text = alarm.text if alarm.subject else alarm.text.replace("this node", alarm.seen_by)
-    return ReportProblem(alarm.code, alarm.subject, text, alarm.first_seen_ms, alarm.at_ms)
+    return ReportProblem(
+        alarm.code, alarm.subject, detail=text, from_ms=alarm.first_seen_ms, until_ms=alarm.at_ms
+    )
 
 
 def _read_alarms(shared: object) -> list[Alarm]:
@@ -464,4 +466,12 @@ def alarm_event(alarm: Alarm) -> Event:
     if alarm.is_service:
         data["service"] = f"{alarm.subject}."
     kind = ended if alarm.has_ended else started
-    return Event(alarm.index, -1, alarm.at_ms, kind, subject.strip(), data, alarm.node)
+    return Event(
+        alarm.index,
+        number=-1,
+        at_ms=alarm.at_ms,
+        kind=kind,
+        subject=subject.strip(),
+        data=data,
+        actor=alarm.node,
+    )

@@ -134,7 +134,7 @@ def next_step(
             events, goal = _due(schedule, state, progress, settings.batch_max, muted)
             if (size := message_size(schedule.receiver, events)) < len(events):
                 events, goal = _due(schedule, state, progress, size, muted)
-    return NotificationStep("send", at, goal, events, progress)
+    return NotificationStep(action="send", at=at, next=goal, events=events, progress=progress)
 
 
 def back_off_s(failures: int, settings: NotifierSettings) -> float:

@@ -61,17 +61,24 @@ def config_of(service: Service, node_count: int = 1, turn: int = 0) -> ProbeConf
     if service.check.kind == "push":
         period_s = min(service.interval_ms / 1000, _LISTENING_INTERVAL_MAX_S)
         return ProbeConfig(
-            service.check, period_s / node_count, service.timeout_s, period_s, 1, 1, node_count, turn
+            service.check,
+            interval_s=period_s / node_count,
+            timeout_s=service.timeout_s,
+            recheck_s=period_s,
+            rise=1,
+            fall=1,
+            node_count=node_count,
+            turn=turn,
         )
     return ProbeConfig(
         service.check,
-        service.interval_ms / 1000,
-        service.timeout_s,
-        min(service.recheck_ms, service.interval_ms) / 1000,
-        service.rise,
-        service.fall,
-        node_count,
-        turn,
+        interval_s=service.interval_ms / 1000,
+        timeout_s=service.timeout_s,
+        recheck_s=min(service.recheck_ms, service.interval_ms) / 1000,
+        rise=service.rise,
+        fall=service.fall,
+        node_count=node_count,
+        turn=turn,
     )
 
 

@@ -213,20 +213,20 @@ class Prober:
         stale = [probe for probe in self._probed.endpoints() if probe.is_stale]
         overdue = sum(probe.due_s + probe.config.period_s < now_s for probe in waiting)
         return ProbeSummary(
-            len(self._probed),
-            self._meter.probes,
-            self._meter.failures,
-            self._meter.started_late,
-            overdue,
-            round(self._meter.late_percent, 1),
-            round(self._meter.schedule_delay_s * 1000),
-            round(self._meter.load_factor, 3),
-            len(self._running),
-            self._isolation.is_isolated,
-            len(stale),
-            "; ".join(list(dict.fromkeys(map(why_stale, stale)))[:_REASONS_MAX]),
-            len(self.lookups),
-            self.lookups.failing_count,
+            endpoints=len(self._probed),
+            probes=self._meter.probes,
+            failures=self._meter.failures,
+            started_late=self._meter.started_late,
+            overdue=overdue,
+            late_percent=round(self._meter.late_percent, 1),
+            schedule_delay_ms=round(self._meter.schedule_delay_s * 1000),
+            load_factor=round(self._meter.load_factor, 3),
+            running=len(self._running),
+            is_isolated=self._isolation.is_isolated,
+            stale=len(stale),
+            why_stale="; ".join(list(dict.fromkeys(map(why_stale, stale)))[:_REASONS_MAX]),
+            host_names=len(self.lookups),
+            host_names_failing=self.lookups.failing_count,
         )
 
     def record_heartbeat(self, fqdn: Name, address: str) -> bool:

@@ -283,7 +283,11 @@ async def _compare_zone(client: PushClient, zone_plan: ZonePlan, own: Own, names
     for desired in rrsets:
         if desired.key in failed:
             wanted = make_rrset(desired.name, desired.type, desired.ttl, desired.rdatas)
-            blocked.append(PushReplacement(desired.name, desired.type, None, wanted, str(failed[desired.key])))
+            blocked.append(
+                PushReplacement(
+                    desired.name, desired.type, before=None, after=wanted, problem=str(failed[desired.key])
+                )
+            )
     return Comparison([(zone, change) for change in (*due, *blocked)], other_addresses)
 
 
@@ -638,7 +642,7 @@ async def compare(client: PushClient, state: State, target: Target) -> Compariso
     if failed and not changes:
         raise next(iter(failed.values()))
     changes += [
-        (key.zone, PushReplacement(key.zone, WHOLE_ZONE, None, None, str(error)))
+        (key.zone, PushReplacement(name=key.zone, type=WHOLE_ZONE, before=None, after=None, problem=str(error)))
         for key, error in failed.items()
     ]
     return Comparison(changes, other_addresses)

@@ -181,7 +181,13 @@ def _publisher_rrsets(publisher: Publisher, target: Target) -> Iterator[DesiredR
         owned.setdefault(type_, []).append(rdata)
 
     for type_, rdatas in owned.items():
-        yield DesiredRRset(definition.fqdn, type_, publisher.ttl, rrsets.get(type_, ()), tuple(rdatas))
+        yield DesiredRRset(
+            name=definition.fqdn,
+            type=type_,
+            ttl=publisher.ttl,
+            rdatas=rrsets.get(type_, ()),
+            owned=tuple(rdatas),
+        )
 
 
 # --- whole zones ----------------------------------------------------------------------------------

@@ -257,7 +257,7 @@ class Kind(BaseKind[S]):
 
     def delete(self, key: Any, if_index: int | None = None, *, force: bool = False) -> Delete:
         """Return the command that deletes an object."""
-        return Delete(self.name, _encode(key), if_index, force, self.since)
+        return Delete(kind=self.name, key=_encode(key), if_index=if_index, force=force, format=self.since)
 
     def command(self, change: Change[S], state: State, /) -> Step:
         """Return the ``Put`` or ``Delete`` of a plan. It fails if the object changes after this State."""

@@ -140,7 +140,11 @@ def node_rrset(name: Name, node: str, address: str) -> RRset:
     """Return an address record that follows a node."""
     parsed = ipaddress.ip_address(address)
     return RRset(
-        name, A if parsed.version == 4 else AAAA, GLUE_TTL, (parsed.packed,), node_comment(node, address)
+        name,
+        type=A if parsed.version == 4 else AAAA,
+        ttl=GLUE_TTL,
+        rdatas=(parsed.packed,),
+        comments=node_comment(node, address),
     )
 
 

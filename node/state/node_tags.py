@@ -63,15 +63,15 @@ def decode(tags: Mapping[str, str]) -> NodeTags:
     """Decode another node's tags; missing or invalid ones are unknown."""
     return NodeTags(
         tags.get("version", ""),
-        _number(tags.get("format", "")),
-        _number(tags.get("restore", "")),
-        tags.get(API_TOKEN_TAG, ""),
-        tags.get("secret_id", ""),
-        tags.get("api_url", ""),
-        tags.get(PROGRAM_TAG, ""),
-        tuple(tags.get("dns", "").split()),
-        WITNESS_TAG in tags,
-        decode_memory(tags),
+        reads_format=_number(tags.get("format", "")),
+        restore_format=_number(tags.get("restore", "")),
+        api_token=tags.get(API_TOKEN_TAG, ""),
+        secret_id=tags.get("secret_id", ""),
+        api_url=tags.get("api_url", ""),
+        program=tags.get(PROGRAM_TAG, ""),
+        dns=tuple(tags.get("dns", "").split()),
+        is_witness=WITNESS_TAG in tags,
+        memory_bytes=decode_memory(tags),
     )
 
 

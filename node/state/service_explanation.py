@@ -157,7 +157,14 @@ def explain_address(state: State, address: str, rrsets: Iterable[RRset]) -> Expl
 
     records = tuple(f"{name} {type_to_text(type_)} {address}" for name in names_with_address[:_NAMES_MAX])
     return Explanation(
-        state.index, address, type_to_text(type_), "address", 0, records, tuple(lines), tuple(endpoints)
+        state.index,
+        name=address,
+        type=type_to_text(type_),
+        kind="address",
+        rcode=0,
+        records=records,
+        lines=tuple(lines),
+        endpoints=tuple(endpoints),
     )
 
 

@@ -352,7 +352,15 @@ def _read_table(spec: type[Spec], table: dict[str, Any], path: Path, faults: Doc
     values = {}
     for name, written in table.items():
         if name not in keys:
-            faults.append(DocumentError((*path, name), "is not a key here", "unknown-key", name, tuple(keys)))
+            faults.append(
+                DocumentError(
+                    (*path, name),
+                    message="is not a key here",
+                    code="unknown-key",
+                    given=name,
+                    choices=tuple(keys),
+                )
+            )
             faults.dropped.add((*path, name))
         elif written is not None:
             value = validation.read_value(keys[name].readers, written, (*path, name), faults)

@@ -381,7 +381,15 @@ def _model(model: type[msgspec.Struct], value: dict[str, Any], path: Path, fault
             else:
                 values[key] = parsed
         elif not issubclass(model, Model) or model.__struct_config__.forbid_unknown_fields:
-            faults.append(DocumentError((*path, key), "is not a key here", "unknown-key", key, tuple(fields)))
+            faults.append(
+                DocumentError(
+                    (*path, key),
+                    message="is not a key here",
+                    code="unknown-key",
+                    given=key,
+                    choices=tuple(fields),
+                )
+            )
             faults.dropped.add((*path, key))
 
     missing = required - values.keys()

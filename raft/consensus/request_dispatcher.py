@@ -336,7 +336,9 @@ class RequestDispatcher:
     def _on_read_index(self, node: Node, number: int) -> None:
         core = self.core
         if core.leadership.has_committed_in_term and len(self._reads) < READS_MAX:
-            self._confirm_leadership(_Read(0, core.engine.commit_index, None, node, number))
+            self._confirm_leadership(
+                _Read(round=0, index=core.engine.commit_index, request=None, node=node, number=number)
+            )
             core.sender.announce_at_once()
         else:
             reply: Message = {"type": "read_index_reply", "number": number, "index": None}

@@ -254,7 +254,15 @@ class Compaction:
         membership = self._members.log.at(last)
         names = tuple(member.name for member in self._members.log.current.members)
         encoded = encode_membership(membership) if membership is not None else b""
-        return SnapshotMeta(last, last_term, last - 1, previous_term, names, encoded, self.state_program)
+        return SnapshotMeta(
+            last_index=last,
+            last_term=last_term,
+            prev_index=last - 1,
+            prev_term=previous_term,
+            members=names,
+            membership=encoded,
+            program=self.state_program,
+        )
 
     def _begin(self) -> None:
         meta = self._describe_state()

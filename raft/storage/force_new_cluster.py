@@ -63,7 +63,11 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
         former = membership.member(settings.node)
         key_ids = () if former is None else former.key_ids
         member = RaftMember(
-            settings.node, settings.members[settings.node], "voter", journal.data_dir_id, key_ids
+            name=settings.node,
+            address=settings.members[settings.node],
+            role="voter",
+            data_dir_id=journal.data_dir_id,
+            key_ids=key_ids,
         )
         term = recovered.term + 1
         cluster_id = secrets.token_hex(8)  # random: another node may be forced, too
@@ -141,10 +145,10 @@ def _recover(
         )
     lost = tuple(name for name in membership.voters if name != settings.node)
     return RecoveredLog(
-        journal[-1][1],
-        journal[-1][2],
-        max(journal.getCurrentTerm(), journal[-1][2]),
-        lost,
-        replicas,
-        snapshot_index,
+        last_index=journal[-1][1],
+        last_term=journal[-1][2],
+        term=max(journal.getCurrentTerm(), journal[-1][2]),
+        lost=lost,
+        replicas=replicas,
+        snapshot_index=snapshot_index,
     )

@@ -23,7 +23,9 @@ def _iter_statuses(context: ApiContext, state: State, keys: Sequence[str]) -> It
     """Yield the status of each receiver. Of an unreadable one, only the name and the problem are known."""
     usable = {receiver.name: receiver for receiver in context.receivers()}
     for name in keys:
-        receiver = usable.get(name) or ReceiverStatus(name, "", "", None, Subscription(events=()))
+        receiver = usable.get(name) or ReceiverStatus(
+            name, kind="", address="", progress=None, subscription=Subscription(events=())
+        )
         progress = receiver.progress or ReceiverProgress(0, 0)
         problem = context.unreadable().get(("receiver", name), "")
         yield NotifyStatus(

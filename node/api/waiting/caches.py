@@ -98,7 +98,11 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
     """
     state = context.state()
     all_rows = [] if server else [row for _, row in iter_former_records(state)]
-    exposure = find_exposure(state, server) if server else Exposure([], all_rows, set(), {}, [], [])
+    exposure = (
+        find_exposure(state, server)
+        if server
+        else Exposure(published=[], former=all_rows, zones=set(), services={}, own_addresses=[], twins=[])
+    )
 
     published = exposure.published[:RECORDS_MAX]
     services = sorted(exposure.services.items())
@@ -114,19 +118,19 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
         str(parse_endpoint(server)) if server else "",
         state.index,
         [ServedRecord(format_name(row.name), type_to_text(row.type), row.ttl) for row in published],
-        len(exposure.published),
-        any(row.type != ANY for row in rows),
-        _measure(context, rows),
-        exposure.own_addresses,
-        sorted(map(format_name, exposure.zones | folded_zones)) if exposure.zones else [],
-        {host: format_name(fqdn) for fqdn, keys in services for host in keys & hosts},
-        {
+        published_count=len(exposure.published),
+        is_remembered=any(row.type != ANY for row in rows),
+        cached=_measure(context, rows),
+        own_addresses=exposure.own_addresses,
+        zones=sorted(map(format_name, exposure.zones | folded_zones)) if exposure.zones else [],
+        registrations={host: format_name(fqdn) for fqdn, keys in services for host in keys & hosts},
+        needed_by={
             format_name(fqdn): reason
             for fqdn, keys in services
             if (reason := why_needed(state.services[fqdn], keys))
         },
-        exposure.twins,
-        _describe_unchecked(context),
+        twins=exposure.twins,
+        unchecked=_describe_unchecked(context),
     )
 
 

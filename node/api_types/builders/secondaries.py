@@ -31,11 +31,29 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
     zone = state.zones[name]
     text = format_name(name)
     if serial == zone.serial:
-        return SecondaryLag(text, secondary, "current", zone.serial, zone.serial)
+        return SecondaryLag(
+            zone=text, secondary=secondary, state="current", serial=zone.serial, cluster_serial=zone.serial
+        )
     if serial == "unreachable":
-        return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} does not answer")
+        return SecondaryLag(
+            zone=text,
+            secondary=secondary,
+            state=serial,
+            serial=None,
+            cluster_serial=zone.serial,
+            behind_s=None,
+            warning=f"{secondary} does not answer",
+        )
     if serial == "unsigned":
-        return SecondaryLag(text, secondary, serial, None, zone.serial, None, f"{secondary} {UNSIGNED_TEXT}")
+        return SecondaryLag(
+            zone=text,
+            secondary=secondary,
+            state=serial,
+            serial=None,
+            cluster_serial=zone.serial,
+            behind_s=None,
+            warning=f"{secondary} {UNSIGNED_TEXT}",
+        )
     oldest = zone.history[0].index if zone.history else settings_index(zone)
     index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
     event = next(iter_events_after(state, index - 1), None)
@@ -46,13 +64,37 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
         catalog = catalog_of(state, name)
         is_expected = is_late and catalog is not None and secondary in catalog.secondaries
         warning = f"{secondary} does not serve {text}" if is_expected else ""
-        return SecondaryLag(text, secondary, serial, None, zone.serial, None, warning)
+        return SecondaryLag(
+            zone=text,
+            secondary=secondary,
+            state=serial,
+            serial=None,
+            cluster_serial=zone.serial,
+            behind_s=None,
+            warning=warning,
+        )
     warning = f"{secondary} has serial {serial} of {text}, the cluster has {zone.serial}"
     # At a distance of exactly 2^31, neither serial is newer, and the secondary does not transfer either.
     if not is_newer(zone.serial, serial):
         warning += f": it is ahead and ignores our changes. {_advise_on_higher_serial(state, zone, serial)}"
-        return SecondaryLag(text, secondary, "ahead", serial, zone.serial, None, warning)
-    return SecondaryLag(text, secondary, "behind", serial, zone.serial, behind_s, warning if is_late else "")
+        return SecondaryLag(
+            zone=text,
+            secondary=secondary,
+            state="ahead",
+            serial=serial,
+            cluster_serial=zone.serial,
+            behind_s=None,
+            warning=warning,
+        )
+    return SecondaryLag(
+        zone=text,
+        secondary=secondary,
+        state="behind",
+        serial=serial,
+        cluster_serial=zone.serial,
+        behind_s=behind_s,
+        warning=warning if is_late else "",
+    )
 
 
 def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:

@@ -69,11 +69,11 @@ def _host_row(name: str, host: HostState) -> HostRow:
     ]
     return HostRow(
         name,
-        host_status(host),
-        list(host.addresses),
-        describe_host(name, host),
-        format_time(host.unresolved_ms),
-        lookups,
+        state=host_status(host),
+        addresses=list(host.addresses),
+        text=describe_host(name, host),
+        unresolved_at=format_time(host.unresolved_ms),
+        lookups=lookups,
     )
 
 

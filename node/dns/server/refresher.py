@@ -280,7 +280,11 @@ class Refresher:
             members, problem = await asyncio.to_thread(_plan_members, state, secondary, listed)
             for some_members in secondary_zones.split_members(state, members):
                 names, labels = zip(*some_members, strict=True)
-                await self._write(FollowCatalog(name, result.since, result.if_serial, names, labels))
+                await self._write(
+                    FollowCatalog(
+                        zone=name, since=result.since, if_serial=result.if_serial, members=names, labels=labels
+                    )
+                )
             changes = iter(listed)
             result = replace(result, problem=problem)
             has_news = has_news or bool(members)

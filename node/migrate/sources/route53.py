@@ -133,11 +133,11 @@ def _convert(
         raise usage(f"{place}: the alias {given.name} {given.type} has no target", _HINT)
     policy, site = _read_policy(given, fields)
     return RecordSet(
-        _decimal_escapes(given.name),
-        given.type,
-        place,
-        policies.ALIAS_TTL if given.ttl is None else given.ttl,
-        tuple(_decimal_escapes(record.value) for record in given.resource_records),
+        owner=_decimal_escapes(given.name),
+        type=given.type,
+        place=place,
+        ttl=policies.ALIAS_TTL if given.ttl is None else given.ttl,
+        values=tuple(_decimal_escapes(record.value) for record in given.resource_records),
         alias=policies.normal_name(_decimal_escapes(target.name)) if target else "",
         evaluates_target=target is not None and target.evaluate_target_health,
         policy=policy,

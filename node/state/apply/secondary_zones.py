@@ -417,7 +417,13 @@ def _replace_zone(draft: Draft, zone: Zone, serial: int) -> None:
 
     Our own secondaries then need a full transfer.
     """
-    draft.put_zone(with_serial(zone, serial, (Delta(serial, serial, draft.index, (), ()),)))
+    draft.put_zone(
+        with_serial(
+            zone,
+            serial,
+            (Delta(serial_from=serial, serial_to=serial, index=draft.index, removed=(), added=()),),
+        )
+    )
     _add_event(draft, "zone.imported", zone.name, serial=str(serial))
 
 

@@ -177,7 +177,7 @@ def _replace(draft: Draft, command: CommitImport, zone: Zone, copy: Zone) -> Res
         zone, command.serial, keep=raises_serial or is_signed_elsewhere(draft.state, copy)
     )
     # The history starts again here: IXFR from an older serial gets the whole zone.
-    mark = Delta(serial, serial, draft.index, (), ())
+    mark = Delta(serial_from=serial, serial_to=serial, index=draft.index, removed=(), added=())
     after = draft.with_serial(copy, serial, (mark,))
     draft.put_zone(after)
     signing = draft.state.signing.get(zone.name)

@@ -122,7 +122,9 @@ def _without_entries(log: AuditLog, owner: str, count: int, now_ms: int) -> Audi
 
 def _summarize(owner: str, entries: list[AuditEntry], old: AuditSummary | None) -> AuditSummary:
     """Add dropped entries of one day to their summary."""
-    old = old or AuditSummary(owner, entries[0].at_ms, entries[0].at_ms, 0, (), ())
+    old = old or AuditSummary(
+        actor=owner, first_ms=entries[0].at_ms, last_ms=entries[0].at_ms, count=0, kinds=(), zones=()
+    )
     times = [old.first_ms, old.last_ms]
     kinds = set(old.kinds)
     zones = list(old.zones)
@@ -132,7 +134,12 @@ def _summarize(owner: str, entries: list[AuditEntry], old: AuditSummary | None) 
         kinds.update(event.kind for event in entry.events)
     first_zones = tuple(dict.fromkeys(zones))[:SUMMARY_ZONES_MAX]
     return AuditSummary(
-        owner, min(times), max(times), old.count + len(entries), tuple(sorted(kinds)), first_zones
+        actor=owner,
+        first_ms=min(times),
+        last_ms=max(times),
+        count=old.count + len(entries),
+        kinds=tuple(sorted(kinds)),
+        zones=first_zones,
     )
 
 

@@ -77,7 +77,7 @@ def _difference(kind: str, name: str, before: Any, after: Any, describe: Callabl
             field for field in before.__struct_fields__ if getattr(before, field) != getattr(after, field)
         ]
         new_text = f"differs in: {', '.join(fields)}"
-    return Difference(change_word(before, after), kind, name, old_text, new_text)
+    return Difference(change_word(before, after), kind, name, before=old_text, after=new_text)
 
 
 def _compare_tables(
@@ -146,14 +146,14 @@ def _compare_zones(olds: Iterator[_ZoneRow], news: Iterator[_ZoneRow]) -> Iterat
     while old is not None or new is not None:
         if new is None or (old is not None and old.key < new.key):
             assert old is not None
-            yield Difference("removed", old.kind, old.name, old.text, "")
+            yield Difference(change="removed", kind=old.kind, name=old.name, before=old.text, after="")
             old = next(olds, None)
         elif old is None or new.key < old.key:
-            yield Difference("added", new.kind, new.name, "", new.text)
+            yield Difference(change="added", kind=new.kind, name=new.name, before="", after=new.text)
             new = next(news, None)
         else:
             if old.rrset is not None and new.rrset is not None and not is_same(old.rrset, new.rrset):
-                yield Difference("changed", new.kind, new.name, old.text, new.text)
+                yield Difference("changed", new.kind, new.name, before=old.text, after=new.text)
             old = next(olds, None)
             new = next(news, None)
 

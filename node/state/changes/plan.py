@@ -279,17 +279,27 @@ class PlanBuilder:
         text = prefix + describe_check(service.check) + suffix
         private_text = prefix + describe_check(service.check, with_path=True) + suffix
         self.append(
-            PlanDifference("added", SERVICE.label, format_name(service.fqdn), text, None, service, private_text)
+            PlanDifference(
+                change="added",
+                kind=SERVICE.label,
+                name=format_name(service.fqdn),
+                text=text,
+                before=None,
+                after=service,
+                private_text=private_text,
+            )
         )
 
     def keeps_unnamed(self, kind: Any, name: str, present: Definition | None) -> bool:
         """Add an object that the file does not name; return whether it stays."""
         if self.prune:
-            self.append(PlanDifference("removed", kind, name, "", present))
+            self.append(PlanDifference(change="removed", kind=kind, name=name, text="", before=present))
         else:
             creator = self._creators.get((kind, f"{name}.")) or self._creators.get((kind, name))
             text = f"created by {creator}" if creator else ""
-            self.append(PlanDifference("left", kind, name, text, present, present))
+            self.append(
+                PlanDifference(change="left", kind=kind, name=name, text=text, before=present, after=present)
+            )
         return not self.prune
 
     def keep(self, kind: Any, name: str, text: str) -> None:

@@ -90,7 +90,7 @@ def stage_changes(
         size = change_bytes(change)
         weight = change_weight(change, zone, signing)
         if part and (part_weight + weight > PART_CHANGES or part_bytes + size > PART_BYTES):
-            yield StageImport(id_, zone, number, tuple(part), if_serial, create)
+            yield StageImport(id_, zone, part=number, changes=tuple(part), if_serial=if_serial, create=create)
             part = []
             number = number + 1
             part_bytes = 0
@@ -98,7 +98,7 @@ def stage_changes(
         part.append(change)
         part_bytes += size
         part_weight += weight
-    yield StageImport(id_, zone, number, tuple(part), if_serial, create)
+    yield StageImport(id_, zone, part=number, changes=tuple(part), if_serial=if_serial, create=create)
 
 
 def _weight_in(state: State, zone: Name, changes: Iterable[Change]) -> int:

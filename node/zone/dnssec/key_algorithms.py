@@ -43,10 +43,10 @@ BY_NUMBER: Final = {
     RSASHA1_NSEC3: Algorithm("nsec3rsasha1", "NSEC3RSASHA1"),
     RSASHA256: Algorithm("rsasha256", "RSASHA256"),
     RSASHA512: Algorithm("rsasha512", "RSASHA512"),
-    P256: Algorithm("p256", "ECDSAP256SHA256", 32, 64, 60),
-    P384: Algorithm("p384", "ECDSAP384SHA384", 48, 96, 400),
-    ED25519: Algorithm("ed25519", "ED25519", 32, 32, 60),
-    ED448: Algorithm("ed448", "ED448", 57, 57, 300),
+    P256: Algorithm(name="p256", mnemonic="ECDSAP256SHA256", secret_bytes=32, public_bytes=64, steps=60),
+    P384: Algorithm(name="p384", mnemonic="ECDSAP384SHA384", secret_bytes=48, public_bytes=96, steps=400),
+    ED25519: Algorithm(name="ed25519", mnemonic="ED25519", secret_bytes=32, public_bytes=32, steps=60),
+    ED448: Algorithm(name="ed448", mnemonic="ED448", secret_bytes=57, public_bytes=57, steps=300),
 }
 RSA_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512)
 _SHA1_ALGORITHMS: Final = (RSASHA1, RSASHA1_NSEC3)

@@ -25,11 +25,15 @@ from node.zone.rrset import dnspython_name
 ServerAddress = tuple[str, int]
 """An IP address and a port."""
 
-NOERROR, NXDOMAIN, REFUSED = 0, 3, 5
+NOERROR = 0
+NXDOMAIN = 3
+REFUSED = 5
 UDP_PAYLOAD_BYTES = 1232
 """Size of a datagram that queries with EDNS permit; it fits into any IPv6 path without fragments."""
 _HEADER_BYTES = 12
-_AUTHORITATIVE, _TRUNCATED, _RECURSION_AVAILABLE = 0x0400, 0x0200, 0x0080
+_AUTHORITATIVE = 0x0400
+_TRUNCATED = 0x0200
+_RECURSION_AVAILABLE = 0x0080
 _IN = 1
 _NAPTR = 35
 _OPT = 41

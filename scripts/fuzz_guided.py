@@ -96,7 +96,8 @@ _OPTIONS = (
     (12, bytes(9)),
 )
 _COOKIE = 10
-_IPV6, _FIRST_STREAM = 1, 2
+_IPV6 = 1
+_FIRST_STREAM = 2
 
 
 def _make_tables() -> Iterator[AnswerTable]:

@@ -37,7 +37,8 @@ from tests.support.dns.zones import view, zones
 _MARK = "QDNS_FUZZ_SANITIZED"
 _NOW_S = 1_900_000_000
 _TURNS_MAX = 12
-_CHANGE_EVERY, _ANEW_EVERY = 50, 2_000
+_CHANGE_EVERY = 50
+_ANEW_EVERY = 2_000
 _ZONES = {
     ".": "out A 192.0.2.99\n",
     "example.": "www A 192.0.2.1\nwww A 192.0.2.2\nwww AAAA 2001:db8::1\nal CNAME www\nmx MX 1 www\nsub NS ns.sub\n"

@@ -396,7 +396,8 @@ class RecordIndexes:
             state = read_state()
             if apex not in state.zones:
                 return None
-            source, old = _Source(state, state.zones[apex]), slot.index
+            source = _Source(state, state.zones[apex])
+            old = slot.index
             names = None if old is None else _changed_names(old, source)
             blocks, counts = _build(source) if old is None or names is None else _update(old, source, names)
             index = _Index(

@@ -17,7 +17,8 @@ async def check_tsig_key(context: ApiContext, name: str) -> list[TsigTestResult]
     from node.push.rfc2136 import Rfc2136  # noqa: PLC0415 - few nodes need its memory
     from node.push.rfc2136_errors import explain_failure  # noqa: PLC0415
 
-    key, servers = context.tables.tsig_secrets.get(name), _servers_with_key(context.state().whole, name)
+    key = context.tables.tsig_secrets.get(name)
+    servers = _servers_with_key(context.state().whole, name)
     if key is None:
         raise Problem("not_found", f"this node has no usable TSIG key {name[:80]}", "qdns tsig list")
     if not servers:

@@ -56,7 +56,8 @@ def requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
     """Return the key in a signing request (RFC 2986, PEM), and ignore its names. Raises ``CertificateError``."""
     try:
         parsed = x509.load_pem_x509_csr(request)
-        key, is_signed = parsed.public_key(), parsed.is_signature_valid
+        key = parsed.public_key()
+        is_signed = parsed.is_signature_valid
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
         raise CertificateError("the certificate signing request is not valid PEM") from None
     if not is_signed:

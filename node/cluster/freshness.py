@@ -47,7 +47,8 @@ CATCH_UP_WAIT_S = 10.0
 """Seconds that a starting node waits if it has found a leader, but still lacks entries."""
 LIMIT_S_MIN = 1.0
 """Contact is noted only a few times a second, so a shorter ``serve_stale_for`` would expire on a healthy node."""
-SAVE_INTERVAL_S_MIN, SAVE_INTERVAL_S_MAX = 1.0, 60.0
+SAVE_INTERVAL_S_MIN = 1.0
+SAVE_INTERVAL_S_MAX = 60.0
 SAVES_PER_LIMIT = 20
 """After a crash the saved contact is one interval too old, so answers end up to a twentieth of the limit early."""
 LATE_MS = 1_000

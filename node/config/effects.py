@@ -25,7 +25,9 @@ class Effect:
     """The field is a mapping, and each of its keys is the name of a setting."""
 
 
-RESTART, RELOAD, APPLY = Effect("restart"), Effect("reload"), Effect("apply")
+RESTART = Effect("restart")
+RELOAD = Effect("reload")
+APPLY = Effect("apply")
 
 
 def iter_changes(old: Any, new: Any, prefix: str = "", inherited: Effect | None = None) -> Iterator[Effect]:

@@ -14,7 +14,8 @@ from node.config.toml import Path as KeyPath
 from node.util.addresses import API_PORT, host_of, is_any, is_assigned, is_host_name, is_loopback, join, port_of
 from node.util.text import pluralize
 
-RAFT_PORT, DNS_PORT = 7300, 53
+RAFT_PORT = 7300
+DNS_PORT = 53
 NO_OWN_ADDRESS = "no-own-address"
 """The code of the only configuration error that can go away without a change to the file."""
 NO_IDENTITY = "no-identity"

@@ -48,7 +48,8 @@ from raft.settings import RaftSettings, TlsFiles
 logger = structlog.get_logger()
 
 EXIT_CONFIGURATION = 3
-LOOPBACK, LOOPBACK6 = "127.0.0.1", "::1"
+LOOPBACK = "127.0.0.1"
+LOOPBACK6 = "::1"
 _DEV_FILE = """
 cluster = { name = "dev" }
 nodes = [{ name = "dev", raft = "127.0.0.1:7300" }]

@@ -60,7 +60,8 @@ def get_activity(context: ApiContext, request: Request) -> Reply:
 
 
 def _activity_page(context: ApiContext, request: Request) -> Response:
-    state, topic = context.state(), request.query.get("topic", "")
+    state = context.state()
+    topic = request.query.get("topic", "")
     if topic not in TOPICS:
         raise Problem("bad_request", f"topic={topic} is none of {', '.join(filter(None, TOPICS))}")
     spellings = search_spellings(request.query.get("q", "").strip())

@@ -118,7 +118,8 @@ def _entry_row(state: State, entry: AuditEntry, identity: Identity, *, before_re
 @page("/audit/export", accepts_zone_scopes=True)
 def get_export(context: ApiContext, request: Request) -> Download:
     """Download all entries that the filters select, one JSON object on each line."""
-    state, query = context.state(), _read_filters(request)[1]
+    state = context.state()
+    query = _read_filters(request)[1]
     # A wrong filter is refused now: once the download has begun, no error can be sent.
     read_entry_filter(replace(request, query=query))
 

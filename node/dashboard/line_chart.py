@@ -9,7 +9,8 @@ from itertools import groupby, zip_longest
 
 Values = Sequence[float | None]
 
-_WIDTH, _HEIGHT = 1000, 100
+_WIDTH = 1000
+_HEIGHT = 100
 _STEPS_MIN = 4
 _TIME_TICKS_MAX = 7
 _TICK_DISTANCES_S = (10, 60, 120, 300, 600, 1800, 3600, 7200, 14_400, 43_200, 86_400, 432_000, 1_296_000)

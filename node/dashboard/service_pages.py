@@ -242,7 +242,8 @@ async def _overview(context: ApiContext, request: Request, test: ServiceTestRow 
     if span not in LATENCY_SPANS:
         raise Problem("bad_request", f"range must be one of {', '.join(LATENCY_SPANS)}")
     stored, histories = await _find_with_histories(context, request, span)
-    state, service = context.state(), stored.service
+    state = context.state()
+    service = stored.service
     targets = find_service_targets(state, stored)
     statuses = iter_target_statuses(state, targets, context.pushes()) if targets else ()
     pushes = {status.name: status for status in statuses}

@@ -79,7 +79,9 @@ def _records_page(context: ApiContext, request: Request) -> Response:
     if listing is None:
         raise Problem("not_found", f"there is no zone {format_name(apex)}")
 
-    state, zone, view = listing.state, listing.zone, _read_view(request)
+    state = listing.state
+    zone = listing.zone
+    view = _read_view(request)
     type_ = read_type(view["type"]) if "type" in view else None
     matches = listing.search(view.get("q", ""), type_)
     paging = read_page(view, matches.count)

@@ -9,7 +9,9 @@ from node.dns.query import HEADER_BYTES, OPT, QUERY, RECURSION_DESIRED, Query, p
 from node.dns.query_types import NOT_AUTHORITATIVE, PROHIBITED, Exchange
 from node.util.addresses import is_in
 
-_AA, _TC, _RA = 0x0400, 0x0200, 0x0080
+_AA = 0x0400
+_TC = 0x0200
+_RA = 0x0080
 _PASSED_ON = RECURSION_DESIRED | 0x0030
 """The flags that the forwarder gets from the client's query: RD, AD and CD."""
 _OWN_OPTIONS_BYTES = 64

@@ -142,7 +142,8 @@ def is_nsec3_only(node: NameNode) -> bool:
     return {rrset.type for rrset in node.rrsets} <= {NSEC3, RRSIG}
 
 
-SVCB, HTTPS = 64, 65
+SVCB = 64
+HTTPS = 65
 NAME_STARTS = {NS: 0, MX: 2, SRV: 6, SVCB: 2, HTTPS: 2}
 """Offset of the target name in the rdata, for the types whose answers have additional records."""
 ADDITIONAL_TARGETS_MAX = 32

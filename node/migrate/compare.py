@@ -73,7 +73,8 @@ _COMMON_TYPES = tuple(
 """The types to ask for at every name if the other server refuses to transfer the zone."""
 # Building each query would take a third of the command's time. The root and the type are the bytes 12 to 14.
 _ROOT_QUERY = build_query(ROOT, A, edns=True)
-_QUERY_START, _QUERY_END = _ROOT_QUERY[2:12], _ROOT_QUERY[15:]
+_QUERY_START = _ROOT_QUERY[2:12]
+_QUERY_END = _ROOT_QUERY[15:]
 
 Question = tuple[dns.name.Name, int]
 

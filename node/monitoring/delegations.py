@@ -145,7 +145,8 @@ def find_name_server_problems(
     running = {*listening, *node_addresses(state).values()}
     # A node that is down has a problem of its own.
     down = {host_of(node.raft) for node in nodes if node.state == "unreachable"}
-    shared, has_tenant = shared_name_servers(state), cache(checks.has_tenant)
+    shared = shared_name_servers(state)
+    has_tenant = cache(checks.has_tenant)
     texts: dict[FaultSeverity, dict[Name, str]] = {"warning": {}, "note": {}}
     faults = chain(_iter_lost_servers(checks, state, running), _iter_dead_servers(checks, state, down))
     for server, zones, text in faults:

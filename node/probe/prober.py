@@ -488,7 +488,8 @@ class Prober:
         current_share.set(share)
         is_limited_check.set(probe.limited_zone is not None)
         started_s = self._clock_s()
-        config, resume = probe.config, probe.may_resume(started_s)
+        config = probe.config
+        resume = probe.may_resume(started_s)
         check = with_host(config.check, probe.host_name or str(probe.target))
 
         def refusal(sent: Check, address: str) -> str | None:

@@ -261,7 +261,8 @@ class Comparison(NamedTuple):
 
 async def _compare_zone(client: PushClient, zone_plan: ZonePlan, own: Own, names: Iterable[Name]) -> Comparison:
     """Compare one zone, whose services and ALIAS records have these names. Raises ``PushError``."""
-    zone, rrsets = zone_plan.zone, await _normalize(client, zone_plan)
+    zone = zone_plan.zone
+    rrsets = await _normalize(client, zone_plan)
     planned = {desired.key: desired for desired in rrsets}
     # The plan lacks an address family that a service does not use, but clients get such addresses, too.
     address_keys = sorted(itertools.product(names, (A, AAAA)))

@@ -28,7 +28,8 @@ from node.zone.name import Name, format_name, is_canonical, is_within
 MESSAGE_BYTES_MAX = 65_536
 _COLLECT_INTERVAL_S = 0.4
 """Shorter than the time between two messages of the main process, so that each of them starts a round."""
-_FLUSH_INTERVAL_S_MIN, _FLUSH_INTERVAL_S_MAX = 1.5, 5.0
+_FLUSH_INTERVAL_S_MIN = 1.5
+_FLUSH_INTERVAL_S_MAX = 5.0
 _FLUSH_SHARE = 0.003
 """The part of a core for flushes. After one that took 12 ms, the next follows in 4 seconds."""
 _IDLE_FLUSH_INTERVAL_S = 10.0

@@ -24,14 +24,23 @@ _CHUNK_BYTES = 256 * 1024
 """Records are sent in chunks of this size. It exceeds the longest one: a query and a response of 64 KiB each."""
 
 # A field starts with its number times 8, plus 0 for a varint, 2 for bytes with their size, or 5 for 32 bits.
-_IDENTITY, _VERSION, _MESSAGE, _TYPE_IS_MESSAGE = b"\x0a", b"\x12", b"\x72", b"\x78\x01"
-_AUTH_QUERY, _AUTH_RESPONSE = b"\x08\x01", b"\x08\x02"
+_IDENTITY = b"\x0a"
+_VERSION = b"\x12"
+_MESSAGE = b"\x72"
+_TYPE_IS_MESSAGE = b"\x78\x01"
+_AUTH_QUERY = b"\x08\x01"
+_AUTH_RESPONSE = b"\x08\x02"
 _FAMILIES = {4: b"\x10\x01\x22\x04", 16: b"\x10\x02\x22\x10"}
 """``socket_family`` and the start of ``query_address``, by the size of the address."""
 _PROTOCOLS = (b"\x18\x01", b"\x18\x02", b"\x18\x03")
 """``socket_protocol``: UDP, TCP and DOT."""
-_QUERY_PORT, _QUERY_SECONDS, _QUERY_NANOSECONDS, _QUERY_MESSAGE = b"\x30", b"\x40", b"\x4d", b"\x52"
-_RESPONSE_SECONDS, _RESPONSE_NANOSECONDS, _RESPONSE_MESSAGE = b"\x60", b"\x6d", b"\x72"
+_QUERY_PORT = b"\x30"
+_QUERY_SECONDS = b"\x40"
+_QUERY_NANOSECONDS = b"\x4d"
+_QUERY_MESSAGE = b"\x52"
+_RESPONSE_SECONDS = b"\x60"
+_RESPONSE_NANOSECONDS = b"\x6d"
+_RESPONSE_MESSAGE = b"\x72"
 
 
 @lru_cache(maxsize=8192)

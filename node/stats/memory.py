@@ -19,7 +19,9 @@ from collections.abc import Iterator
 from node.stats.samples import RCODES
 from node.util.shared_words import OrderedWords
 
-MAIN_LINE, TCP_LINE, FIRST_UDP_LINE = 0, 1, 2
+MAIN_LINE = 0
+TCP_LINE = 1
+FIRST_UDP_LINE = 2
 LINES_MAX = FIRST_UDP_LINE + 64
 
 STOP = b"stop"
@@ -34,7 +36,8 @@ LINE_ANSWERS, LINE_ZONES = 0, 1
 """Indexes of two words of a line: its number of responses, and its number of zones with a row of counts."""
 _LINE_ANSWERS_SEEN, _LINE_SAMPLES, _LINE_DNSTAP = 2, 3, 6
 """The collector's copy of ``LINE_ANSWERS``, and the first of three words of each ring."""
-_FIRST_LINE_WORD, _LINE_WORDS = 16, 16
+_FIRST_LINE_WORD = 16
+_LINE_WORDS = 16
 
 ZONES_MAX = 1 << 16
 """Rows of counts in a line. The first is for names in no zone, and for zones beyond this number."""

@@ -112,7 +112,8 @@ def parse_url(text: str) -> str:
         raise ValueError(wrong)
     try:
         parts = urlsplit(text)
-        host, _ = parts.hostname, parts.port
+        host = parts.hostname
+        _ = parts.port
     except ValueError:
         raise ValueError(wrong) from None
     if parts.username or parts.password or parts.query or parts.fragment:
@@ -207,7 +208,8 @@ def parse_api_url(text: str, default_scheme: str | None = "http") -> str:
         raise ValueError(wrong)
     try:
         parts = urlsplit(given)
-        host, port = parts.hostname, parts.port
+        host = parts.hostname
+        port = parts.port
     except ValueError:
         raise ValueError(wrong) from None
     extra = parts.path.strip("/") or parts.query or parts.fragment or parts.username or parts.password

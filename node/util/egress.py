@@ -11,7 +11,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 from node.util.addresses import Address, Network, join, read_plain
 
-_LOOPBACK, _PRIVATE = "a loopback address", "a private address"
+_LOOPBACK = "a loopback address"
+_PRIVATE = "a private address"
 _SPECIAL = {
     _LOOPBACK: "127.0.0.0/8 ::1",
     # RFC 1918, shared (RFC 6598), unique local (RFC 4193) and site-local (RFC 3879). Clouds and proxies also number

@@ -8,7 +8,8 @@ from zlib import crc32
 
 LIBRARY = Path(__file__).parents[1] / "dns" / "worker" / "libnative.so"
 SOURCES = tuple(sorted(LIBRARY.parent.glob("*.[ch]")))
-_ELF_64, _ELF_HEADER_BYTES = b"\x7fELF\x02", 64
+_ELF_64 = b"\x7fELF\x02"
+_ELF_HEADER_BYTES = 64
 
 
 class Unusable(Exception):
@@ -42,7 +43,8 @@ def open_checked(path: Path) -> ctypes.PyDLL:
     if not path.exists():
         raise Unusable(f"there is no compiled reader at {path}: install quorumdns with a C compiler")
     try:
-        source, data = checksum().encode(), path.read_bytes()
+        source = checksum().encode()
+        data = path.read_bytes()
         # Check before loading: the linker caches libraries by name, and a truncated file ends the process.
         if not _is_whole(data):
             raise Unusable(f"{path} is cut off: install the package again")

@@ -15,7 +15,10 @@ from node.zone.rrset import PTR, TXT, RRset
 from node.zone.zone import Replacement, Zone
 
 INVALID = Name(b"\x07invalid\x00")
-_ZONES, _VERSION, _GROUP, _COO = b"\x05zones", b"\x07version", b"\x05group", b"\x03coo"
+_ZONES = b"\x05zones"
+_VERSION = b"\x07version"
+_GROUP = b"\x05group"
+_COO = b"\x03coo"
 _LABEL_BYTES = 10
 CATALOG_NAME_BYTES_MAX = NAME_BYTES_MAX - len(_GROUP + _ZONES) - 1 - 2 * _LABEL_BYTES
 _glob = functools.lru_cache(maxsize=4096)(Glob)

@@ -32,8 +32,19 @@ from node.zone.files.fast_records import plain_address, plain_text
 from node.zone.name import Name, require_short_text
 from node.zone.rdata_formats import count_listed_types, format_problem
 
-A, NS, CNAME, SOA, PTR, MX, TXT, AAAA, SRV, DNAME = 1, 2, 5, 6, 12, 15, 16, 28, 33, 39
-CAA, ANY, HIP = 257, 255, 55
+A = 1
+NS = 2
+CNAME = 5
+SOA = 6
+PTR = 12
+MX = 15
+TXT = 16
+AAAA = 28
+SRV = 33
+DNAME = 39
+CAA = 257
+ANY = 255
+HIP = 55
 ALIAS = 65401
 """The name has the addresses of another name. The number is that of PowerDNS, from the range for private use.
 
@@ -48,8 +59,18 @@ SIGNING_STATE = 65534
 """At the apex, BIND records with this private type how far it has signed the zone (``sig-signing-type``)."""
 _APL = 42
 """The list in an APL record may be empty."""
-_KEY, _OPT, _NID, _L64 = 25, 41, 104, 106
-DS, RRSIG, NSEC, DNSKEY, NSEC3, NSEC3PARAM, CDS, CDNSKEY = 43, 46, 47, 48, 50, 51, 59, 60
+_KEY = 25
+_OPT = 41
+_NID = 104
+_L64 = 106
+DS = 43
+RRSIG = 46
+NSEC = 47
+DNSKEY = 48
+NSEC3 = 50
+NSEC3PARAM = 51
+CDS = 59
+CDNSKEY = 60
 
 GENERATED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
 """The types that only a signer writes."""

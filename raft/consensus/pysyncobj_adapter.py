@@ -39,7 +39,9 @@ NO_OPERATION: Final = b"\x01"
 REGULAR: Final = b"\x00"
 """PySyncObj's prefix of an ordinary command."""
 
-FOLLOWER, CANDIDATE, LEADER = 0, 1, 2
+FOLLOWER = 0
+CANDIDATE = 1
+LEADER = 2
 NEVER_S: Final = 1e9
 APPEND_BYTES_MAX: Final = 128 * 1024
 """A message ends with the entry that reaches this size. A link of 10 Mbit/s needs 0.1 s for it, and a follower hears

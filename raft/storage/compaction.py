@@ -41,7 +41,8 @@ QUIET_BYTES = 1024 * 1024
 """An idle node takes a snapshot after entries of this total size."""
 QUIET_S = 10.0
 """Seconds without an applied entry after which a node counts as idle."""
-REST_S_MIN, REST_S_MAX = 0.002, 0.02
+REST_S_MIN = 0.002
+REST_S_MAX = 0.02
 
 
 class _Ended(Exception):
@@ -197,7 +198,8 @@ class Compaction:
         if self.check_snapshot():
             if self._engine.log.written.check():
                 self._engine.log.recover()  # the journal comes first: see ``disk_recovery``
-            meta, pieces = self._describe_state(), self._throttled(self._machine.snapshot())
+            meta = self._describe_state()
+            pieces = self._throttled(self._machine.snapshot())
             self._start(lambda: store.write(meta, pieces), lambda _: self._note_written(meta.last_index))
             self._is_replacing = True
         return not self._is_replacing

@@ -195,7 +195,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
 
         Call it once, in any thread. The journal may be used meanwhile, except ``reset``.
         """
-        head, kept = self._head(), self._entries[position:]
+        head = self._head()
+        kept = self._entries[position:]
 
         def copy() -> None:
             new = self._start_copy(head, kept)

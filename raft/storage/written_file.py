@@ -128,7 +128,9 @@ class WrittenFile:
 
     def prepare_reading(self) -> "Callable[[], Callable[[], None]]":
         """Return a function for another thread, which reads the whole file. Call its result in this thread."""
-        version, size, checksum = self.version, self.size, self.checksum
+        version = self.version
+        size = self.size
+        checksum = self.checksum
         self.is_touched = False
 
         def conclude(result: int | OSError) -> None:

@@ -27,7 +27,8 @@ from tests.support.writers import Client
 
 KINDS = ("bind", "knot", "powerdns")
 KEY = SharedKey(from_text(TSIG_NAME), from_text("hmac-sha256"), base64.b64decode(TSIG_SECRET))
-HOST, FIRST_PORT = Lab.extra(2), 5_300
+HOST = Lab.extra(2)
+FIRST_PORT = 5_300
 POLL_S = 0.1
 """Seconds between two queries to a real secondary. Its lag appears longer by up to this time."""
 
@@ -174,7 +175,8 @@ class Simulated(Observed, asyncio.DatagramProtocol):
 
 
 async def _change(leader: str, zones: list[str], pid: int, arguments: argparse.Namespace) -> None:
-    written, real = Observed(), [Observed() for _ in range(arguments.real)]
+    written = Observed()
+    real = [Observed() for _ in range(arguments.real)]
     simulated = [Simulated(number) for number in range(arguments.simulated)]
     polls = [
         asyncio.create_task(secondary.poll(port, written)) for port, secondary in enumerate(real, FIRST_PORT)

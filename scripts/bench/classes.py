@@ -129,10 +129,8 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
     config = '[dns]\nlisten = "127.0.0.1:{port}"\nclient_subnet = true\nudp_workers = 1\n'
     config += f'rate_limit = false\n[[zones]]\nname = "{ZONE}"\nfile = "{write_zone(folder, "A " + ADDRESSES["rest"])}"'
     with Process(folder, config) as node:
-        api, server = (
-            f"http://127.0.0.1:{node.api}",
-            dns_servers.Server(name, node.port, 0, node.process, folder),
-        )
+        api = f"http://127.0.0.1:{node.api}"
+        server = dns_servers.Server(name, node.port, 0, node.process, folder)
 
         def used_s() -> float:
             return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) + server.cpu_s()
@@ -144,7 +142,9 @@ def ours(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Server
             str(database),
             *(f"--assign={group}={GROUPS[group]}" for group in GROUPS),
         ]
-        began_s, before_s, before_mib = time.monotonic(), used_s(), server.memory_mib()
+        began_s = time.monotonic()
+        before_s = used_s()
+        before_mib = server.memory_mib()
         subprocess.run([sys.executable, "-m", "node", *words, "--api", api], check=True)
         took = f"{time.monotonic() - began_s:.1f} s, {used_s() - before_s:.1f} s of processor time"
         print(

@@ -33,7 +33,8 @@ from scripts.bench.support import failover_systems as systems
 from scripts.bench.support.http_client import HttpConnection, RequestFailed
 
 DELAY_S_MAX = 1.0
-_ADMIN, _CLIENT = "qdns_admin_" + "1" * 64, "qdns_hostile_" + "2" * 64
+_ADMIN = "qdns_admin_" + "1" * 64
+_CLIENT = "qdns_hostile_" + "2" * 64
 _ZONE = "/v1/zones/hostile.test"
 _FULL_RRSET = f"{_ZONE}/rrsets/full.hostile.test/MX"
 _SERVICES = 200
@@ -217,7 +218,8 @@ def _attacking(
     cluster: systems.System, attacks: dict[str, tuple[Attack, ...]], outcomes: Counter[tuple[str, bool]]
 ) -> Iterator[None]:
     """Send each node its attacks during the block, and count the responses by title and success."""
-    has_ended, port = threading.Event(), int(cluster.api.rpartition(":")[2])
+    has_ended = threading.Event()
+    port = int(cluster.api.rpartition(":")[2])
 
     async def repeat(address: str, attack: Attack, delay_s: float) -> None:
         given = attack.body or b""

@@ -80,7 +80,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 def _measure_load(scheme: str, count: int, interval_s: int, seconds: float, core: int) -> tuple[str, ...]:
     with tempfile.TemporaryDirectory(prefix="bench-probe-") as home, contextlib.ExitStack() as stack:
-        folder, port, api = Path(home), free_port(), free_port()
+        folder = Path(home)
+        port = free_port()
+        api = free_port()
         _write_certificate(folder)
         targets = str(Path(__file__).parent / "support" / "probe_targets.py")
         _start(stack, [sys.executable, targets, scheme, str(port), str(folder / "server.pem")], folder)

@@ -187,7 +187,8 @@ def test_socket_activation(tmp_path: Path, udp_workers: int) -> None:
             words = [sys.executable, "-c", ACTIVATED, ",".join(map(str, fds)), str(tmp_path / "cluster.toml")]
             with (tmp_path / "log").open("ab") as log:
                 node.process = subprocess.Popen(words, stdout=log, stderr=log, cwd=Path.cwd(), pass_fds=fds)
-            over_tcp, over_udp = waiting.recv(4096)[2:], asking.recv(4096)
+            over_tcp = waiting.recv(4096)[2:]
+            over_udp = asking.recv(4096)
         assert query[:2] == over_tcp[:2]
         assert over_tcp[3] & 15 == 0
         assert query[:2] == over_udp[:2]

@@ -19,7 +19,9 @@ Body = dict[str, Any]
 AlertKey = tuple[str, str]
 """The event that opens an alert, and the subject."""
 
-ENDPOINT_DOWN, SERVICE_DOWN, FAIL_OPEN = "endpoint.down", "service.down", "service.fail_open_started"
+ENDPOINT_DOWN = "endpoint.down"
+SERVICE_DOWN = "service.down"
+FAIL_OPEN = "service.fail_open_started"
 SEVERITIES = {
     ENDPOINT_DOWN: "warning",
     "endpoint.unresolved": "warning",

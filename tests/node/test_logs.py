@@ -203,7 +203,8 @@ except LookupError:
     log.exception("request.failed", secret_free=True)
 """
         subprocess.run([sys.executable, "-c", code], check=True, timeout=20)
-        failed, crashed = fields_of(journald.recv(65_536)), fields_of(journald.recv(65_536))
+        failed = fields_of(journald.recv(65_536))
+        crashed = fields_of(journald.recv(65_536))
     expected = {
         "MESSAGE": "[main] push.failed target=knot-eu detail=a\nb odd key!=1",
         "PRIORITY": "4",

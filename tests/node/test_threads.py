@@ -65,7 +65,9 @@ asyncio.run(main())
 
 
 def test_program_that_starts_late_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
-    release, popen, started = threading.Event(), subprocess.Popen, []
+    release = threading.Event()
+    popen = subprocess.Popen
+    started = []
 
     def start_late(*arguments: object, **options: object) -> object:
         assert release.wait(30), "the event loop has waited"

@@ -58,7 +58,9 @@ def trust_connected_nodes(node: RaftNode) -> None:
     """
     assert node._driver is not None
     core = node._driver.core
-    engine, members, before_tick = core.engine, core.members, core.election.before_tick
+    engine = core.engine
+    members = core.members
+    before_tick = core.election.before_tick
 
     def extend_timeouts() -> None:
         before_tick()

@@ -123,7 +123,9 @@ def test_finished_requests_are_removed_before_their_deadline(time: VirtualTime) 
 
 
 def test_callback_may_add_a_deadline(time: VirtualTime) -> None:
-    deadlines, first, second = RequestDeadlines(time.loop), RaftFuture(), RaftFuture()
+    deadlines = RequestDeadlines(time.loop)
+    first = RaftFuture()
+    second = RaftFuture()
     first.add_done_callback(lambda _: deadlines.add(second, 0.0, LATE, STOPPED))
     deadlines.add(first, 1.0, LATE, STOPPED)
     time.turn(1.0)
@@ -157,7 +159,8 @@ def test_request_bytes_are_limited_but_one_command_is_always_accepted() -> None:
 
 
 def test_proposals_are_refused_while_apply_blocks() -> None:
-    resume, is_blocked = threading.Event(), threading.Event()
+    resume = threading.Event()
+    is_blocked = threading.Event()
 
     class Slow(RecordingStateMachine):
         def apply(self, index: int, command: bytes) -> object:

@@ -37,7 +37,8 @@ def assert_leader_survives(folder: Path, messages: list[Message]) -> None:
         assert isinstance(cluster.change("n1", change), Committed)
         replica = cluster.start("n2", "n1", replica="n2")
         wait_until(lambda: replica.status().ready, "the replica")
-        core, driver = cluster.core("n2"), replica._driver
+        core = cluster.core("n2")
+        driver = replica._driver
         assert driver is not None
         for message in messages:
             driver._loop.call_soon_threadsafe(core.outbox.send, core.engine.leader, message)
@@ -63,7 +64,8 @@ def test_replica_cannot_end_the_leader_with_nested_lists(tmp_path: Path) -> None
 @pytest.mark.parametrize("term", [2**63 - 1, 2**64 - 1])
 def test_largest_term_does_not_end_the_cluster(term: int) -> None:
     with fault_free_cluster() as cluster, patch("raft.consensus.core.logger"):
-        leader, follower = cluster.find_leader(), cluster.followers()[0]
+        leader = cluster.find_leader()
+        follower = cluster.followers()[0]
         with cluster.in_turn(leader):
             cluster.driver(leader).core.on_message(cluster.peer(leader, follower), rejection(term, 0, 1))
         cluster.run_until(cluster.now_s + 3.0)
@@ -72,7 +74,8 @@ def test_largest_term_does_not_end_the_cluster(term: int) -> None:
 
 def test_entry_with_a_negative_term_does_not_end_a_follower() -> None:
     with fault_free_cluster() as cluster, patch("raft.consensus.core.logger"):
-        leader, follower = cluster.find_leader(), cluster.followers()[0]
+        leader = cluster.find_leader()
+        follower = cluster.followers()[0]
         cluster.run_until(cluster.now_s + 1.0)
         core = cluster.driver(follower).core
         engine = core.engine
@@ -187,7 +190,8 @@ def test_follower_cannot_acknowledge_what_was_not_sent(clock: Clock) -> None:
 def test_new_node_can_join_after_a_peer_has_raised_the_term() -> None:
     """The term of the cluster is then more than ``TERM_STEP_MAX`` ahead of an empty node's."""
     with fault_free_cluster() as cluster, patch("raft.consensus.core.logger"):
-        leader, follower = cluster.find_leader(), cluster.followers()[0]
+        leader = cluster.find_leader()
+        follower = cluster.followers()[0]
         core = cluster.driver(leader).core
         with cluster.in_turn(leader):
             core.on_message(cluster.peer(leader, follower), rejection(core.engine.term + TERM_STEP_MAX, 0, 1))
@@ -204,7 +208,8 @@ def test_halted_replica_does_not_keep_the_log_of_the_leader_long() -> None:
         patch("raft.storage.compaction.TRAILING_ENTRIES", 2),
     ):
         add_replica(cluster, "n4")
-        replica, leader = cluster.driver("n4").core, cluster.find_leader()
+        replica = cluster.driver("n4").core
+        leader = cluster.find_leader()
         with cluster.in_turn("n4"):
             replica.halts.apply_fault = "too old"
             replica.halts.announce(replica.engine.applied_index)

@@ -95,7 +95,8 @@ class ClusterWithCertificates(RaftCluster):
         assert isinstance(self.propose("n1", "secret"), Committed)
         with patch("raft.consensus.member_tracker.MemberTracker.members_index", 2**40):
             self.start_second(machine)
-            second, commands = self.nodes["n2"], self.state_machines["n2"].commands
+            second = self.nodes["n2"]
+            commands = self.state_machines["n2"].commands
             wait_until(lambda: second.status().refusals or b"secret" in commands, "an answer")
             assert b"secret" not in commands
             wait_until(lambda: dict(self.nodes["n1"].status().refusals).get("n2"), "the reason")

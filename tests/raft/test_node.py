@@ -77,7 +77,8 @@ def test_followers_sync_while_the_leader_syncs(cluster: ThreeNodes, monkeypatch:
     assert isinstance(cluster.propose(leader, "warm"), Committed)
     target = cluster.nodes[leader].status().last_index + 1
     threads = {cluster.nodes[name]._thread: name for name in NAMES}
-    is_there, waited = threading.Event(), list[bool]()
+    is_there = threading.Event()
+    waited = list[bool]()
     fdatasync = raft.storage.disk._RealFile.fdatasync
 
     def watched(file: raft.storage.disk._RealFile) -> None:

@@ -270,7 +270,8 @@ class Network:
 
     def _accepts(self, own: str, peer: str) -> bool:
         """Return whether the node accepts the handshake; send the reason if not."""
-        past, other = self.transports[own].local, self.transports[peer].local
+        past = self.transports[own].local
+        other = self.transports[peer].local
         is_same_log = "" in (past.cluster_id(), other.cluster_id()) or past.cluster_id() == other.cluster_id()
         word: RefusalCode | None = None
         if peer not in self.transports[own].peers:

@@ -10,7 +10,8 @@ from tests.sim.checker import Violation
 from tests.sim.simulation import SimulatedCluster
 
 TIMEOUT_S = 2.0
-VOTERS_MIN, MEMBERS_MAX = 3, 7
+VOTERS_MIN = 3
+MEMBERS_MAX = 7
 SWITCH_OFF_S = 1.0
 """So long the machine of a removed node may go on before somebody switches it off."""
 

@@ -80,8 +80,10 @@ def test_all_nodes_follow_the_majority() -> None:
 def test_late_reply_is_not_a_wrong_clock() -> None:
     with fault_free_cluster() as cluster:
         cluster.run_until(cluster.now_s + 60)
-        core, peer = cluster.driver("n1").core, cluster.peer("n1", "n2")
-        sent_us, clock_ms = int(1e6 * (cluster.clock_s("n1") - 40)), cluster.wall_ms("n2") - 39_000
+        core = cluster.driver("n1").core
+        peer = cluster.peer("n1", "n2")
+        sent_us = int(1e6 * (cluster.clock_s("n1") - 40))
+        clock_ms = cluster.wall_ms("n2") - 39_000
         with cluster.in_turn("n1"):
             core.on_message(peer, {"type": "pong", "sent_us": sent_us, "clock_ms": clock_ms})
             assert abs(core.clocks.compare().offsets_s["n2"]) < 1
@@ -124,7 +126,8 @@ def test_time_from_refused_nodes(readings_s: dict[str, int], latest_s: int) -> N
             cluster.crash(name, power=False)
         cluster.wait(lambda: not cluster.driver("n1").core.members.connected, 10)
         jump(cluster, "n1", HOUR_S)
-        clocks, true_s = cluster.driver("n1").core.clocks, WALL_S + cluster.now_s
+        clocks = cluster.driver("n1").core.clocks
+        true_s = WALL_S + cluster.now_s
         with cluster.in_turn("n1"):
             for name, offset_s in readings_s.items():
                 clocks.on_handshake(name, int(1000 * (true_s + offset_s)))

@@ -86,7 +86,8 @@ def test_timeouts_are_short_again_after_an_idle_disk_has_become_fast() -> None:
 def test_node_halts_while_its_disk_fails_and_then_catches_up(fault: str, is_leader: bool) -> None:
     with fault_free_cluster(snapshot_entries=20) as cluster:
         name = cluster.find_leader() if is_leader else cluster.followers()[0]
-        process, disk = cluster.process(name), cluster.machines[name].disk
+        process = cluster.process(name)
+        disk = cluster.machines[name].disk
         setattr(disk, fault, True)
         cluster.propose(name)
         assert ("Free some space" if fault == "is_full" else "Repair the disk") in wait_for_halt(cluster, name)

@@ -88,7 +88,8 @@ def test_idle_follower_repairs_itself_and_keeps_term_vote_and_log() -> None:
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_repair_during_writes_replaces_the_snapshot_on_disk(seed: int) -> None:
     with cluster_to_damage(snapshot_entries=50, seed=seed) as cluster:
-        leader, name = cluster.find_leader(), cluster.followers()[0]
+        leader = cluster.find_leader()
+        name = cluster.followers()[0]
         damage(cluster, name)
         keep_writing(cluster, leader, 8)
         cluster.wait(lambda: cluster.driver(name).compaction.index > 0)
@@ -108,7 +109,8 @@ def test_repair_keeps_a_state_whose_snapshot_is_deleted_meanwhile() -> None:
         name = cluster.followers()[0]
         damage(cluster, name)
         cluster.write(cluster.find_leader(), 25)
-        compaction, disk = cluster.driver(name).compaction, cluster.machines[name].disk
+        compaction = cluster.driver(name).compaction
+        disk = cluster.machines[name].disk
         prepare = compaction.prepare_received
 
         def delete_once(then: Any) -> None:
@@ -237,7 +239,8 @@ def test_disk_error_during_a_repair_only_delays_it(monkeypatch: pytest.MonkeyPat
 
 
 def fail_next_entry(cluster: FaultFreeCluster, monkeypatch: pytest.MonkeyPatch, *names: str) -> None:
-    index, original = cluster.driver(cluster.find_leader()).core.engine.last_index + 1, machine.apply
+    index = cluster.driver(cluster.find_leader()).core.engine.last_index + 1
+    original = machine.apply
 
     def apply(state: Any, at: int, *arguments: Any) -> Any:
         if at == index and any(state is cluster.process(name).machine.state for name in names):

@@ -147,7 +147,9 @@ def halt_reason(cluster: FaultFreeCluster, name: str) -> str:
 def cut_power_at(cluster: FaultFreeCluster, name: str, step: int) -> bool:
     """Cut the power before a node's ``step``-th change of its directory; False if its repair ends earlier."""
     machine = cluster.machines[name]
-    disk, steps, images = machine.disk, itertools.count(), list[SimDisk]()
+    disk = machine.disk
+    steps = itertools.count()
+    images = list[SimDisk]()
 
     def watch(method: Callable[..., Any]) -> Callable[..., Any]:
         def call(self: SimDisk, *arguments: Any) -> Any:
@@ -214,7 +216,8 @@ def test_rewritten_journal_that_loses_all_entries_claims_none_as_committed(snaps
         cluster.write(cluster.find_leader(), 25)
         cluster.run_until(cluster.now_s + 2.0)
         name = cluster.followers()[0]
-        journal, disk = cluster.driver(name).core.engine.log, cluster.machines[name].disk
+        journal = cluster.driver(name).core.engine.log
+        disk = cluster.machines[name].disk
         journal.recover()
         head = disk.read(JOURNAL, 0, journal._offsets[0])
         cluster.crash(name, power=False)
@@ -229,7 +232,8 @@ def test_rewritten_journal_that_loses_all_entries_claims_none_as_committed(snaps
 def test_node_on_another_volume_confirms_nothing_that_a_restart_could_lose(then: str) -> None:
     with fault_free_cluster(20, nodes=1) as cluster:
         write_snapshot_and_more(cluster)
-        disk, other = cluster.machines["n1"].disk, SimDisk(random.Random(1))
+        disk = cluster.machines["n1"].disk
+        other = SimDisk(random.Random(1))
         disk.swap_volume(other)
         cluster.wait(lambda: "another volume" in halt_reason(cluster, "n1"))
         syncs = disk.syncs
@@ -250,7 +254,8 @@ def test_node_on_another_volume_confirms_nothing_that_a_restart_could_lose(then:
 def test_no_node_starts_from_the_copy_that_it_left_under_a_mount_point() -> None:
     with fault_free_cluster(20, nodes=1) as cluster:
         write_snapshot_and_more(cluster)
-        disk, hidden = cluster.machines["n1"].disk, SimDisk(random.Random(1))
+        disk = cluster.machines["n1"].disk
+        hidden = SimDisk(random.Random(1))
         disk.swap_volume(hidden)
         cluster.wait(lambda: all(contents(disk)))
         disk.swap_volume(hidden)

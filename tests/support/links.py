@@ -23,7 +23,9 @@ from tests.support.netns import Lab, run_ip
 
 _TABLE: Final = "99"
 _DEVICE: Final = "links"
-_TUNSETIFF, _IFF_TUN, _IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
+_TUNSETIFF = 0x400454CA
+_IFF_TUN = 0x0001
+_IFF_NO_PI = 0x1000
 _PACKET_BYTES_MAX = 65_536
 
 

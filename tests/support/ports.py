@@ -11,7 +11,8 @@ from node.util.addresses import is_assigned
 
 needs_ipv6 = pytest.mark.skipif(not is_assigned("::1"), reason="this machine has no ::1")
 
-_FIRST, _LAST = 10_000, 32_000
+_FIRST = 10_000
+_LAST = 32_000
 _WORKERS_MAX = 11
 _RANGE_PORTS = (_LAST - _FIRST) // _WORKERS_MAX
 

@@ -38,7 +38,8 @@ from tests.visitors.world import zone_of
 
 KEYRING = Keyring(bytes(32))
 _SETTINGS = RespondSettings()
-_read_name, _read_type = cache(from_text), cache(type_from_text)
+_read_name = cache(from_text)
+_read_type = cache(type_from_text)
 
 Question = tuple[str, str]
 """Name and type."""

@@ -148,7 +148,8 @@ class Oracle:
 
     def _has_only_dead_names(self, name: str) -> bool:
         """Return whether a service has at most its fallback, and a host name that is down for lack of an address."""
-        world, pool = self._world, self._world.pools[name]
+        world = self._world
+        pool = self._world.pools[name]
         if any(record.value not in pool.service.fallback_keys for record in self._in_zone(name)):
             return False  # a deleted name has kept its addresses
 

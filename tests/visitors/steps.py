@@ -480,7 +480,8 @@ class Steps:
         key = self._rng.choice(pool.keys)
         if not is_address(key) and pool.service.answer == "addresses" and self._is_chosen(0.5):
             key = self._rng.choice(self._addresses_of(key) or [key])
-        kind, seconds = self._rng.choice(["drain"] * 6 + ["down", "up"]), self._rng.choice([0, 0, 0, 100])
+        kind = self._rng.choice(["drain"] * 6 + ["down", "up"])
+        seconds = self._rng.choice([0, 0, 0, 100])
         until_ms = seconds and self._world.now_ms + 1000 * seconds
         return Step(
             f"endpoint {kind if kind == 'drain' else f'force {kind}'} {name}/{key}"

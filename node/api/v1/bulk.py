@@ -75,7 +75,8 @@ def get_backup(context: ApiContext, request: Request) -> Download:
     Raises ``Problem`` while there is none.
     """
     require_confirmation(context, request)
-    state, at_ms = context.state(), context.cluster.now_ms()
+    state = context.state()
+    at_ms = context.cluster.now_ms()
     if not state.seeded:
         raise Problem("not_ready", "this cluster has no data yet", "qdns status")
 

@@ -54,7 +54,8 @@ async def put_backup(context: ApiContext, request: Request) -> Response:
     async with import_slot(context, request):
         restore = await run_step(request, _plan, context, request, apex)
         await _check_ds(request, restore, apex)
-        state, zone = restore.state, restore.state.zones[apex]
+        state = restore.state
+        zone = restore.state.zones[apex]
         # Check the whole zone, as a refused part would leave the earlier ones behind.
         if refusal := context.cluster.memory_use().refusal(zone_bytes(zone)):
             raise Problem("conflict", refusal, MEMORY_HINT)
@@ -135,7 +136,8 @@ async def _check_ds(request: Request, restore: ZoneRestore, apex: Name) -> None:
 
 async def _with_verdicts(context: ApiContext, restore: ZoneRestore) -> tuple[Step, ...]:
     """Return the steps with the present health of all endpoints: servers may have died since the backup."""
-    slots, deadline_s = asyncio.Semaphore(TRIALS_MAX), time.monotonic() + PROBING_S
+    slots = asyncio.Semaphore(TRIALS_MAX)
+    deadline_s = time.monotonic() + PROBING_S
 
     async def update(step: Step) -> Step:
         if not isinstance(step, PutService) or step.service.check.kind == "none":

@@ -38,7 +38,8 @@ from node.zone.serial import is_newer
 
 WAIT_S = 10.0
 """No round of questions begins after this many seconds."""
-_PAUSE_S_MIN, _PAUSE_S_MAX = 0.05, 0.5
+_PAUSE_S_MIN = 0.05
+_PAUSE_S_MAX = 0.5
 _ROUND_S = 2.0
 """Seconds that the last round for secondaries may take; a silent one needs 1.5 s."""
 

@@ -376,7 +376,8 @@ def diff_backup(session: Session, file: Path, lines: int, node: str | None, stal
     Exit code 12 if they differ.
     """
     with open_backup(file) as reader, show_progress("Verifying the backup"):
-        header, survey = reader.header, reader.survey()
+        header = reader.header
+        survey = reader.survey()
     with fetch_temporary(backup_fetch(session, node, stale=stale)) as current:
         return _compare(session, file, header, survey.state, current, lines)
 

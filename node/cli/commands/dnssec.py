@@ -22,7 +22,8 @@ from node.util.progress import show_progress
 from node.util.text import format_seconds
 
 KEY_BYTES_MAX = 10_000
-_PUBLIC_SUFFIX, _PRIVATE_SUFFIX = ".key", ".private"
+_PUBLIC_SUFFIX = ".key"
+_PRIVATE_SUFFIX = ".private"
 
 zone_argument = click.argument("zone", shell_complete=complete_signed_zones)
 

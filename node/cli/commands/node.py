@@ -428,7 +428,8 @@ def force_new_cluster(session: Session, name: str | None) -> None:
     except (StartError, RaftError) as error:
         raise Failure(str(error), ExitCode.CONFIG) from None
     with recovering(config.data_dir):
-        out, survey = session.out, inspect(settings)
+        out = session.out
+        survey = inspect(settings)
     lost = ", ".join(survey.lost) or "nobody"
     if survey.lost:
         out.line(f"The log of {settings.node} ends in term {survey.last_term}, at index {survey.last_index}.")

@@ -20,7 +20,8 @@ from node.util.import_check import foreign_package
 from node.util.lean_imports import import_requests, import_without
 
 _SHELLS = ("bash", "zsh", "fish")
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+_M_TRIM_THRESHOLD = -1
+_M_MMAP_THRESHOLD = -3
 _KEPT_BYTES_MAX = 1024 * 1024
 _node_option = click.option("--node", metavar="NAME", help="Name of this node (LOCAL_NODE, or by address).")
 

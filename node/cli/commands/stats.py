@@ -76,7 +76,8 @@ def stats(
 
 
 def _show_table(reply: Statistics, out: Printer, by: str) -> None:
-    total, since = reply.queries, (reply.since or "")[:16].replace("T", " ")
+    total = reply.queries
+    since = (reply.since or "")[:16].replace("T", " ")
     estimate = "; the rows are estimated from samples" if reply.is_estimate and reply.items else ""
     out.line(f"{total:,} {'query' if total == 1 else 'queries'} since {since} UTC{estimate}")
     columns: Sequence[Column[TopRow]] = (

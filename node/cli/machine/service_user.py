@@ -11,7 +11,8 @@ from node.cli.machine.installation import DATA_HOME, HOME
 from node.cli.machine.systemd import SERVICE
 from node.dns.worker.sandbox import CAPABILITY_VERSION_3, call_libc
 
-_PR_SET_DUMPABLE, _PR_SET_KEEPCAPS = 4, 8
+_PR_SET_DUMPABLE = 4
+_PR_SET_KEEPCAPS = 8
 _NET_BIND_SERVICE = 1 << 10
 
 

@@ -10,7 +10,9 @@ import re
 from node.zone.address_hints import SVCB_TYPES
 from node.zone.rrset import AAAA, CAA, CDNSKEY, CDS, DNSKEY, DS, RRSIG, SOA, TXT, rdata_to_text
 
-_CERT, _NID, _L64 = 37, 104, 106
+_CERT = 37
+_NID = 104
+_L64 = 106
 _FIELDS_BEFORE_DATA = {
     **dict.fromkeys((DS, CDS, 32769, DNSKEY, CDNSKEY, 52, 53, 63), 3),  # also DLV, TLSA, SMIMEA, ZONEMD
     44: 2,  # SSHFP

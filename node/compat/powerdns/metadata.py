@@ -80,7 +80,8 @@ def get_metadata(context: ApiContext, request: Request) -> Response:
 def post_metadata(context: ApiContext, request: Request) -> Proposal | Response:
     """PowerDNS: add values to one kind of metadata."""
     state = context.state()
-    zone, body = find_zone(state, request), read_model(MetadataBody, request)
+    zone = find_zone(state, request)
+    body = read_model(MetadataBody, request)
     if body.kind in _SETTINGS:
         values = list(dict.fromkeys([*_metadata_of(state, zone).get(body.kind, []), *body.metadata]))
         response = json_response(_row(body.kind, values), status=201)

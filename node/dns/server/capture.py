@@ -36,7 +36,8 @@ _PING_INTERVAL_S = 1.0
 _UNANSWERED_PINGS_MAX = 10
 """Unanswered pings after which the collector is replaced. The limit is generous because disks can be slow."""
 _STARTING_PINGS = 20
-_BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.25, 10.0
+_BACK_OFF_S_MIN = 0.25
+_BACK_OFF_S_MAX = 10.0
 _STOP_S = 3.0
 _HUNG_S = _UNANSWERED_PINGS_MAX * _PING_INTERVAL_S
 _QUIET_S = 60.0

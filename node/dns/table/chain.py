@@ -155,7 +155,9 @@ class ChainWriter:
 
     def _replace(self, leaf: _Entries, key: bytes, proof: bytes, replaced_blocks: list[int]) -> bool:
         """Add, replace or remove a proof; return whether that changed the leaf."""
-        buffer, prefixes, offsets = self._heap.buffer, leaf.prefixes, leaf.offsets
+        buffer = self._heap.buffer
+        prefixes = leaf.prefixes
+        offsets = leaf.offsets
 
         def key_at(place: int) -> bytes:
             return _proof_key(buffer, offsets[place] * layout.UNIT_BYTES)

@@ -78,7 +78,8 @@ FORMAT = 10
 """Increase it with every change of the layout: a worker with another format is replaced, not adopted."""
 
 # --- header words (indexes into the buffer seen as 64-bit words) ----------------------------------
-WORD_MAGIC, WORD_FORMAT = 0, 1
+WORD_MAGIC = 0
+WORD_FORMAT = 1
 WORD_SLOTS = 2
 """Slot array: log2 of its length in the highest byte, its offset in the others."""
 WORD_ZONES = 3
@@ -118,7 +119,8 @@ Many ARM kernels give a process only 39 bits, or 512 GiB. That is enough: a seco
 
 # --- slots: 32 bits of hash, 32 bits of offset in units -------------------------------------------
 UNIT_BYTES = 16
-EMPTY, DELETED = 0, 1
+EMPTY = 0
+DELETED = 1
 SLOT_OFFSET_MASK = 0xFFFF_FFFF
 
 # --- blocks ---------------------------------------------------------------------------------------
@@ -128,7 +130,8 @@ NODE_KEY_HEAD = struct.Struct("<IB")
 """Zone number and size of the name, which follows. Together they are the key of a node."""
 NODE_HEAD = struct.Struct("<BBBB")
 """Flags, index of the entry that answers ANY, number of entries, number of referral templates."""
-NODE_CUT, NODE_DNAME = 1, 2
+NODE_CUT = 1
+NODE_DNAME = 2
 NODE_LEASED = 4
 """The answers depend on a lease: they are valid until ``WORD_LEASES``."""
 NO_ENTRY = 255

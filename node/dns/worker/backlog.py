@@ -12,7 +12,8 @@ from enum import IntEnum
 from node.dns.rate_limit import Limiter, Verdict
 from node.dns.worker.expiry import is_query, read_question
 
-ZONE_GROUPS, ADDRESS_GROUPS = 64, 16
+ZONE_GROUPS = 64
+ADDRESS_GROUPS = 16
 GROUPS = ZONE_GROUPS * ADDRESS_GROUPS
 PLACES = 400
 """A flow may have as many datagrams waiting as its kind has places left: one flow gets 200, three get 100 each."""
@@ -21,10 +22,12 @@ WAIT_S_MAX = 2.0
 NO_TICKET = 0
 
 _HEADER_BYTES = 12
-_OPCODE_NOTIFY, _OPCODE_UPDATE = 4, 5
+_OPCODE_NOTIFY = 4
+_OPCODE_UPDATE = 5
 _TRANSFER_TYPES = (6, 251, 252)
 """SOA, IXFR and AXFR."""
-_OPT_START, _OPT_BYTES = b"\0\0\x29", 11
+_OPT_START = b"\0\0\x29"
+_OPT_BYTES = 11
 _GENERATIONS = 0xFFFF
 _IPV4_MAPPED = bytes(10) + b"\xff\xff"
 """The start of an IPv4 address on a socket for both families, such as systemd's (RFC 4291 section 2.5.5.2)."""

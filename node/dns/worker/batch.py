@@ -15,7 +15,8 @@ from node.dns.worker.backlog import NO_TICKET, Backlog, datagram_flow
 from node.dns.worker.native import BATCH, PACKET_BYTES_MAX, BatchHeader, NativeReader
 from node.util.native_library import address_of
 
-_NAME_BYTES, _CONTROL_BYTES = 32, 64
+_NAME_BYTES = 32
+_CONTROL_BYTES = 64
 _HEADER_WORDS = 8
 """Size of ``struct mmsghdr`` in words of 64 bits."""
 _LENGTH_WORD = 7

@@ -20,7 +20,8 @@ NOTICE_HEADER = b"\0\0\x78" + bytes(9)
 """A DNS header with the unassigned opcode 15, which the compiled reader leaves to Python."""
 NOTICE_COUNTS_S = 15.0
 """A notice counts for three of the leader's rounds, so one may be lost, and the leader may change."""
-_FROM_MS, _UNTIL_MS = 0, 1
+_FROM_MS = 0
+_UNTIL_MS = 1
 _HEADER_BYTES = 12
 _LABEL_BYTES_MAX = 63
 _NAME_BYTES_MAX = 255

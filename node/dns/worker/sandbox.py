@@ -19,19 +19,29 @@ from node.dns.worker.seccomp import INSTRUCTION, MACHINES, SyscallRule, build_fi
 
 PROTECTIONS = ("no_new_privs", "no_capabilities", "landlock", "seccomp")
 
-_PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS, _SECCOMP_MODE_FILTER = 22, 38, 2
+_PR_SET_SECCOMP = 22
+_PR_SET_NO_NEW_PRIVS = 38
+_SECCOMP_MODE_FILTER = 2
 CAPABILITY_VERSION_3 = 0x2008_0522
 
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 """The system calls of landlock(7), on all machines."""
-_ASK_VERSION, _PATH_BENEATH = 1, 1
-_READ_FILE, _READ_DIRECTORY, _CONNECT_UNIX = 1 << 2, 1 << 3, 1 << 16
-_WRITE_FILE, _REMOVE_FILE, _MAKE_FILE, _TRUNCATE = 1 << 1, 1 << 5, 1 << 8, 1 << 14
+_ASK_VERSION = 1
+_PATH_BENEATH = 1
+_READ_FILE = 1 << 2
+_READ_DIRECTORY = 1 << 3
+_CONNECT_UNIX = 1 << 16
+_WRITE_FILE = 1 << 1
+_REMOVE_FILE = 1 << 5
+_MAKE_FILE = 1 << 8
+_TRUNCATE = 1 << 14
 _READ = _READ_FILE | _READ_DIRECTORY
 _FILE_RIGHTS = {1: (1 << 13) - 1, 2: 1 << 13, 3: 1 << 14, 5: 1 << 15, 9: _CONNECT_UNIX}
 """The rights on files, by the version of Landlock that added them."""
-_TCP_VERSION, _BIND_AND_CONNECT = 4, 0b11
-_SCOPE_VERSION, _ABSTRACT_SOCKETS_AND_SIGNALS = 6, 0b11
+_TCP_VERSION = 4
+_BIND_AND_CONNECT = 0b11
+_SCOPE_VERSION = 6
+_ABSTRACT_SOCKETS_AND_SIGNALS = 0b11
 
 _ALWAYS_PERMITTED = (
     *("recvmmsg", "recvmsg", "recvfrom", "getsockname", "getpeername", "getsockopt"),

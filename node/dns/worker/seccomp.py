@@ -86,9 +86,16 @@ NUMBERS: dict[str, tuple[int, int | None]] = {
 INSTRUCTION = struct.Struct("=HBBI")
 """Operation, instructions to skip if true and if false, operand."""
 
-_LOAD, _AND, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x54, 0x15, 0x06
-_NUMBER_AT, _MACHINE_AT, _ARGUMENTS_AT = 0, 4, 16
-_ALLOW, _DENY, _KILL = 0x7FFF_0000, 0x0005_0000 | errno.EPERM, 0x8000_0000
+_LOAD = 0x20
+_AND = 0x54
+_JUMP_IF_EQUAL = 0x15
+_RETURN = 0x06
+_NUMBER_AT = 0
+_MACHINE_AT = 4
+_ARGUMENTS_AT = 16
+_ALLOW = 0x7FFF_0000
+_DENY = 0x0005_0000 | errno.EPERM
+_KILL = 0x8000_0000
 _UNKNOWN = 0x0005_0000 | errno.ENOSYS
 
 _Instruction = tuple[int, int, int, int]

@@ -29,7 +29,8 @@ from node.util.text import and_more
 from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import AAAA, A
 
-INTERVAL_S_MIN, INTERVAL_S_MAX = 10.0, 300.0
+INTERVAL_S_MIN = 10.0
+INTERVAL_S_MAX = 300.0
 TIMEOUT_S = 4.0
 LOOKUPS_MAX = 64
 """Maximum number of names of each ``_Queue`` that are looked up at once. One zone gets at most half.

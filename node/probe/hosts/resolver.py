@@ -31,7 +31,8 @@ CNAMES_MAX = 16
 """Maximum number of CNAME records in a chain."""
 RECORDS_MAX = 256
 """Maximum number of records in a response. Its author may be hostile, and reading 4,000 would block the event loop."""
-_ATTEMPTS_MIN, _ATTEMPTS_MAX = 2, 3
+_ATTEMPTS_MIN = 2
+_ATTEMPTS_MAX = 3
 _REREAD_S = 10.0
 """Seconds after which ``resolv.conf`` is read again: DHCP clients and VPNs rewrite it."""
 _IN = 1

@@ -101,7 +101,9 @@ _NOT_PERMITTED = (
 async def probe_icmp(address: str, progress: Progress) -> str:
     """Send an echo request and wait for the reply. Raises ``ProbeFailed`` or ``OSError``."""
     sock = _open_icmp(address)
-    reply_type, identifier, token = _ECHO_REPLY[sock.family], secrets.randbits(16), secrets.token_bytes(16)
+    reply_type = _ECHO_REPLY[sock.family]
+    identifier = secrets.randbits(16)
+    token = secrets.token_bytes(16)
     request = struct.pack(">BBHHH", _ECHO_REQUEST[sock.family], 0, 0, identifier, 1) + token
     request = request[:2] + _checksum(request) + request[4:]
     has_ip_header = sock.type == socket.SOCK_RAW and sock.family == socket.AF_INET

@@ -40,7 +40,8 @@ class Cloudflare(RecordProvider):
 
     async def rows(self, zone: Name, key: Key | None) -> Iterable[ProviderRow]:
         wanted = {} if key is None else {"name": host_text(key[0]), "type": type_to_text(key[1])}
-        path, query = await self._path(zone), {**wanted, "per_page": 100}
+        path = await self._path(zone)
+        query = {**wanted, "per_page": 100}
         pages = self.pages(path, zone=zone, query=query, next_page=_next_page)
         rows = []
         async for page in pages:

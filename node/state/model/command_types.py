@@ -630,7 +630,8 @@ class WithdrawVotes(BaseCommand, frozen=True):
         return [vote.fqdn for vote in self.votes]
 
 
-SIGNING_TIME_MIN, SIGNING_TIME_MAX = 1_577_836_800, 4_102_444_800
+SIGNING_TIME_MIN = 1_577_836_800
+SIGNING_TIME_MAX = 4_102_444_800
 SigningTime = Annotated[int, msgspec.Meta(ge=SIGNING_TIME_MIN, le=SIGNING_TIME_MAX)]
 """Seconds since 1970 UTC, from 2020 to 2100: a signature's times have 32 bits, and a clock may be wrong."""
 

@@ -15,8 +15,16 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, paddin
 from cryptography.hazmat.primitives.asymmetric.utils import NoDigestInfo, Prehashed, encode_dss_signature
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
-RSASHA1, RSASHA1_NSEC3, RSASHA256, RSASHA512, P256, P384, ED25519, ED448 = 5, 7, 8, 10, 13, 14, 15, 16
-RSA_BITS_MIN, RSA_BITS_MAX = 1_024, 4_096
+RSASHA1 = 5
+RSASHA1_NSEC3 = 7
+RSASHA256 = 8
+RSASHA512 = 10
+P256 = 13
+P384 = 14
+ED25519 = 15
+ED448 = 16
+RSA_BITS_MIN = 1_024
+RSA_BITS_MAX = 4_096
 _NEW_RSA_BITS_MIN: Final = 2_048
 _EXPONENT_BYTES_MAX: Final = 8
 _TRIAL_SIGNATURES: Final = 24
@@ -208,7 +216,8 @@ def sign_function(algorithm: int, private: PrivateKey) -> Sign:
     if not isinstance(private, ec.EllipticCurvePrivateKey):
         return private.sign
     ecdsa = ec.ECDSA(Prehashed(_HASHES[algorithm]), deterministic_signing=True)  # hashlib is faster
-    new_hash, size = getattr(hashlib, _HASHES[algorithm].name), BY_NUMBER[algorithm].secret_bytes
+    new_hash = getattr(hashlib, _HASHES[algorithm].name)
+    size = BY_NUMBER[algorithm].secret_bytes
 
     def sign(data: bytes) -> bytes:
         der = private.sign(new_hash(data).digest(), ecdsa)

@@ -12,7 +12,16 @@ from typing import NamedTuple
 
 from node.zone.name import NAME_BYTES_MAX, ROOT, Name, is_within, iter_labels
 
-A, NS, CNAME, PTR, MX, TXT, AAAA, SRV, DNAME, CAA = 1, 2, 5, 12, 15, 16, 28, 33, 39, 257
+A = 1
+NS = 2
+CNAME = 5
+PTR = 12
+MX = 15
+TXT = 16
+AAAA = 28
+SRV = 33
+DNAME = 39
+CAA = 257
 
 _LINE = re.compile(
     r"(?P<owner>@|[A-Za-z0-9_*-][A-Za-z0-9_*.-]*)?[ \t]++(?:(?P<ttl>[0-9]{1,9})[ \t]++)?(?:[Ii][Nn][ \t]++)?"

@@ -8,10 +8,20 @@ import asyncio
 import struct
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-_DATA, _HEADERS, _RESET, _SETTINGS, _PING, _GOAWAY, _WINDOW = 0, 1, 3, 4, 6, 7, 8
-_END_STREAM, _END_HEADERS, _ACK = 1, 4, 1
+_DATA = 0
+_HEADERS = 1
+_RESET = 3
+_SETTINGS = 4
+_PING = 6
+_GOAWAY = 7
+_WINDOW = 8
+_END_STREAM = 1
+_END_HEADERS = 4
+_ACK = 1
 _WINDOW_MAX = 2**31 - 1
-PUT, RANGE, TXN = b"Put", b"Range", b"Txn"
+PUT = b"Put"
+RANGE = b"Range"
+TXN = b"Txn"
 
 
 class CallFailed(Exception):

@@ -19,7 +19,8 @@ from tests.support.api_context import returning
 from tests.support.browser import BROWSER_MARKS, page_defects, page_of, run_in_thread, tab_to
 
 pytestmark = BROWSER_MARKS
-PHONE, DESKTOP = {"width": 390, "height": 750}, {"width": 1440, "height": 900}
+PHONE = {"width": 390, "height": 750}
+DESKTOP = {"width": 1440, "height": 900}
 SHOP = from_text("shop.example.org")
 FAILED = "192.0.2.11"
 TOKENS = (Token("admin", digest_of(ADMIN), ("admin",)),)

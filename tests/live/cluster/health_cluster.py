@@ -20,7 +20,10 @@ from tests.support.netns import Lab
 from tests.support.nodes import API_PORT, Nodes
 from tests.support.wait import wait_until
 
-INTERVAL_S, TIMEOUT_S, RECHECK_S, FALL = 1.0, 0.9, 0.25, 2
+INTERVAL_S = 1.0
+TIMEOUT_S = 0.9
+RECHECK_S = 0.25
+FALL = 2
 BOUND_S = INTERVAL_S + FALL * (RECHECK_S + TIMEOUT_S) + 0.3
 """The documented bound for an endpoint that falls silent; for refusals it is less."""
 PATIENCE_S = BOUND_S + 25.0
@@ -139,7 +142,8 @@ class HealthCluster:
         """Run ``qdns event list --follow``; yields a function that returns the index and number of the events so far."""
         urls = ",".join(f"http://{self.lab.address(number)}:{API_PORT}" for number in self.nodes.numbers)
         words = [sys.executable, "-m", "node", "event", "list", "--follow", "--kind", kind, "-o", "jsonl"]
-        path, complaints = self.nodes.folder / "followed", self.nodes.folder / "follower"
+        path = self.nodes.folder / "followed"
+        complaints = self.nodes.folder / "follower"
         token = str(self.nodes.folder / "api-token")
         with path.open("wb") as out, complaints.open("wb") as errors:
             follower = subprocess.Popen(

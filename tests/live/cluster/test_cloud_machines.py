@@ -18,9 +18,12 @@ pytestmark = [
     pytest.mark.skipif(not (shutil.which("nft") and shutil.which("dig")), reason="it needs nft and dig"),
 ]
 
-MACHINE, VISITOR = 1, 2
+MACHINE = 1
+VISITOR = 2
 # The code treats documentation addresses as private. The lab has no route to the real ones.
-PRIVATE, PUBLIC, IPV6 = Lab.address(MACHINE), "11.0.0.1", "2a00:1::2"
+PRIVATE = Lab.address(MACHINE)
+PUBLIC = "11.0.0.1"
+IPV6 = "2a00:1::2"
 POLL_S = 2.0
 """Each poll starts ``qdns``, so polls without a pause would take a whole processor."""
 

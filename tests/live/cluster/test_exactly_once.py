@@ -101,7 +101,8 @@ async def run_writers(
 @contextlib.asynccontextmanager
 async def repeat_during(act: Callable[[], Awaitable[None]]) -> AsyncIterator[list[int]]:
     """Repeat ``act`` during the block; yields the number of calls in a list."""
-    times, over = [0], asyncio.Event()
+    times = [0]
+    over = asyncio.Event()
 
     async def again() -> None:
         while not over.is_set():

@@ -46,7 +46,8 @@ def flood_all(nodes: Nodes, writes: WriteLog) -> None:
     follower = next(number for number in nodes.numbers if number != leader)
     with Writers(nodes, writes, WRITERS, PAUSE_S):
         writes.wait_acknowledged(50, *nodes.numbers)
-        before, term = {number: _descriptors(nodes, number) for number in nodes.numbers}, _term(nodes)
+        before = {number: _descriptors(nodes, number) for number in nodes.numbers}
+        term = _term(nodes)
         most: dict[int, int] = {}
         with threads(lambda over: _record_descriptors(nodes, most, over)), _flood(nodes, follower) as made:
             begin_s = time.monotonic()

@@ -205,7 +205,8 @@ def test_leader_killed_between_votes(cluster: HealthCluster) -> None:
 
 
 def test_partitioned_node_votes_by_new_probes(cluster: HealthCluster) -> None:
-    nodes, ailing = cluster.nodes, cluster.endpoint(CALM, 0)
+    nodes = cluster.nodes
+    ailing = cluster.endpoint(CALM, 0)
     alone = nodes.followers()[0]
     others = [number for number in nodes.numbers if number != alone]
     before = cluster.index()

@@ -26,7 +26,9 @@ pytestmark = [
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
 
-FLAPPING, STEADY, CHAT = Lab.extra(1), Lab.extra(2), Lab.extra(3)
+FLAPPING = Lab.extra(1)
+STEADY = Lab.extra(2)
+CHAT = Lab.extra(3)
 TABLES = f"""
 [[services]]
 fqdn        = "shop.example.org"

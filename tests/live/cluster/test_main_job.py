@@ -17,7 +17,8 @@ pytestmark = [
     pytest.mark.skipif(Knot.missing(), reason="knotd is not installed"),
     pytest.mark.skipif(Named.missing(), reason="named is not installed"),
 ]
-WWW, SHOP = "www.example.org", "shop.example.org"
+WWW = "www.example.org"
+SHOP = "shop.example.org"
 FALLBACK = "192.0.2.200"
 
 
@@ -97,7 +98,8 @@ def check_endpoint_failure(setup: Setup) -> None:
 
 
 def check_single_down_vote(setup: Setup) -> None:
-    nodes, two = setup.nodes, setup.addresses[1]
+    nodes = setup.nodes
+    two = setup.addresses[1]
     setup.lab.cut(1, two)
     wait_until(lambda: _vote(nodes, 2, two, "ns1") is False, "ns1 votes down")
     assert nodes.everywhere(set(setup.addresses))
@@ -119,7 +121,8 @@ def check_leader_failure(setup: Setup) -> None:
 
 
 def check_name_server_restart(setup: Setup) -> None:
-    nodes, everything = setup.nodes, set(setup.addresses)
+    nodes = setup.nodes
+    everything = set(setup.addresses)
     setup.knot.stop()
     setup.webs[2].start()
     wait_until(lambda: nodes.everywhere(everything), "all nodes answer with three")

@@ -26,7 +26,8 @@ pytestmark = [
 ]
 
 LIMIT_BYTES = 260_000_000
-FIRST, SECOND = Lab.extra(1), Lab.extra(2)
+FIRST = Lab.extra(1)
+SECOND = Lab.extra(2)
 
 
 class LimitedLab(Lab):
@@ -61,7 +62,8 @@ def used_bytes(pid: int) -> int:
 @contextlib.contextmanager
 def measuring(nodes: Nodes) -> Iterator[dict[int, int]]:
     """Yield the greatest use of each node so far."""
-    peaks, ended = dict.fromkeys(nodes.numbers, 0), threading.Event()
+    peaks = dict.fromkeys(nodes.numbers, 0)
+    ended = threading.Event()
 
     def measure() -> None:
         while not ended.wait(0.1):

@@ -26,8 +26,10 @@ pytestmark = [
 
 ROOT = Path(__file__).parents[3]
 HOME = "/etc/quorumdns"
-OLD_MACHINE, NEW_MACHINE = 3, 4
-OLD, NEW = Lab.address(OLD_MACHINE), Lab.address(NEW_MACHINE)
+OLD_MACHINE = 3
+NEW_MACHINE = 4
+OLD = Lab.address(OLD_MACHINE)
+NEW = Lab.address(NEW_MACHINE)
 FUNCTIONS = f"""
 if test -f cluster.toml; then export CONF=cluster.toml; fi
 qdns() {{ {sys.executable} -m node "$@"; }}

@@ -18,7 +18,9 @@ pytestmark = [
     pytest.mark.safety,
     pytest.mark.skipif(why_not() is not None, reason=f"{why_not()}"),
 ]
-ONE, TWO, HOOK = Lab.extra(1), Lab.extra(2), Lab.extra(3)
+ONE = Lab.extra(1)
+TWO = Lab.extra(2)
+HOOK = Lab.extra(3)
 
 
 class Receiver:

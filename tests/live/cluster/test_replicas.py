@@ -17,7 +17,9 @@ from tests.support.wait import wait_until
 
 pytestmark = pytest.mark.live
 
-VOTER, REPLICA, OTHER_REPLICA = "ns1", "ns2", "ns3"
+VOTER = "ns1"
+REPLICA = "ns2"
+OTHER_REPLICA = "ns3"
 ENCRYPTION = '[encryption]\nsecret = "file:secret"\n'
 NEXT_VERSION = "import raft.formats; raft.formats.FORMAT += 1"
 """Makes a node read one more log format."""

@@ -21,7 +21,8 @@ WRITES = 50
 def test_distance_and_lost_packets_change_no_votes_and_rarely_the_leader(tmp_path: Path) -> None:
     with three_nodes(tmp_path, link=Link(0.04, jitter_s=0.002, loss=0.01)) as nodes:
         wait_until(lambda: len(_events(nodes, "kind=vote.cast")) >= len(nodes.numbers), "all nodes have voted")
-        start, term = _events(nodes)[-1]["index"], _newest_term(nodes)
+        start = _events(nodes)[-1]["index"]
+        term = _newest_term(nodes)
         for number in nodes.numbers:
             _write(nodes, number, WRITES)
         assert {each["kind"] for each in _events(nodes, f"after={start}")} == {"zone.changed"}

@@ -460,7 +460,8 @@ def read_ttls(nodes: Nodes, name: str) -> list[int | None]:
 
 def follow_check_that_refuses(cluster: UpgradableCluster, fixed: Path, section: str) -> None:
     """Upgrade ns1, whose journal has an entry that the fix applies differently."""
-    nodes, config = cluster.nodes, cluster.nodes.folder / "cluster.toml"
+    nodes = cluster.nodes
+    config = cluster.nodes.folder / "cluster.toml"
     cluster.write_short_ttl(1, "before")
     cluster.wait_for_record("before")
     affected_index = cluster.applied_index(1)
@@ -488,7 +489,8 @@ def follow_check_that_refuses(cluster: UpgradableCluster, fixed: Path, section: 
 
 def follow_repair_from_upgraded_node(cluster: UpgradableCluster, fixed: Path, section: str) -> None:
     """Let the upgraded ns1 disagree with the majority, and give its data to the others."""
-    nodes, config = cluster.nodes, ("-c", str(cluster.nodes.folder / "cluster.toml"))
+    nodes = cluster.nodes
+    config = ("-c", str(cluster.nodes.folder / "cluster.toml"))
     (options,) = map(shlex.split, re.findall(r"^ +qdns node repair (.*)", section, re.MULTILINE))
 
     def read_status() -> dict[str, Any]:

@@ -135,7 +135,8 @@ def test_node_answers_through_workers(root: Path, tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(sys, "executable", str(write_launcher(root, 65_536, tmp_path)))
     node = Process(tmp_path, '[dns]\nlisten = "127.0.0.1:{port}"\nudp_workers = 1\n')
     node.start_timeout_s = 600
-    url, query = f"http://127.0.0.1:{node.api}", dns.message.make_query("www.example.org", "A")
+    url = f"http://127.0.0.1:{node.api}"
+    query = dns.message.make_query("www.example.org", "A")
 
     def read(path: str) -> dict:
         return requests.get(url + path, timeout=60).json()

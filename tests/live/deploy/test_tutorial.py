@@ -105,7 +105,8 @@ def no_lost_query(lab: Lab, *numbers: int) -> Iterator[Restarts]:
     The block lists its restarts. On a busy machine one can last so long that the node is behind, and then it must
     answer SERVFAIL.
     """
-    is_over, restarts = threading.Event(), Restarts()
+    is_over = threading.Event()
+    restarts = Restarts()
 
     def query_all() -> list[tuple[int, float, set[str] | None]]:
         answers = []
@@ -169,7 +170,8 @@ def with_token(command: str, printed: str) -> list[str]:
 
 def upgrade(nodes: dict[str, Machine], restarts: Restarts, *, has_systemd: bool) -> None:
     (backup, status), (install,), (finish,) = steps("5. Upgrade")
-    first, waiting = nodes["ns1"], dict(nodes)
+    first = nodes["ns1"]
+    waiting = dict(nodes)
     first(backup)
 
     def advice() -> dict[str, Any]:
@@ -216,7 +218,8 @@ def replace_ns3(nodes: dict[str, Machine], new_machine: Callable[[], Machine]) -
     "has_systemd", [False, pytest.param(True, marks=[pytest.mark.machines, needs("systemd-nspawn")])]
 )
 def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool) -> None:
-    lab, packages = Lab(4), tmp_path / "packages"
+    lab = Lab(4)
+    packages = tmp_path / "packages"
     packages.mkdir()
     shutil.copy(package, packages / "quorumdns_this.deb")
     next_package(package, tmp_path).rename(packages / "quorumdns_next.deb")

@@ -30,7 +30,8 @@ pytestmark = [
     pytest.mark.skipif(bool(missing()), reason=f"not installed: {', '.join(missing())}"),
 ]
 
-PARENT, CHILD = "example.org", "sub.example.org"
+PARENT = "example.org"
+CHILD = "sub.example.org"
 PORT = 5303
 RESOLVER = 9
 """Number of the resolver's clock."""

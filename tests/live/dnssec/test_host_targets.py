@@ -39,10 +39,12 @@ pytestmark = [
     ),
 ]
 
-ZONE, CLOUD = "example.org", "cloud.example"
+ZONE = "example.org"
+CLOUD = "cloud.example"
 LB = f"lb.{CLOUD}"
 NODES = ("ns1", "ns2", "ns3")
-PORT, WEB_PORT = 5300, 8080
+PORT = 5300
+WEB_PORT = 8080
 LIE = "203.0.113.66"
 
 

@@ -225,7 +225,10 @@ only_once = pytest.mark.parametrize("world", [False], ids=["nsec"], indirect=Tru
 
 def test_a_deleted_zone_comes_back_from_a_backup(world: World, tmp_path: Path) -> None:
     """The old DS validates it, secondaries follow, and an endpoint that died after the backup is never published."""
-    nodes, file, shop, dead = world.nodes, tmp_path / "backup", f"shop.{ZONE}", Lab.extra(6)
+    nodes = world.nodes
+    file = tmp_path / "backup"
+    shop = f"shop.{ZONE}"
+    dead = Lab.extra(6)
     living = Lab.extra(5)
     with socket.create_server((living, 8099), backlog=4096):
         with socket.create_server((dead, 8099)):
@@ -269,7 +272,8 @@ def encodings(private: bytes) -> list[bytes]:
 @only_once
 def test_no_private_key_is_in_clear(world: World, tmp_path: Path) -> None:
     """Not in journals, snapshots, logs, backups and bug reports, for a new key and an imported one."""
-    nodes, other = world.nodes, from_text("example.net")
+    nodes = world.nodes
+    other = from_text("example.net")
     _, public, private = Keyring(bytes(32)).export_key(other, Keyring(bytes(32)).new_key(other))
     body = {"keys": [{"private_key": private, "public_key": public}]}
     for path, content in (("", {"nameservers": ["ns1.example.org"]}), ("/dnssec", body)):
@@ -327,7 +331,8 @@ def test_zonemaster_accepts_the_zone(world: World, tmp_path: Path) -> None:
 @only_once
 def test_a_new_secret_comes_node_by_node(world: World, tmp_path: Path) -> None:
     """Resolvers accept the zone all the time. A new key waits until all nodes have the secret."""
-    nodes, secret = world.nodes, world.nodes.folder / "new-secret"
+    nodes = world.nodes
+    secret = world.nodes.folder / "new-secret"
     secret.write_text("n" * 40)
     secret.chmod(0o600)
     config = nodes.folder / "cluster.toml"

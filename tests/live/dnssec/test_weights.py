@@ -20,7 +20,9 @@ pytestmark = [
     pytest.mark.skipif(shutil.which("unbound") is None, reason="unbound is not installed"),
 ]
 
-HEAVY, LIGHT, SPARE = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+HEAVY = "192.0.2.1"
+LIGHT = "192.0.2.2"
+SPARE = "192.0.2.3"
 CONFIG = """
 [dns]
 listen = "127.0.0.1:{port}"

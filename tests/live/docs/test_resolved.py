@@ -19,7 +19,8 @@ from tests.support.wait import wait_until
 PAGE = ROOT / "docs" / "reference" / "dns.md"
 UNPACKED = ROOT / ".ci" / "resolved" / "root"
 """The files of Debian's packages systemd-resolved and libsystemd-shared."""
-STUB, UPSTREAM = "127.0.0.53", "10.99.100.9"
+STUB = "127.0.0.53"
+UPSTREAM = "10.99.100.9"
 ANSWER = {"192.0.2.53"}
 
 pytestmark = [

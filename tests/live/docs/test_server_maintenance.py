@@ -123,7 +123,8 @@ def test_patch_a_server(guide: Guide, tmp_path: Path) -> None:
     guide.run("qdns endpoint drain '*/192.0.2.8' && exit 1; test $? = 7")
 
     # This ssh runs its command here, with a folder in place of /run, and counts its calls.
-    calls, marker = tmp_path / "calls", tmp_path / "patching"
+    calls = tmp_path / "calls"
+    marker = tmp_path / "patching"
     ssh = f'ssh() {{ echo >> {calls}; eval "${{2//\\/run/{tmp_path}}}"; }}; apt-get() {{ :; }}; reboot() {{ :; }}\n'
     guide.run(ssh + guide.block("patch"))
     assert cached_until_s <= time.monotonic()

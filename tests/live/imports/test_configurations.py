@@ -26,7 +26,8 @@ ZONE = f"{APEX}www 300 A 192.0.2.1\nb A 192.0.2.2\n$TTL 7\nc A 192.0.2.3\n"
 OTHER = f"{APEX}www 300 A 192.0.2.99\n"
 INCLUDING = f"{ZONE}$INCLUDE parts/first\n  TXT after\nd A 192.0.2.4\n"
 PARTS = {"zones/parts/first": "e A 192.0.2.5\n$TTL 9\n$ORIGIN sub.example.\n"}
-LABELS, TYPES = "@ www b c d e f", "SOA NS A AAAA TXT"
+LABELS = "@ www b c d e f"
+TYPES = "SOA NS A AAAA TXT"
 
 
 def in_zone(suffix: str, labels: str) -> set[str]:

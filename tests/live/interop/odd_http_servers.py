@@ -15,7 +15,9 @@ CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 WORD = {"expect_body": "healthy"}
 FOLLOW = {"follow_redirects": True, **WORD}
 POST = {"method": "POST", "body": "ping"}
-USER, PASSWORD, TOKEN = "monitor", "s3cret pass", "t0ken"
+USER = "monitor"
+PASSWORD = "s3cret pass"
+TOKEN = "t0ken"
 OTHER_HOST = "127.0.0.2"
 """Every server also listens here, on the same port."""
 

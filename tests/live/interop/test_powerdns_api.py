@@ -44,7 +44,8 @@ Json = dict[str, Any]
 ZONES = ["a.test.", "b.test.", "0/25.c_d.test."]
 SECONDARY = "secondary.test."
 LABELS = ["", "www.", "WWW.", "_25._tcp.", "*.w.", "x.w."]
-HEX, BASE64 = "aB" * 91, "YWJj" * 60
+HEX = "aB" * 91
+BASE64 = "YWJj" * 60
 CONTENTS = {
     "A": ["192.0.2.1", "192.0.2.2", "192.0.2.10"],
     "AAAA": ["2001:DB8:0::1", "2001:db8::2", "2001:db8:0:0:1:0:0:1", "::1"],

@@ -22,7 +22,8 @@ from tests.support.servers import TSIG_SECRET
 from tests.support.single_node import Node
 from tests.support.wait import wait_until
 
-HOST, REVERSE = "127.0.0.1", "2.0.192.in-addr.arpa"
+HOST = "127.0.0.1"
+REVERSE = "2.0.192.in-addr.arpa"
 KEY = dns.tsig.Key("dhcp", TSIG_SECRET)
 CONFIG = """
 [[nodes]]

@@ -255,7 +255,8 @@ def test_exception_in_the_quorum_check_is_logged(capsys: pytest.CaptureFixture[s
 @pytest.mark.safety
 def test_no_transfers_after_a_reload_with_an_unreadable_ca(tmp_path: Path) -> None:
     """The listener goes on as before, without client certificates."""
-    files, authority = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem"), trustme.CA()
+    files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
+    authority = trustme.CA()
     issue(authority, "ns.example", files)
 
     async def run() -> None:

@@ -147,7 +147,8 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
     try:
         run_cluster_command("up", "--detach")
         wait_until(lambda: is_answered(node), "the table is shown", timeout_s=30)
-        before, old_pid = worker_pids(node), (node.folder / "ns1.pid").read_text()
+        before = worker_pids(node)
+        old_pid = (node.folder / "ns1.pid").read_text()
         stream = QueryStream(node.port)
         try:
             wait_until(lambda: stream.asked > 10_000, "asking", timeout_s=60)

@@ -19,7 +19,8 @@ from scripts.bench.support.raft_quorumdns import OursHttp
 @pytest.mark.live
 @pytest.mark.parametrize("dns_keys", ["udp_workers = 1", "udp_workers = 0"])
 def test_flood_shows_in_status_and_metrics(tmp_path: Path, dns_keys: str) -> None:
-    node, packet = OursHttp(tmp_path / "node", 1, dns_keys=dns_keys), make_floods()["chaos"].packet
+    node = OursHttp(tmp_path / "node", 1, dns_keys=dns_keys)
+    packet = make_floods()["chaos"].packet
 
     async def run() -> bytes:
         await node.start()

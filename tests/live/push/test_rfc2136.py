@@ -168,7 +168,8 @@ def test_wildcard_answers_are_detected_in_one_message(
 
 
 def test_contended_name_does_not_block_others() -> None:
-    busy, server = from_text("busy", ZONE), MemoryServer()
+    busy = from_text("busy", ZONE)
+    server = MemoryServer()
 
     class Contended(MemoryClient):
         async def replace(self, zone: Name, replacements: Sequence[PushReplacement]) -> None:

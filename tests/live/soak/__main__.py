@@ -35,7 +35,9 @@ from tests.support.wait import wait_until
 from tests.support.write_log import ZONE, check, wait_agree
 from tests.support.writers import Writers, threads
 
-WRITE_PAUSE_S, HISTORY_PAUSE_S, QUERY_PAUSE_S = 0.55, 3.0, 1.0
+WRITE_PAUSE_S = 0.55
+HISTORY_PAUSE_S = 3.0
+QUERY_PAUSE_S = 1.0
 QUIET_S = 20
 FAULT_S = (2, 30)
 NAMES_KEPT = 1_000
@@ -185,7 +187,8 @@ class Soak:
 
     def _measure(self) -> None:
         """Record and print the figures of a quiet time."""
-        nodes, count_writes = self._nodes, self._writes.acknowledged_by.total
+        nodes = self._nodes
+        count_writes = self._writes.acknowledged_by.total
         before = {node: read_machine(nodes.lab.namespace(node)) for node in nodes.numbers}
         start_s = time.monotonic()
         writes_before = count_writes()

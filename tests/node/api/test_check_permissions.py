@@ -17,7 +17,8 @@ from tests.support.state.hosts import record
 
 APP = from_text("app", ZONE)
 PATH = "/v1/services/app.example.org"
-TENANT, ADMIN = bearer("qdns_tenant_1"), bearer("qdns_admin_1")
+TENANT = bearer("qdns_tenant_1")
+ADMIN = bearer("qdns_admin_1")
 
 
 @pytest.fixture(name="api")

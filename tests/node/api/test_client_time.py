@@ -33,7 +33,8 @@ from tests.support.api.fake_cluster import Api
 from tests.support.api.server import until
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 
-SHOP, BLOG = bearer("qdns_shop_1"), bearer("qdns_blog_1")
+SHOP = bearer("qdns_shop_1")
+BLOG = bearer("qdns_blog_1")
 RRSETS = "/v1/zones/example.org/rrsets"
 
 
@@ -102,7 +103,8 @@ def test_the_share_grows_with_the_quota(api: Api) -> None:
 
 
 def test_reads_of_one_client_take_one_thread(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    started, may_end = [], threading.Event()
+    started = []
+    may_end = threading.Event()
     replace_listing(monkeypatch, lambda: (started.append(1), may_end.wait(60), Response())[-1])
 
     async def ask(client: httpx.AsyncClient) -> None:
@@ -195,7 +197,8 @@ def test_writes_that_wait_too_long_for_the_log_are_refused(api: Api, monkeypatch
 def test_a_token_that_is_revoked_while_its_requests_wait_does_nothing(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    started, may_end = threading.Event(), threading.Event()
+    started = threading.Event()
+    may_end = threading.Event()
     replace_listing(monkeypatch, lambda: (started.set(), may_end.wait(60), Response())[-1])
     log = SlowLog(api, monkeypatch, 60.0)
 
@@ -332,7 +335,8 @@ def test_work_for_a_request_is_charged_wherever_it_runs(place: str) -> None:
 
 
 def test_calls_into_the_main_loop_return_raise_and_end_with_their_caller() -> None:
-    started, cancelled = threading.Event(), threading.Event()
+    started = threading.Event()
+    cancelled = threading.Event()
 
     async def name_thread() -> int:
         return threading.get_ident()

@@ -20,7 +20,8 @@ from tests.support.probe.resolvers import SERVFAIL, StubResolver
 
 LB = "lb.example.net"
 APP = from_text("app", ZONE)
-APP_PATH, WWW_PATH = "/v1/services/app.example.org", "/v1/services/www.example.org"
+APP_PATH = "/v1/services/app.example.org"
+WWW_PATH = "/v1/services/www.example.org"
 
 
 @pytest.fixture(name="resolver")
@@ -57,7 +58,8 @@ def test_first_commit_has_the_addresses(api: Api, cluster: FakeCluster, resolver
     assert resolver.queries[LB, A] == 1
 
 
-OLD, NEW = {"address": "old.cloud.test", "weight": 95}, {"address": "new.cloud.test", "weight": 5}
+OLD = {"address": "old.cloud.test", "weight": 95}
+NEW = {"address": "new.cloud.test", "weight": 5}
 ALL_OF_IPV6 = "new.cloud.test gets 100% of the AAAA answers, but 5% of the A answers"
 
 

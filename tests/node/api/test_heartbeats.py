@@ -66,7 +66,8 @@ def test_heartbeats_pass_while_all_threads_are_busy(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     here, heard = api(cluster, "heartbeat name=www.example.org")
-    started, may_end = threading.Event(), threading.Event()
+    started = threading.Event()
+    may_end = threading.Event()
 
     def block(*_: Any) -> Response:
         started.set()

@@ -31,7 +31,8 @@ from tests.support.api.fake_cluster import NOW_MS, Api, FakeCluster
 from tests.support.api.powerdns import ZONE_PATH, change, patch
 from tests.support.api.previews import commit
 
-PATH, APEX = "/v1/zones/example.org", from_text("example.org.")
+PATH = "/v1/zones/example.org"
+APEX = from_text("example.org.")
 TEXT = "$TTL 300\n@ SOA ns1 host 1 3600 600 604800 60\n@ NS ns1\nns1 A 192.0.2.1\n"
 
 
@@ -46,7 +47,10 @@ class Key:
         self.file = {"name": name, "private_key": pem}
 
 
-KSK, ZSK, NEXT_ZSK, OTHER_KSK = Key("ksk", 257), Key("zsk", 256), Key("next", 256), Key("other", 257)
+KSK = Key("ksk", 257)
+ZSK = Key("zsk", 256)
+NEXT_ZSK = Key("next", 256)
+OTHER_KSK = Key("other", 257)
 
 
 @pytest.fixture(name="cluster")

@@ -259,7 +259,8 @@ def test_audit_log_reports_what_it_dropped(api: Api, monkeypatch: pytest.MonkeyP
 @pytest.mark.parametrize("limit", ["CLIENT_REQUESTS_MAX", "ALL_CLIENT_REQUESTS_MAX"])
 def test_a_client_drops_only_its_own_idempotency_keys(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(deduplication, limit, 5)
-    cluster, command = TenantCluster(), put_records("corp.test", "a.corp.test", "A", "192.0.2.1")
+    cluster = TenantCluster()
+    command = put_records("corp.test", "a.corp.test", "A", "192.0.2.1")
 
     def write(client: str, key: str) -> Any:
         return cluster.do(command, client, "", RequestId(client, key, b"", cluster.state.index))

@@ -343,7 +343,9 @@ def test_longest_records_are_accepted(api: Api) -> None:
 def test_import_ends_when_its_client_leaves(
     api: Api, monkeypatch: pytest.MonkeyPatch, path: str, module: object, step: str
 ) -> None:
-    has_begun, has_ended, gives_up = threading.Event(), threading.Event(), threading.Event()
+    has_begun = threading.Event()
+    has_ended = threading.Event()
+    gives_up = threading.Event()
 
     def endless(*_: object) -> None:
         has_begun.set()

@@ -27,7 +27,9 @@ from tests.support.api.fake_cluster import WWW as NAME
 from tests.support.state.machine import rrset
 
 WWW = "/v1/services/www.example.org"
-ONE, TWO, SIX = "192.0.2.10", "192.0.2.11", "2001:db8::12"
+ONE = "192.0.2.10"
+TWO = "192.0.2.11"
+SIX = "2001:db8::12"
 
 
 def in_dns(api: Api) -> list[str]:

@@ -43,7 +43,9 @@ def shown(api: Api, path: str, key: str) -> list[str]:
     return [each[key] for each in answer.json()["items"]]
 
 
-ZONES, SERVICES, RECORDS = "/v1/zones", "/v1/services", "/v1/zones/example.org/rrsets"
+ZONES = "/v1/zones"
+SERVICES = "/v1/services"
+RECORDS = "/v1/zones/example.org/rrsets"
 ENDPOINTS = "/v1/services/www.example.org/endpoints"
 
 

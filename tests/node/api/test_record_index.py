@@ -125,7 +125,9 @@ def test_a_zone_that_was_created_again_is_read_again(cluster: FakeCluster) -> No
 def test_large_zones_are_prepared_within_a_limit(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_index, "PREPARED_RECORDS_MIN", 50)
     monkeypatch.setattr(record_index, "PREPARED_RECORDS_MAX", 150)
-    indexes, larger, smaller = RecordIndexes(), from_text("example.net"), from_text("example.com")
+    indexes = RecordIndexes()
+    larger = from_text("example.net")
+    smaller = from_text("example.com")
     for apex, count in ((larger, 100), (smaller, 60)):
         cluster.do(
             PutZone(apex, SETTINGS, (make_rrset(apex, A, 60, [number.to_bytes(4) for number in range(count)]),))

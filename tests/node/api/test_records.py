@@ -18,7 +18,8 @@ from tests.support.api.pages import text
 from tests.support.api.rrsets import rrset
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
 
-OLD, NEW = "192.0.2.80", "192.0.2.81"
+OLD = "192.0.2.80"
+NEW = "192.0.2.81"
 MOVE = {"data": OLD, "new_data": NEW}
 ZONES = tuple(from_text(f"customer{number}.test") for number in range(3))
 

@@ -13,7 +13,8 @@ from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster, serv
 from tests.support.api.forms import SERVICE, hidden, send
 from tests.support.api.tokens import bearer, digest_of
 
-ONE, TWO = "192.0.2.10", "192.0.2.11"
+ONE = "192.0.2.10"
+TWO = "192.0.2.11"
 TOKEN = "qdns_customer_1"
 PATH = "/v1/services/www.example.org"
 

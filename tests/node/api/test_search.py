@@ -34,8 +34,11 @@ def _filled(api: Api) -> Api:
     return api
 
 
-MAIL, MAIL6, MX = "mail.example.org A", "mail.example.org AAAA", "example.org MX"
-SPF, PTR = "example.org TXT", "80.2.0.192.in-addr.arpa PTR"
+MAIL = "mail.example.org A"
+MAIL6 = "mail.example.org AAAA"
+MX = "example.org MX"
+SPF = "example.org TXT"
+PTR = "80.2.0.192.in-addr.arpa PTR"
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,8 @@ from node.state.node_tags import NodeTags
 from tests.support.api.fake_cluster import Api, FakeCluster, Peer
 from tests.support.api.tokens import ADMIN, bearer, digest_of
 
-PRIVATE, PUBLIC = "10.1.0.1:53", "11.0.0.1:53"
+PRIVATE = "10.1.0.1:53"
+PUBLIC = "11.0.0.1:53"
 
 
 def put(api: Api, path: str, **body: Any) -> str:

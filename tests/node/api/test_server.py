@@ -94,7 +94,8 @@ def test_unix_socket(cluster: FakeCluster, tmp_path: Path) -> None:
 
 
 def test_deleted_unix_socket_is_created_again_without_a_leak(cluster: FakeCluster, tmp_path: Path) -> None:
-    path, unix_sockets = tmp_path / "api.sock", Path("/proc/net/unix")
+    path = tmp_path / "api.sock"
+    unix_sockets = Path("/proc/net/unix")
 
     async def go() -> None:
         server = ApiServer(ApiSettings(listen=(f"unix:{path}",)), cluster.context())

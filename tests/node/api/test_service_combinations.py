@@ -11,7 +11,10 @@ from tests.node.config.helpers import MINIMAL, accepted, errors_of, warnings_of
 from tests.support.api.fake_cluster import Api, FakeCluster
 
 PATH = "/v1/services/api.example.org"
-A, B, C, FALLBACK = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.1"
+A = "192.0.2.1"
+B = "192.0.2.2"
+C = "192.0.2.3"
+FALLBACK = "198.51.100.1"
 STANDBY = {"mode": "active-standby"}
 BASE = {"healthcheck": "tcp://{}:80", "endpoints": [A, B]}
 PING = {"icmp": True}

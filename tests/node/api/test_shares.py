@@ -52,7 +52,8 @@ def send(client: httpx.AsyncClient, kind: str, name: str) -> "asyncio.Task[httpx
 @pytest.mark.parametrize("kind", ["stream", "query", "watch", "body", "write"])
 def test_share_and_reserve(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     monkeypatch.setattr(dispatch, "PROPOSALS_MAX", 4)
-    can_commit, propose = asyncio.Event(), cluster.propose
+    can_commit = asyncio.Event()
+    propose = cluster.propose
 
     async def propose_later(*arguments: Any, **options: Any) -> Any:
         await can_commit.wait()

@@ -126,7 +126,10 @@ def test_close() -> None:
 
 def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """While one request about it is at work everything else is answered; those of its kind wait, one too many is told so."""
-    past, begun, gate, asked = "/v1/events/1", threading.Event(), threading.Event(), []
+    past = "/v1/events/1"
+    begun = threading.Event()
+    gate = threading.Event()
+    asked = []
 
     def slowly(*words: Any) -> Any:
         begun.set()

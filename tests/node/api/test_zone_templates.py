@@ -11,7 +11,8 @@ from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import send
 from tests.support.api.pages import text
 
-NAME, TEMPLATE = "/v1/zones/new.example", "/v1/zones/customer.template"
+NAME = "/v1/zones/new.example"
+TEMPLATE = "/v1/zones/customer.template"
 RECORDS = {
     ("customer.template", "MX"): "10 mail.customer.template.",
     ("customer.template", "TXT"): "v=spf1 include:_spf.hoster.example -all",

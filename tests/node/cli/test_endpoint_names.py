@@ -11,7 +11,9 @@ from tests.support.api.forms import SERVICE, send
 from tests.support.cli.results import RunCommands
 
 NAME = "www.example.org"
-WEB1, WEB2, UNNAMED = "192.0.2.10", "192.0.2.11", "192.0.2.12"
+WEB1 = "192.0.2.10"
+WEB2 = "192.0.2.11"
+UNNAMED = "192.0.2.12"
 
 
 def name_endpoints(cluster: FakeCluster, *names: str) -> None:

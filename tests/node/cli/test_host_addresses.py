@@ -13,9 +13,15 @@ from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.cli.results import RunCommands
 
-NAME, FRA, NYC = "api.example.org", "in.fra.example.org", "in.nyc.example.org"
-FQDN, PAGE = from_text(NAME), f"/services/{NAME}"
-ONE, TWO, THREE, FAR = "203.0.113.1", "203.0.113.2", "203.0.113.3", "198.51.100.1"
+NAME = "api.example.org"
+FRA = "in.fra.example.org"
+NYC = "in.nyc.example.org"
+FQDN = from_text(NAME)
+PAGE = f"/services/{NAME}"
+ONE = "203.0.113.1"
+TWO = "203.0.113.2"
+THREE = "203.0.113.3"
+FAR = "198.51.100.1"
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,8 @@ from tests.support.api.forms import send
 from tests.support.api.pages import text
 from tests.support.cli.results import RunCommands
 
-NAME, LB = "api.example.org", "lb.cloud.example"
+NAME = "api.example.org"
+LB = "lb.cloud.example"
 FQDN = from_text(NAME)
 
 

@@ -12,7 +12,9 @@ from tests.support.api.fake_cluster import WWW, FakeCluster
 from tests.support.cli.results import RunCommands
 from tests.support.import_sources import HEAD, listing, record_set, write
 
-ONE, TWO, SIX = "192.0.2.10", "192.0.2.11", "2001:db8::12"
+ONE = "192.0.2.10"
+TWO = "192.0.2.11"
+SIX = "2001:db8::12"
 SITES = (
     "service create shop.example.org 192.0.2.1 192.0.2.2 192.0.2.3 --check none",
     "endpoint set shop.example.org/192.0.2.1 --site fra",

@@ -42,7 +42,8 @@ from tests.support.api.server import serve
 from tests.support.cli.results import RunCommands
 from tests.support.state.machine import rrset
 
-SERVER, ENDPOINT = "192.0.2.7", "192.0.2.10"
+SERVER = "192.0.2.7"
+ENDPOINT = "192.0.2.10"
 DRAIN = f"endpoint drain www.example.org/{ENDPOINT}"
 WITHDRAW = SetOverrides((EndpointKey(WWW, ENDPOINT),), "down")
 

@@ -11,7 +11,8 @@ from node.cluster.proposal_batch import ProposalBatch
 
 def test_batch_ends_when_no_more_proposals_come(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposal_batch, "GATHER_S_MAX", 600.0)
-    batch, submitted = ProposalBatch(), list[int]()
+    batch = ProposalBatch()
+    submitted = list[int]()
 
     async def propose_one_in_each_turn(numbers: range) -> None:
         for number in numbers:

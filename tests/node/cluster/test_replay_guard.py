@@ -39,7 +39,9 @@ async def wait_for_snapshot(cluster: Cluster) -> None:
 
 def become_next_version(monkeypatch: pytest.MonkeyPatch, *, refuses_zones: bool) -> None:
     """Only this thread is the next version, so a node that still runs stays the old one."""
-    own_thread, old_id, old_rule = threading.current_thread(), program_id(), HANDLERS[PutZone]
+    own_thread = threading.current_thread()
+    old_id = program_id()
+    old_rule = HANDLERS[PutZone]
 
     def put_zone(draft: Draft, command: PutZone) -> Result:
         if refuses_zones and threading.current_thread() is own_thread:
@@ -132,7 +134,8 @@ def test_check_waits_for_the_latest_change_of_a_running_node(
     settings: RaftSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, has_checkpoint: bool
 ) -> None:
     monkeypatch.setattr(replay_guard, "INTERVAL_S", 1.0)
-    has_written, is_checked = threading.Event(), threading.Event()
+    has_written = threading.Event()
+    is_checked = threading.Event()
 
     async def write_after_checkpoint(cluster: Cluster) -> None:
         await asyncio.to_thread(wait_until, lambda: read_checkpoint(tmp_path), "the node", 30)

@@ -17,7 +17,8 @@ from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import ZONE, Api
 from tests.support.api.powerdns import SERVER, ZONE_PATH, change, patch, records
 
-APEX, NAME = "example.org.", "a.example.org."
+APEX = "example.org."
+NAME = "a.example.org."
 ONLY_COMMENT = {"changetype": "REPLACE", "name": NAME, "type": "TXT", "comments": [{"content": "why"}]}
 
 

@@ -37,7 +37,8 @@ def with_node(monkeypatch: pytest.MonkeyPatch, act: Act) -> None:
 
 
 def test_entries_are_committed_while_a_coroutine_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    blocks, has_committed = threading.Event(), threading.Event()
+    blocks = threading.Event()
+    has_committed = threading.Event()
 
     async def block(*_: Any) -> Response:
         blocks.set()
@@ -55,7 +56,9 @@ def test_entries_are_committed_while_a_coroutine_blocks(monkeypatch: pytest.Monk
 
 
 def test_a_blocked_api_fails_the_watchdog_and_lets_the_node_stop(monkeypatch: pytest.MonkeyPatch) -> None:
-    blocks, may_end, finders = threading.Event(), threading.Event(), []
+    blocks = threading.Event()
+    may_end = threading.Event()
+    finders = []
 
     async def block(*_: Any) -> Response:
         blocks.set()

@@ -41,7 +41,8 @@ from raft.proposal import Committed
 from scripts.bench.support.http_client import HttpConnection
 from tests.support.running_node import running_node
 
-ENTRIES, ZONES = 4_000, 1_000
+ENTRIES = 4_000
+ZONES = 1_000
 LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
 """One line for each zone or entry exceeds these, and so does a list of the entries."""
 LINES_PER_ZONE_MAX = {"local status": 40, "status": 240}
@@ -54,7 +55,8 @@ STATUS_SCOPES = {"monitor status": "monitor", "local status": "local", "status":
 REPEATS = 5
 PATIENCE_S = 60
 """An operation is repeated for this long before its work counts as too much."""
-ZONE, WWW = from_text("example.org"), from_text("www.example.org")
+ZONE = from_text("example.org")
+WWW = from_text("www.example.org")
 SETTINGS = ZoneSettings(nameservers=(from_text("ns.example.net"),), contact=from_text("host.example.net"))
 
 

@@ -12,7 +12,8 @@ from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.state.restore import restore
 
 EXPIRES_S = 4_000_000_000
-CODE, PASSWORD = f"secret_{EXPIRES_S}", "a long password"
+CODE = f"secret_{EXPIRES_S}"
+PASSWORD = "a long password"
 
 
 @pytest.fixture(name="api")

@@ -31,7 +31,8 @@ from tests.support.state.machine import rrset
 
 NEW = from_text("new.example.org")
 FOREIGN = from_text("www.other.example")
-SETTINGS, ENDPOINT = f"{SERVICE}/settings", f"{SERVICE}/endpoints/192.0.2.10"
+SETTINGS = f"{SERVICE}/settings"
+ENDPOINT = f"{SERVICE}/endpoints/192.0.2.10"
 FORM = {"fqdn": "new.example.org", "address_0": "192.0.2.7", "address_1": "192.0.2.8", "kind": "http"}
 
 

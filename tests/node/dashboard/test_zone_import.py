@@ -28,7 +28,8 @@ from tests.support.api.forms import fields, send
 from tests.support.api.previews import commit
 from tests.support.import_sources import CLOUDFLARE_EXPORT, HEAD, UNSUPPORTED_FILES, listing, record_set
 
-APEX, WWW = from_text("new.test"), from_text("www.new.test")
+APEX = from_text("new.test")
+WWW = from_text("www.new.test")
 FORM = {"name": "new.test", "new_nameservers": "ns1.example.net"}
 
 

@@ -20,7 +20,8 @@ from tests.support.dns.zones import zones
 
 ZONES = zones({"example.": "www A 192.0.2.1\n"})
 GRANTS = {from_text(name): (grant_from_text("**.example"),) for name in ("all", "acme")}
-INSIDE, OUTSIDE = QueryClient("10.1.2.3", "tcp"), QueryClient("192.0.2.9", "tcp")
+INSIDE = QueryClient("10.1.2.3", "tcp")
+OUTSIDE = QueryClient("192.0.2.9", "tcp")
 
 
 def view(access: Access) -> View:

@@ -31,7 +31,8 @@ from tests.support.probe.virtual_time import run_virtually
 ZONES = zones({"example.": "www A 192.0.2.1\nout CNAME www.elsewhere.\n"})
 SETTINGS = RespondSettings(dns_table(forward_for=LOOPBACK), cookie_secrets=(bytes(16),))
 VIEW = view(ZONES, SETTINGS)
-LOCAL, REMOTE = QueryClient("127.0.0.1", "udp"), QueryClient("192.0.2.99", "udp")
+LOCAL = QueryClient("127.0.0.1", "udp")
+REMOTE = QueryClient("192.0.2.99", "udp")
 
 
 class Upstream(asyncio.DatagramProtocol):

@@ -301,7 +301,8 @@ class TestInvariants:
 
 
 LONGEST_NAME = (b"\x3f" + b"\xff" * 63) * 3 + b"\x3d" + b"\xff" * 61 + b"\0"
-UPDATE_FLAGS, SOA = 5 << 11, 6
+UPDATE_FLAGS = 5 << 11
+SOA = 6
 
 
 def longest_update(payload_bytes: int) -> bytes:

@@ -13,7 +13,8 @@ from node.dns.worker.backlog import GROUPS
 from node.dns.worker.batch import Sender
 from node.dns.worker.process import Replies
 
-CHEAP_S, EXPENSIVE_S = 0.0001, 0.005
+CHEAP_S = 0.0001
+EXPENSIVE_S = 0.005
 
 
 class Simulation:

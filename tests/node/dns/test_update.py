@@ -291,7 +291,8 @@ def test_key_for_some_types_can_delete_name() -> None:
 
 TIME_S = 1_900_000_000
 KEYRING = Keyring(bytes(32))
-OWN, OTHER = KEYRING.new_key(ZONE), KEYRING.new_key(ZONE)
+OWN = KEYRING.new_key(ZONE)
+OTHER = KEYRING.new_key(ZONE)
 
 
 def add(type_: int, rdata: bytes) -> Build:

@@ -8,7 +8,10 @@ from node.health.fail_open import FailOpen
 from node.health.selection import EndpointFacts, select
 from tests.support.state.machine import service
 
-A, B, C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1"
+A = "192.0.2.1"
+B = "192.0.2.2"
+C = "192.0.2.3"
+IPV6 = "2001:db8::1"
 STANDBY = {"mode": "active-standby"}
 HALF = {"fail_open": FailOpen(50)}
 FALLBACK = {"when_down": "fallback", "fallback": (C,)}

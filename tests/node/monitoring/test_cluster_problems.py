@@ -13,7 +13,8 @@ from node.state.state import TokenState, UserState
 from tests.support.api.fake_cluster import NOW_MS, FakeCluster
 from tests.support.api.status import codes, read_status
 
-READER, ADMIN = ("read",), ("admin",)
+READER = ("read",)
+ADMIN = ("admin",)
 
 
 @pytest.mark.parametrize(

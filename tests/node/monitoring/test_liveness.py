@@ -77,7 +77,8 @@ def test_self_check_of_dns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.dns.sockets.FRESH_S", 60.0)
 
     async def main() -> None:
-        server, silent_server = DnsResponder(), DnsResponder()
+        server = DnsResponder()
+        silent_server = DnsResponder()
         silent_server.is_answering = False
         async with server.running(), silent_server.running():
             check = SelfCheck(lambda: (server.address,), lambda: from_text("example.org"))
@@ -99,7 +100,8 @@ def test_self_check_of_dns(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_blocked_raft_thread_fails_liveness(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.monitoring.liveness.LOG_SILENT_S_MAX", 2.0)
-    may_continue, is_blocked = threading.Event(), threading.Event()
+    may_continue = threading.Event()
+    is_blocked = threading.Event()
 
     async def main() -> None:
         cluster = Cluster(ALONE, lambda _: None)

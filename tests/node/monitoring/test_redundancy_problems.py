@@ -18,7 +18,8 @@ from tests.support.api.fake_cluster import SEED, WWW, Api, FakeCluster, Peer, se
 from tests.support.api.status import peers, read_status
 from tests.support.api.tokens import bearer, body, digest_of
 
-FIRST, SECOND = "192.0.2.10", "192.0.2.11"
+FIRST = "192.0.2.10"
+SECOND = "192.0.2.11"
 SHOP = from_text("shop.example.org")
 
 

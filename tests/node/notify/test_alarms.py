@@ -335,7 +335,8 @@ def test_alarm_that_ends_behind_a_slow_one_is_not_sent_as_begun() -> None:
     sent: list[tuple[str, str]] = []
 
     async def main() -> None:
-        is_accepted, tracker = asyncio.Event(), ProblemTracker()
+        is_accepted = asyncio.Event()
+        tracker = ProblemTracker()
         settings = NotifierSettings("prod", {"ops": Receiver("ops", HOOK)})
 
         async def send(_receiver: Receiver, notifications: Sequence[Notification], _node: str) -> str:

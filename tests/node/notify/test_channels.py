@@ -159,7 +159,9 @@ def test_chat_that_waits_for_a_lookup_is_not_overtaken(monkeypatch: pytest.Monke
     """The first attempt cannot be stopped. The second one is given up while it waits, and so is never sent."""
     receiver = WebhookServer(200, body=b"{}")
     channel = Chat(f"ntfy://{receiver.url.removeprefix('http://').partition('/')[0]}/topic")
-    hangs, answers, look_up = threading.Event(), threading.Event(), socket.getaddrinfo
+    hangs = threading.Event()
+    answers = threading.Event()
+    look_up = socket.getaddrinfo
 
     def hang_once(*arguments: Any, **options: Any) -> Any:
         if not hangs.is_set():

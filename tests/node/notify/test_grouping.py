@@ -14,7 +14,9 @@ from tests.node.notify.world import HOOK, MAIL, World
 from tests.support.push.memory_target import NODES, Log, run_virtually, service, until
 
 CHAT = Receiver("team", Chat("ntfy://chat.example.net/dns"))
-A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+A = "192.0.2.1"
+B = "192.0.2.2"
+C = "192.0.2.3"
 SERVICES = {"api": (A, B), "shop": (B, C), "www": (A, B, C)}
 ALL_DOWN = "every endpoint is down"
 

@@ -22,7 +22,8 @@ from node.state.notification import event_name
 from tests.node.notify.world import HOOK, MAIL
 from tests.support.push.memory_target import WWW, Log, service
 
-A, B = "192.0.2.1", "192.0.2.2"
+A = "192.0.2.1"
+B = "192.0.2.2"
 COMMANDS = {
     "drain": SetOverrides((EndpointKey(WWW, A),), "drain"),
     "undrain": ClearOverrides((EndpointKey(WWW, A),)),

@@ -249,7 +249,8 @@ def test_a_busy_zone_leaves_the_notifications_of_others(
     """The receiver is told of the events that are gone, too."""
     monkeypatch.setattr("node.state.draft.EVENTS_MAX", 30)
     monkeypatch.setattr("node.state.changes.older_events.OLDER_EVENTS_MAX", 80)
-    world, busy = World(receiver), from_text("busy.test")
+    world = World(receiver)
+    busy = from_text("busy.test")
     world.log.do(PutZone(busy, SETTINGS))
     pending: list[str] = []
 

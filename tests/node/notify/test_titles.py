@@ -16,7 +16,8 @@ from node.state.texts.sentences import describe_event
 from tests.node.notify.world import MAIL
 from tests.support.push.memory_target import WWW, Log, service
 
-A, B = "192.0.2.1", "192.0.2.2"
+A = "192.0.2.1"
+B = "192.0.2.2"
 
 
 def latest(log: Log, kind: str) -> Notification:

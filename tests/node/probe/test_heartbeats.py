@@ -9,7 +9,8 @@ from tests.support.probe.probers import run_probers
 from tests.support.probe.virtual_time import World, service
 
 NODES = ("ns1", "ns2", "ns3")
-JOBS, ADDRESS = from_text("jobs.example.test"), "192.0.2.1"
+JOBS = from_text("jobs.example.test")
+ADDRESS = "192.0.2.1"
 
 
 def world() -> World:

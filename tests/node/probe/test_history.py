@@ -21,7 +21,8 @@ from tests.support.probe.probers import run_probers
 from tests.support.probe.virtual_time import ALONE, REFUSED, UP, World, service
 
 WWW = from_text("www.example.test")
-FIRST, SECOND = "192.0.2.1", "192.0.2.2"
+FIRST = "192.0.2.1"
+SECOND = "192.0.2.2"
 DAY_S = 86_400
 
 
@@ -142,7 +143,8 @@ def test_number_of_endpoints_is_limited(monkeypatch):
 
 
 def test_files_survive_a_restart_and_damage_and_do_not_grow(tmp_path, monkeypatch):
-    writers, replace_file = set(), history_recorder.replace_file
+    writers = set()
+    replace_file = history_recorder.replace_file
     monkeypatch.setattr(
         history_recorder,
         "replace_file",

@@ -346,7 +346,8 @@ def test_isolated_node_casts_no_votes():
 # --- holds after a fault of the nodes' network -----------------------------------------------------
 
 NODES = ("ns1", "ns2", "ns3")
-ACTIVE, STANDBY = "192.0.2.1", "192.0.2.2"
+ACTIVE = "192.0.2.1"
+STANDBY = "192.0.2.2"
 
 
 def with_standby(*others, **fields):

@@ -127,7 +127,8 @@ def test_probes_during_worker_start_are_untried(tmp_path, monkeypatch):
     async def main():
         resources = ProbeResources()
         async with listening(responds(b"HTTP/1.1 200 OK\r\n\r\nhealthy")) as server:
-            check, fqdn = Check("http", server.port, expect_body="(?i)HEALTHY"), from_text("a.test")
+            check = Check("http", server.port, expect_body="(?i)HEALTHY")
+            fqdn = from_text("a.test")
             results = [await run(check, fqdn, "127.0.0.1", 0.25, resources) for _ in range(2)]
             may_start.touch()
             results.append(await run(check, fqdn, "127.0.0.1", PATIENCE_S, resources))

@@ -14,7 +14,8 @@ from tests.support.probe.probers import probe_times, run_probers, vote_commands
 from tests.support.probe.virtual_time import REFUSED, SILENT, World, service, until
 
 WWW = from_text("www.example.test")
-ONE, TWO = "192.0.2.1", "192.0.2.2"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
 NODES = ("ns1", "ns2", "ns3")
 FIVE_NODES = (*NODES, "ns4", "ns5")
 PASSED = ProbeResult(True, 3, "HTTP 200", True, connected=True)

@@ -16,7 +16,8 @@ from tests.support.probe.virtual_time import ALONE, REFUSED, SILENT, UNTRIED, UP
 from tests.support.state.machine import SETTINGS
 from tests.support.state.signing import with_slow_key
 
-ONE, TWO = "192.0.2.1", "192.0.2.2"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
 OPTIONS = {"interval_ms": 1_000, "timeout_ms": 900, "recheck_ms": 500}
 VOTE_S = 4.0
 """Three intervals, and the second that a busy node may be late."""

@@ -18,8 +18,11 @@ from tests.support.push.scripted_server import ScriptedServer, reply
 def test_slow_records_do_not_stop_the_event_loop(is_cancelled: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """An attempt that is cancelled meanwhile sends nothing: another node may have pushed newer records by then."""
     server = ScriptedServer(lambda wire, _: reply(wire))
-    has_begun, may_continue, has_ended = threading.Event(), threading.Event(), threading.Event()
-    replace, convert = rfc2136.Rfc2136.replace, rfc2136.library_rdataset
+    has_begun = threading.Event()
+    may_continue = threading.Event()
+    has_ended = threading.Event()
+    replace = rfc2136.Rfc2136.replace
+    convert = rfc2136.library_rdataset
 
     def convert_slowly(records):
         has_begun.set()

@@ -599,7 +599,8 @@ def test_progress_can_be_read_in_a_thread() -> None:
 @pytest.mark.parametrize("slow_call", ["read", "replace"])
 def test_slow_node_does_not_undo_a_newer_push(monkeypatch: pytest.MonkeyPatch, slow_call: str) -> None:
     """It sends nothing after a slow read. After a slow message, which an API takes without conditions, it repairs."""
-    original, slow_nodes = getattr(MemoryClient, slow_call), set()
+    original = getattr(MemoryClient, slow_call)
+    slow_nodes = set()
 
     async def call(client: MemoryClient, zone: Any, items: Any) -> Any:
         if client.node in slow_nodes:
@@ -627,7 +628,8 @@ def test_slow_node_does_not_undo_a_newer_push(monkeypatch: pytest.MonkeyPatch, s
 
 
 def test_node_that_was_cut_off_repairs_its_late_push(monkeypatch: pytest.MonkeyPatch) -> None:
-    original, slow_nodes = MemoryClient.replace, set()
+    original = MemoryClient.replace
+    slow_nodes = set()
 
     async def replace(client: MemoryClient, zone: Any, items: Any) -> Any:
         if client.node in slow_nodes:

@@ -10,7 +10,8 @@ from node.state.model.command_types import ApplySchedule, PutRRset
 from tests.support.state.machine import rrset
 from tests.support.state.strategies import SEED, WWW, ZONE, TimedState
 
-ONE, TWO = "192.0.2.1", "192.0.2.2"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
 
 
 class TwoEndpoints(TimedState):

@@ -21,7 +21,9 @@ from tests.support.state.hosts import LB, NODES, ORG, HostCluster, alias, pool, 
 from tests.support.state.machine import WWW, ZONE, rrset
 from tests.support.state.signing import findings
 
-APEX, SHOP, APP = "example.org", "shop.example.org", "app.example.org"
+APEX = "example.org"
+SHOP = "shop.example.org"
+APP = "app.example.org"
 HTTPS = 65
 
 

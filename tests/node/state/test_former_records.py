@@ -39,7 +39,8 @@ from tests.support.state.hosts import (
 from tests.support.state.machine import rrset
 from tests.support.state.restore import restore
 
-SERVER, OTHER = "192.0.2.7", "192.0.2.8"
+SERVER = "192.0.2.7"
+OTHER = "192.0.2.8"
 WWW = "www.example.org"
 
 

@@ -51,10 +51,13 @@ from node.zone.rrset import A
 from tests.node.notify.world import HOOK
 from tests.support.state.hosts import LB, NODES, ORG, HostCluster, pool, record, unchecked
 
-WWW, FRA, NYC = "www.example.org", "in.fra.example.org", "in.nyc.example.org"
+WWW = "www.example.org"
+FRA = "in.fra.example.org"
+NYC = "in.nyc.example.org"
 FQDN = from_text(WWW)
 ONE, TWO, THREE, FOUR = (f"192.0.2.{number}" for number in range(1, 5))
-SIX, STANDBY_SIX = "2001:db8::1", "2001:db8::2"
+SIX = "2001:db8::1"
+STANDBY_SIX = "2001:db8::2"
 
 
 class Site(HostCluster):

@@ -66,9 +66,15 @@ from tests.support.state.hosts import (
     unchecked,
 )
 
-APEX, WWW, ORIGIN = "example.org", "www.example.org", "origin.example.com"
-ONE, TWO, THREE, LIE = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.66"
-CDN_A, CDN_B = "a.cdn.example", "b.cdn.example"
+APEX = "example.org"
+WWW = "www.example.org"
+ORIGIN = "origin.example.com"
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+THREE = "192.0.2.3"
+LIE = "203.0.113.66"
+CDN_A = "a.cdn.example"
+CDN_B = "b.cdn.example"
 
 
 @pytest.fixture(name="cluster")

@@ -22,7 +22,8 @@ from node.zone.rrset import AAAA, A, make_rrset
 from tests.support.state.services import ONE, THREE, TWO, ServiceCluster
 from tests.support.state.strategies import NODES, WWW, ZONE, endpoint_keys
 
-ONE_V6, TWO_V6 = "2001:db8::1", "2001:db8::2"
+ONE_V6 = "2001:db8::1"
+TWO_V6 = "2001:db8::2"
 SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))
 HOUR_MS = 3_600_000
 DOWN_FOR_IPV4 = "down for IPv4: no healthy IPv4 endpoint is in DNS"

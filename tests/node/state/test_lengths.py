@@ -61,7 +61,8 @@ from tests.support.state.commands import accept, refusal, restored
 from tests.support.state.examples import HISTORY, KEYRING
 from tests.support.state.machine import SETTINGS, WWW, ZONE, MemoryCluster, rrset, service
 
-LONG_TEXT, LONG_LIST = 300_000, 10_001
+LONG_TEXT = 300_000
+LONG_LIST = 10_001
 EXEMPT = {
     "ClassMap.data": "its own limit is 3 MiB",
     "PutZone.rrsets": "the budget of an entry and the zone's quota limit them",

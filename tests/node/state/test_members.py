@@ -14,7 +14,8 @@ from node.state.snapshot import digest, dump, load
 from node.state.state import Accepted, Learner, State
 from node.zone.name import from_text
 
-ZONE, WWW = from_text("example.org"), from_text("www.example.org")
+ZONE = from_text("example.org")
+WWW = from_text("www.example.org")
 ADDRESSES = ("192.0.2.1", "192.0.2.2")
 
 

@@ -23,7 +23,8 @@ from node.zone.zone import serial_of
 from tests.support.state.machine import SETTINGS, ZONE, MemoryCluster, rrset, service
 from tests.support.state.restore import restore
 
-HOST_A, MAIL = rrset("host", "A", "192.0.2.7"), rrset("@", "MX", "1 Mail")
+HOST_A = rrset("host", "A", "192.0.2.7")
+MAIL = rrset("@", "MX", "1 Mail")
 HOST = HOST_A.name
 
 

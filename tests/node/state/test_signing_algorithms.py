@@ -260,7 +260,8 @@ def test_an_rsa_key_whose_factors_are_not_prime_is_refused() -> None:
 @pytest.mark.parametrize("is_roll", [True, False], ids=["roll", "unsign"])
 def test_waits_last_for_the_ttl_that_the_ds_had_before(is_roll: bool) -> None:
     """The cluster writes the DS with a shorter TTL, but resolvers still have the former record."""
-    cluster, child = SigningCluster(), from_text("sub", ZONE)
+    cluster = SigningCluster()
+    child = from_text("sub", ZONE)
     key = KEYRING.new_key(child)
     ds = make_rrset(child, DS, 2 * DAY_S, [key.ds(child)])
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("sub", "NS", "ns.example.net.")), PutRRset(ds))))

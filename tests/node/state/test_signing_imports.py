@@ -34,7 +34,8 @@ from tests.support.state.signing import (
     signed,
 )
 
-SUB_NS, SUB_DS = rrset("sub", "NS", "ns.example.net."), rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
+SUB_NS = rrset("sub", "NS", "ns.example.net.")
+SUB_DS = rrset("sub", "DS", f"1 13 2 {'0A' * 32}")
 SUB = SUB_NS.name
 
 

@@ -88,7 +88,8 @@ def test_number_of_tokens_is_limited() -> None:
     assert "t1" not in state.tokens
 
 
-ADMIN, READER = ("admin",), ("read",)
+ADMIN = ("admin",)
+READER = ("read",)
 
 
 def state_with(**tokens: tuple[str, ...]) -> State:

@@ -40,7 +40,9 @@ from tests.support.state.services import ADDRESSES, ONE, THREE, TWO, ServiceClus
 from tests.support.state.strategies import WWW, ZONE, endpoint_keys
 
 SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))
-FOUR, FIVE, SIX = "192.0.2.4", "192.0.2.5", "2001:db8::6"
+FOUR = "192.0.2.4"
+FIVE = "192.0.2.5"
+SIX = "2001:db8::6"
 
 
 def endpoints(*addresses: str, site: str = "") -> tuple[Endpoint, ...]:
@@ -346,7 +348,8 @@ def test_replaced_family_keeps_records() -> None:
 
 def test_addresses_of_a_host_name_count_singly() -> None:
     """A server may always sign off by removing its record."""
-    cluster, pool = ServiceCluster(), from_text("pool.example.org")
+    cluster = ServiceCluster()
+    pool = from_text("pool.example.org")
     cluster.do(PutZone(ZONE, SETTINGS))
 
     def register(*addresses: str) -> None:

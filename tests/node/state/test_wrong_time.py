@@ -43,8 +43,11 @@ from tests.support.state.signing import (
 from tests.support.state.strategies import WWW, endpoint_keys
 from tests.support.state.users import HASH, names, run, token
 
-HOUR_S, YEAR_S = 3_600, 365 * DAY_S
-NOW_MS, AHEAD_MS, MINUTE_MS = 1000 * TIME_S, 1000 * (TIME_S + YEAR_S), 60_000
+HOUR_S = 3_600
+YEAR_S = 365 * DAY_S
+NOW_MS = 1000 * TIME_S
+AHEAD_MS = 1000 * (TIME_S + YEAR_S)
+MINUTE_MS = 60_000
 
 
 def set_back(cluster: SigningCluster, now_s: int) -> None:

@@ -46,7 +46,8 @@ def start_with_old_node(cluster: ThreeNodes, exit_codes: list[int], replicas: fr
 def test_replica_halts_and_gets_no_more_entries(cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch) -> None:
     exit_codes: list[int] = []
     halt = Halt(start_with_old_node(cluster, exit_codes, frozenset({"ns3"})) - 1, "too old")
-    voters, replica = [cluster.nodes[name] for name in ("ns1", "ns2")], cluster.nodes["ns3"]
+    voters = [cluster.nodes[name] for name in ("ns1", "ns2")]
+    replica = cluster.nodes["ns3"]
     wait_until(lambda: all(voter.status().learners[0].halt == halt for voter in voters), "the voters know")
     recipients = set()
     for voter in voters:

@@ -239,7 +239,8 @@ def test_messages_are_limited_in_size_and_number_of_entries(clock: Clock) -> Non
 def test_followers_learn_of_commits_in_runs_unless_one_waits(clock: Clock) -> None:
     harness = CoreHarness(clock)
     harness.win_election()
-    core, engine = harness.core, harness.core.engine
+    core = harness.core
+    engine = harness.core.engine
 
     def commit(*, is_awaited: bool = False) -> set[int]:
         core.leadership.append(b"x")

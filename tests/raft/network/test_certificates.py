@@ -68,7 +68,8 @@ def test_nodes_with_certificates_exchange_messages(tmp_path: Path) -> None:
         a = TransportNode("a", security=files_of(tmp_path, "a", authority))
         b = TransportNode("b", security=files_of(tmp_path, "b", authority, role="replica"), role="replica")
         async with closing(a, b):
-            to_b, to_a = a.add_peer(b), b.add_peer(a)
+            to_b = a.add_peer(b)
+            to_a = b.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b) and b.transport.is_connected(to_a))
             assert a.events == [("replica", "b")]
             connection = None

@@ -87,7 +87,8 @@ def test_malformed_address_is_refused(address: str) -> None:
 @BOTH_LOOPS
 def test_node_is_found_at_its_new_address(names: Names) -> None:
     async def run() -> None:
-        a, b = TransportNode("a", settings={"lookup": names}), accepting_only("127.0.0.2:0")
+        a = TransportNode("a", settings={"lookup": names})
+        b = accepting_only("127.0.0.2:0")
         port = b.port
         to_b = peer_node("b", f"b.test:{port}")
         names.addresses["b.test"] = ["127.0.0.2"]
@@ -110,7 +111,8 @@ def test_all_addresses_are_tried(names: Names) -> None:
     """Nothing listens at the first address, and another node at the second."""
 
     async def run() -> None:
-        a, b = TransportNode("a", settings={"lookup": names}), accepting_only("127.0.0.4:0")
+        a = TransportNode("a", settings={"lookup": names})
+        b = accepting_only("127.0.0.4:0")
         other = TransportNode("c", bind=f"127.0.0.3:{b.port}")
         names.addresses["b.test"] = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
         async with closing(a, b, other):
@@ -128,7 +130,8 @@ def test_last_address_is_used_while_the_resolver_fails(
     names: Names, monkeypatch: pytest.MonkeyPatch, failure: str
 ) -> None:
     async def run() -> None:
-        a, b = TransportNode("a", settings={"lookup": names}), accepting_only("127.0.0.2:0")
+        a = TransportNode("a", settings={"lookup": names})
+        b = accepting_only("127.0.0.2:0")
         to_b = peer_node("b", f"b.test:{b.port}")
         names.addresses["b.test"] = ["127.0.0.2"]
         async with closing(a, b):

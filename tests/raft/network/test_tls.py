@@ -73,7 +73,8 @@ def test_revoked_certificate_ends_the_connection(tmp_path: Path) -> None:
         certificates = CertificateFolder(tmp_path)
         a, b, c = (TransportNode(name, security=certificates.issue_files(name)) for name in "abc")
         async with closing(a, b, c):
-            to_b, to_c = a.add_peer(b), a.add_peer(c)
+            to_b = a.add_peer(b)
+            to_c = a.add_peer(c)
             b.add_peer(a)
             c.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b) and a.transport.is_connected(to_c))
@@ -141,7 +142,8 @@ def test_ca_is_replaced_without_disconnecting(tmp_path: Path) -> None:
             TransportNode(name, security=certificates.issue_files(name)) for name in ("a", "b", "late")
         )
         async with closing(a, b, late):
-            to_b, to_late = a.add_peer(b), a.add_peer(late)
+            to_b = a.add_peer(b)
+            to_late = a.add_peer(late)
             b.add_peer(a)
             late.add_peer(a)
             await until(lambda: a.transport.is_connected(to_b) and a.transport.is_connected(to_late))

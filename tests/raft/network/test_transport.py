@@ -17,7 +17,8 @@ MODES = pytest.mark.parametrize("security", [SECRET, None], ids=["secret", "loop
 @MODES
 def test_messages_arrive_in_order(security: bytes | None) -> None:
     async def run() -> None:
-        a, b = TransportNode("a", security=security), TransportNode("b", security=security)
+        a = TransportNode("a", security=security)
+        b = TransportNode("b", security=security)
         async with closing(a, b):
             to_b = a.add_peer(b)
             to_a = b.add_peer(a)
@@ -38,7 +39,8 @@ def test_messages_arrive_in_order(security: bytes | None) -> None:
 @MODES
 def test_message_size_is_limited_to_16_mib(security: bytes | None) -> None:
     async def run() -> None:
-        a, b = TransportNode("a", security=security), TransportNode("b", security=security)
+        a = TransportNode("a", security=security)
+        b = TransportNode("b", security=security)
         async with closing(a, b):
             to_b = a.add_peer(b)
             b.add_peer(a)
@@ -59,9 +61,11 @@ def test_simultaneous_dials_end_in_one_connection(
     monkeypatch.setattr("raft.network.peer._YIELD_S", 0.0)
 
     async def run() -> None:
-        first, second = TransportNode(names[0]), TransportNode(names[1])
+        first = TransportNode(names[0])
+        second = TransportNode(names[1])
         async with closing(first, second):
-            one, other = first.add_peer(second), second.add_peer(first)
+            one = first.add_peer(second)
+            other = second.add_peer(first)
             await until(lambda: first.transport.is_connected(one) and second.transport.is_connected(other))
             await until(
                 lambda: not first.transport._connections.pending and not second.transport._connections.pending
@@ -78,7 +82,8 @@ def test_simultaneous_dials_end_in_one_connection(
 
 def test_restarted_peer_is_connected_again() -> None:
     async def run() -> None:
-        a, b = TransportNode("a"), TransportNode("b")
+        a = TransportNode("a")
+        b = TransportNode("b")
         async with closing(a):
             to_b = a.add_peer(b)
             b.add_peer(a)
@@ -167,7 +172,8 @@ def test_address_in_use_is_an_error() -> None:
 
 def test_newer_process_replaces_the_older_one() -> None:
     async def run() -> None:
-        a, old = TransportNode("a"), TransportNode("b")
+        a = TransportNode("a")
+        old = TransportNode("b")
         new = TransportNode("b")
         async with closing(a, old, new):
             to_b = a.add_peer(old)
@@ -186,7 +192,9 @@ def test_newer_process_replaces_the_older_one() -> None:
 
 def test_replaced_process_connects_again_when_the_newer_one_ends() -> None:
     async def run() -> None:
-        a, original, clone = TransportNode("a"), TransportNode("b"), TransportNode("b")
+        a = TransportNode("a")
+        original = TransportNode("b")
+        clone = TransportNode("b")
         async with closing(a, original, clone):
             a.add_peer(original)
             to_a = original.add_peer(a)
@@ -201,7 +209,8 @@ def test_replaced_process_connects_again_when_the_newer_one_ends() -> None:
 
 def test_replica_connects_as_readonly_node() -> None:
     async def run() -> None:
-        a, r = TransportNode("a"), TransportNode("r", role="replica")
+        a = TransportNode("a")
+        r = TransportNode("r", role="replica")
         async with closing(a, r):
             a.add_peer(r)
             r.add_peer(a)
@@ -214,7 +223,8 @@ def test_replica_connects_as_readonly_node() -> None:
 
 def test_small_messages_overtake_bulk_messages() -> None:
     async def run() -> None:
-        a, b = TransportNode("a"), TransportNode("b")
+        a = TransportNode("a")
+        b = TransportNode("b")
         async with closing(a, b):
             to_b = a.add_peer(b)
             b.add_peer(a)
@@ -234,7 +244,8 @@ def test_long_message_is_noticed_while_it_arrives(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(connection, "_PART_EVERY_S", 0.0)
 
     async def run() -> None:
-        a, b = TransportNode("a"), TransportNode("b")
+        a = TransportNode("a")
+        b = TransportNode("b")
         async with closing(a, b):
             to_b = a.add_peer(b)
             b.add_peer(a)
@@ -248,7 +259,8 @@ def test_long_message_is_noticed_while_it_arrives(monkeypatch: pytest.MonkeyPatc
 
 def test_dropped_node_is_disconnected_and_refused() -> None:
     async def run() -> None:
-        a, b = TransportNode("a"), TransportNode("b")
+        a = TransportNode("a")
+        b = TransportNode("b")
         async with closing(a, b):
             to_b = a.add_peer(b)
             to_a = b.add_peer(a)

@@ -238,7 +238,8 @@ def test_messages_arrive_during_a_flood_of_connections(
     security: tuple[bytes | TlsFiles, bytes | TlsFiles],
 ) -> None:
     async def run() -> None:
-        a, b = TransportNode("a", security=security[0]), TransportNode("b", security=security[1])
+        a = TransportNode("a", security=security[0])
+        b = TransportNode("b", security=security[1])
         async with closing(a, b):
             to_b = a.add_peer(b)
             to_a = b.add_peer(a)

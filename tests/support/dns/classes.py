@@ -26,8 +26,13 @@ from tests.support.dns.validator import validate
 from tests.support.state.classes import KEYRING, with_classes
 from tests.support.state.machine import WWW, ZONE, rrset
 
-OFFICE, EU, US, OTHER = "10.1.2.3", "198.51.100.7", "203.0.113.9", "192.0.2.99"
-FRA, NYC, SIN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+OFFICE = "10.1.2.3"
+EU = "198.51.100.7"
+US = "203.0.113.9"
+OTHER = "192.0.2.99"
+FRA = "192.0.2.1"
+NYC = "192.0.2.2"
+SIN = "192.0.2.3"
 
 
 def by_site(prefer: SitePreference) -> PutService:

@@ -11,22 +11,20 @@ from node.zone.rrset import RRset, make_rrset
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from tests.support.dns.answer_table import AnswerTable, packet
 
-A, NS, CNAME, SOA, MX, TXT, AAAA, SRV, DNAME, DS, RRSIG, NSEC, HTTPS, ANY = (
-    1,
-    2,
-    5,
-    6,
-    15,
-    16,
-    28,
-    33,
-    39,
-    43,
-    46,
-    47,
-    65,
-    255,
-)
+A = 1
+NS = 2
+CNAME = 5
+SOA = 6
+MX = 15
+TXT = 16
+AAAA = 28
+SRV = 33
+DNAME = 39
+DS = 43
+RRSIG = 46
+NSEC = 47
+HTTPS = 65
+ANY = 255
 ORIGINS = ("example.", "sub.example.", "other.")
 LABELS = ("a", "b", "ns1", "*")
 

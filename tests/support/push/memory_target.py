@@ -33,7 +33,9 @@ from node.zone.rrset import RRset, make_rrset, rdata_from_text, type_from_text
 
 ZONE = from_text("example.org")
 WWW = from_text("www.example.org")
-A, AAAA, TXT = 1, 28, 16
+A = 1
+AAAA = 28
+TXT = 16
 SETTINGS = ZoneSettings(nameservers=(from_text("ns1.example.org"),), contact=from_text("host.example.org"))
 NODES = ("ns1", "ns2", "ns3")
 

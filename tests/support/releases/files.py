@@ -34,7 +34,9 @@ from raft.storage.journal import WalJournal
 from raft.storage.snapshot_file import SnapshotMeta, SnapshotStore
 
 RELEASES = Path(__file__).parents[2] / "releases"
-CLUSTER, NODE, TERM = "release", "ns1", 3
+CLUSTER = "release"
+NODE = "ns1"
+TERM = 3
 KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
 
 

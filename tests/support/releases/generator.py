@@ -321,7 +321,8 @@ class Generator:
 
     def _field_makers(self) -> dict[Any, Callable[[], Any]]:
         """Return functions by struct, by ``field``, and by ``Struct.field``. The last kind of field is seldom left out."""
-        pick, some = self._pick, self._some
+        pick = self._pick
+        some = self._some
 
         def near_now_ms() -> int:
             return self.now_ms + pick((-1, 0, 1, 1_000, 10_000, 60_000, 60_000, 4_000_000))

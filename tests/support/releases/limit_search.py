@@ -38,7 +38,8 @@ from tests.support.releases.variations import Part, can_be_numbered, iter_parts,
 TRIALS = 18_000
 """Variations that each process tries; a large one counts as several. They are not timed, so a slow machine finds as much."""
 _TRIALS_OF_SITE_MAX = 60
-_BYTES_PER_TRIAL, _STEPS_PER_TRIAL = 1_500, 1_000
+_BYTES_PER_TRIAL = 1_500
+_STEPS_PER_TRIAL = 1_000
 PROCESSES = 2
 _STEPS_MAX = 15_000
 """An entry with more work is too slow to be varied."""

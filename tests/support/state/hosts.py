@@ -30,7 +30,8 @@ from node.zone.name import Name, format_name, from_text, iter_ancestors
 from node.zone.rrset import AAAA, ALIAS, CNAME, A, make_rrset, rdata_from_text, type_from_text
 
 NODES = ("ns1", "ns2", "ns3")
-ORG, COM = from_text("example.org"), from_text("example.com")
+ORG = from_text("example.org")
+COM = from_text("example.com")
 SETTINGS = ZoneSettings((from_text("ns.example.net"),), from_text("host.example.net"))
 KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
 LB = "lb.cloud.example"

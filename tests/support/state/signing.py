@@ -15,7 +15,8 @@ from tests.support.state import machine
 from tests.support.state.machine import SETTINGS, ZONE, rrset
 
 KEYRING = Keyring(b"0123456789abcdef0123456789abcdef")
-KEY, NEW_KEY = KEYRING.new_key(ZONE), KEYRING.new_key(ZONE)
+KEY = KEYRING.new_key(ZONE)
+NEW_KEY = KEYRING.new_key(ZONE)
 TIME_S = 1_900_000_000
 DAY_S = 86_400
 

@@ -119,8 +119,10 @@ def shared_memory_full(incident: Incident) -> None:
 
 @scenario("an address is not assigned yet")
 def address_missing(incident: Incident) -> None:
-    nodes, lab = incident.nodes, incident.nodes.lab
-    namespace, own = lab.namespace(3), f"{Lab.address(3)}/24"
+    nodes = incident.nodes
+    lab = incident.nodes.lab
+    namespace = lab.namespace(3)
+    own = f"{Lab.address(3)}/24"
 
     def answers_at(address: str) -> bool:
         return lab.inside(lambda: ask(address, DNS_PORT, "first.example.org"), namespace) == {ADDRESS}

@@ -29,7 +29,8 @@ from tests.support.api.users import PASSWORD, log_in, password_hash, session_of
 HOUR_MS = 3_600_000
 RECORD = "/v1/zones/example.org/rrsets/a.example.org/A"
 ADDRESS = {"rdatas": ["192.0.2.1"]}
-WRITER, ADMIN = secret_of("write"), secret_of("admin")
+WRITER = secret_of("write")
+ADMIN = secret_of("admin")
 TOTP = pyotp.TOTP("A" * 32)
 
 

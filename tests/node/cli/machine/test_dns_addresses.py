@@ -7,7 +7,9 @@ import pytest
 from node.cli.machine import installation, local_cluster
 from node.config.machine import LocalMachine
 
-PRIVATE, PUBLIC, IPV6 = "10.0.0.1", "11.0.0.1", "2a00::1"
+PRIVATE = "10.0.0.1"
+PUBLIC = "11.0.0.1"
+IPV6 = "2a00::1"
 
 
 @pytest.mark.parametrize(

@@ -89,7 +89,8 @@ async def running(node: Node, folder: Path) -> AsyncIterator[socket.socket]:
 @pytest.mark.parametrize("has_workers", [False, True])
 def test_flood_is_shed_and_other_zone_goes_first(tmp_path: Path, has_workers: bool) -> None:
     async def run() -> None:
-        node, loop = Node(has_workers=has_workers), asyncio.get_running_loop()
+        node = Node(has_workers=has_workers)
+        loop = asyncio.get_running_loop()
         async with running(node, tmp_path) as client:
             for _ in range(PLACES):  # each response frees its place
                 answer = await ask(client, FLOOD)
@@ -176,7 +177,8 @@ def test_messages_without_an_immediate_response_free_their_places(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run() -> None:
-        node, dropped = Node(has_workers=True), list[bytes]()
+        node = Node(has_workers=True)
+        dropped = list[bytes]()
         monkeypatch.setattr(node.server, "answer_datagram", lambda packet, _address: dropped.append(packet))
         async with running(node, tmp_path) as client:
             for count in range(10, PLACES, 10):

@@ -26,7 +26,8 @@ from tests.support.dns.zones import zones
 from tests.support.probe.faulty_servers import descriptors
 from tests.support.probe.virtual_time import run_virtually
 
-GOOD, WIDE = from_text("good."), from_text("wide0.")
+GOOD = from_text("good.")
+WIDE = from_text("wide0.")
 SECONDARY = "203.0.113.9"
 Sent = list[tuple[float, str]]
 

@@ -312,7 +312,8 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
         for each in transports:
             each.close()
 
-    unanswered, reachable = Secondary(10_000), Secondary()
+    unanswered = Secondary(10_000)
+    reachable = Secondary()
     asyncio.run(run())
 
 

@@ -63,7 +63,8 @@ class Leader:
 
 
 def test_refreshes_without_news_share_an_entry(pair: Pair) -> None:
-    leader, index = Leader(pair), pair.ours.state.index
+    leader = Leader(pair)
+    index = pair.ours.state.index
 
     async def work() -> None:
         for now_s in range(2, 10):
@@ -90,7 +91,8 @@ def test_zone_expires_counted_from_a_refresh_that_the_log_lacks(pair: Pair) -> N
 
 
 def test_zone_expires_while_its_transfer_runs(pair: Pair) -> None:
-    leader, started = Leader(pair), pair.ours.state
+    leader = Leader(pair)
+    started = pair.ours.state
 
     async def work() -> None:
         statuses = []

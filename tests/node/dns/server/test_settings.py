@@ -29,7 +29,8 @@ NODES = (
     '[[nodes]]\nname = "ns3"\nraft = "127.0.0.3:7300"\n'
 )
 ENVIRON = {"K": base64.b64encode(b"k" * 32).decode(), "S": CLUSTER_SECRET, "C": "0a" * 16}
-CERTBOT, XFR = from_text("certbot"), from_text("xfr")
+CERTBOT = from_text("certbot")
+XFR = from_text("xfr")
 
 
 def settings_of(

@@ -21,7 +21,8 @@ from tests.support.dns.server import serve, start_error, until
 from tests.support.dns.tls import ZONES, certificate_name, client_context, issue, server_context
 from tests.support.dns.zones import exchange, query, view
 
-PADDING, KEEPALIVE = 12, 11
+PADDING = 12
+KEEPALIVE = 11
 
 
 def test_query_over_tls(tmp_path: Path) -> None:
@@ -124,7 +125,8 @@ def test_earlier_session_does_not_replace_a_client_certificate(tmp_path: Path, v
     files = CertificateFiles(tmp_path / "cert.pem", tmp_path / "key.pem")
     issue(authority, "ns.example", files)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    certificate, context = Certificate(files), client_context(authority)
+    certificate = Certificate(files)
+    context = client_context(authority)
     context.maximum_version = version
 
     def ask(port: int, session: ssl.SSLSession | None) -> ssl.SSLSession | None:

@@ -17,15 +17,18 @@ from tests.support.state.classes import KEYRING, SIGN
 from tests.support.state.hosts import unchecked
 from tests.support.state.machine import ZONE, rrset
 
-DNSKEY, HTTPS = 48, 65
-IPV4, IPV6 = "192.0.2.1", "2001:db8::1"
+DNSKEY = 48
+HTTPS = 65
+IPV4 = "192.0.2.1"
+IPV6 = "2001:db8::1"
 
 
 @pytest.mark.usefixtures("reader")
 @pytest.mark.parametrize("denial", [None, NSEC, NSEC3])
 @pytest.mark.parametrize("fqdn", ["shop.example.org", "example.org", "*.eu.example.org"])
 def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) -> None:
-    node, asked = Node(keyring=KEYRING), from_text(fqdn.replace("*", "any"))
+    node = Node(keyring=KEYRING)
+    asked = from_text(fqdn.replace("*", "any"))
     if denial is not None:
         node.do(replace(SIGN, nsec3=denial == NSEC3))
     table = AnswerTable(node.served.zones)

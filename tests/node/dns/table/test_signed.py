@@ -133,7 +133,8 @@ def test_large_zone_is_signed_in_place(rrsets: list[RRset], is_hashed: bool, see
     more = [make_rrset(from_text(f"n{number}", APEX), A, 60, [b"1234"]) for number in range(12)]
     zone = new_zone(APEX, [*rrsets, *more], 1)
     signed_by = signer(APEX, is_hashed=is_hashed)
-    table, names = AnswerTable({APEX: zone}), list(signed_by.in_order(zone))
+    table = AnswerTable({APEX: zone})
+    names = list(signed_by.in_order(zone))
     parameters = Replacement(APEX, NSEC3PARAM, RRset(APEX, NSEC3PARAM, 0, (b"\1\0\0\0\0",)))
 
     def pause() -> None:

@@ -152,7 +152,8 @@ def test_render_error_affects_one_name(broken: str, monkeypatch: pytest.MonkeyPa
     """The main process answers for that name."""
     apex = from_text("example.")
     name = from_text(f"{broken}.example.") if broken else apex
-    real, real_row = Renderer.node, Renderer.zone
+    real = Renderer.node
+    real_row = Renderer.zone
 
     def node(self: Renderer, zones_: Zones, number: int, zone: Zone, each: Name) -> RenderedNode | None:
         if each == name:

@@ -36,10 +36,12 @@ def make_actions(folder: Path, victim: int) -> dict[str, Callable[[], object]]:
     mapped = mmap.mmap(table, layout.HEAP_OFFSET, access=mmap.ACCESS_READ)
     secret = folder / "secret"
     secret.write_text("secret")
-    api, tcp = socket.socket(socket.AF_UNIX), socket.create_server(("127.0.0.1", 0))
+    api = socket.socket(socket.AF_UNIX)
+    tcp = socket.create_server(("127.0.0.1", 0))
     api.bind("api.sock")
     api.listen()
-    first, second = socket.socket(), socket.socket()
+    first = socket.socket()
+    second = socket.socket()
     return {
         "read a secret": secret.read_text,
         "list the data directory": lambda: list(folder.iterdir()),

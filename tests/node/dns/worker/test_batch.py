@@ -27,7 +27,8 @@ from tests.support.dns.zones import zones
 from tests.support.ports import needs_ipv6
 
 pytestmark = pytest.mark.usefixtures("reader")
-APEX, WWW_NAME = from_text("example."), from_text("www.example.")
+APEX = from_text("example.")
+WWW_NAME = from_text("www.example.")
 WWW = packet(WWW_NAME, 1)
 CHAOS = struct.pack("!6H", 3, 0, 1, 0, 0, 0) + from_text("id.server.") + struct.pack("!HH", 16, 3)
 

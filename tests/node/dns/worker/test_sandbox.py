@@ -247,7 +247,8 @@ def test_silent_connections_do_not_keep_other_workers_out(tmp_path: Path) -> Non
         main = MainProcess(tmp_path)
         async with running(main, free_address()) as client:
             await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
-            registration, slot = main.workers._supervisor._registration, main.workers.slots[0]
+            registration = main.workers._supervisor._registration
+            slot = main.workers.slots[0]
             assert registration is not None
             with ExitStack() as closing:
                 for _ in range(200):

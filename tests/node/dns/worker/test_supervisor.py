@@ -121,7 +121,8 @@ def test_change_is_visible_in_all_workers(tmp_path: Path) -> None:
         main = MainProcess(tmp_path, udp_workers=2)
         address = free_address()
         async with running(main, address) as client:
-            query, other = packet(WWW, 1), packet(from_text("al.example."), 1)
+            query = packet(WWW, 1)
+            other = packet(from_text("al.example."), 1)
             await until_table_answers(main, client)
             clients = [client]
             host, _, port = address.rpartition(":")
@@ -404,7 +405,9 @@ def test_main_process_that_stalls_still_adopts_the_workers(tmp_path: Path) -> No
 
 def test_workers_of_deleted_directory_get_no_queries_after_start(tmp_path: Path) -> None:
     """They would answer with old data, and lose the queries that are waiting when they end."""
-    directory, address, query = tmp_path / "run", free_address(), packet(WWW, 1)
+    directory = tmp_path / "run"
+    address = free_address()
+    query = packet(WWW, 1)
 
     async def scenario() -> None:
         former = MainProcess(directory, udp_workers=2)

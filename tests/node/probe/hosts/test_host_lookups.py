@@ -161,7 +161,8 @@ def test_missing_ipv6_address_is_asked_for_again_after_its_negative_ttl():
 
 
 def test_only_voters_look_up_and_only_while_a_service_needs_it():
-    world, resolver = World(alias()), resolving("192.0.2.1")
+    world = World(alias())
+    resolver = resolving("192.0.2.1")
     run_for(30, world, resolver, "replica")
     assert not resolver.queries
 
@@ -193,7 +194,8 @@ def test_lost_and_cleared_reports_are_sent_again_once_a_second():
 
 
 def test_failing_resolver_changes_no_address_and_is_a_problem():
-    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
+    world = World(alias(), nodes=ONE)
+    resolver = resolving("192.0.2.1")
 
     async def script(prober):
         await until(lambda: addresses(world))
@@ -212,7 +214,8 @@ def test_failing_resolver_changes_no_address_and_is_a_problem():
 
 
 def test_hanging_voter_does_not_hold_up_a_target_that_differs_by_voter():
-    world, resolver = World(alias()), resolving("192.0.2.1")
+    world = World(alias())
+    resolver = resolving("192.0.2.1")
 
     async def script(prober):
         for node, address in (("ns2", "192.0.2.2"), ("ns3", "192.0.2.3")):
@@ -252,7 +255,8 @@ def test_name_that_vanishes_from_a_cache_by_halves_is_reported_once():
 
 
 def test_hanging_names_do_not_delay_a_working_one():
-    world, resolver = World(alias(), nodes=ONE), resolving("192.0.2.1")
+    world = World(alias(), nodes=ONE)
+    resolver = resolving("192.0.2.1")
 
     async def script(_):
         await until(lambda: addresses(world))
@@ -278,7 +282,8 @@ def put_hanging_names(world, resolver, zone, count):
 
 
 def test_zones_with_hanging_names_leave_lookups_for_the_next_zone():
-    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    world = World(nodes=ONE)
+    resolver = resolving("192.0.2.1")
 
     async def script(_):
         for number in range(4):
@@ -292,7 +297,9 @@ def test_zones_with_hanging_names_leave_lookups_for_the_next_zone():
 
 @pytest.mark.parametrize("is_limited", [True, False])
 def test_zone_cannot_delay_a_name_by_asking_for_it_first(is_limited):
-    world, resolver, other = World(nodes=ONE), resolving("192.0.2.1"), from_text("other.test")
+    world = World(nodes=ONE)
+    resolver = resolving("192.0.2.1")
+    other = from_text("other.test")
 
     async def script(_):
         put_hanging_names(world, resolver, "other.test", 100)
@@ -308,7 +315,8 @@ def test_zone_cannot_delay_a_name_by_asking_for_it_first(is_limited):
 
 def test_many_reports_of_one_zone_do_not_delay_another_zone(monkeypatch):
     monkeypatch.setattr(address_reporter, "REPORTS_MAX", 5)
-    world, resolver = World(*(alias(f"a{number}") for number in range(100)), nodes=ONE), resolving("192.0.2.1")
+    world = World(*(alias(f"a{number}") for number in range(100)), nodes=ONE)
+    resolver = resolving("192.0.2.1")
     resolver.put("cdn.test", "192.0.2.2")
     other = from_text("other.test")
 
@@ -351,7 +359,8 @@ def test_cname_to_the_own_wildcard_is_a_loop():
 
 
 def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
-    world, resolver = World(alias("admin", "db.corp.test"), nodes=ONE), resolving("10.0.0.1", "192.0.2.1")
+    world = World(alias("admin", "db.corp.test"), nodes=ONE)
+    resolver = resolving("10.0.0.1", "192.0.2.1")
     resolver.put("db.corp.test", "10.0.0.2")
     for name, target in (("www", LB), ("a", "db.corp.test"), ("b", "no.corp.test")):
         world.put(service(name, target), is_limited=True)
@@ -372,7 +381,8 @@ def test_limited_client_cannot_tell_an_internal_name_from_a_missing_one():
 
 
 def test_limited_client_cannot_tell_a_failing_name_from_a_missing_one():
-    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    world = World(nodes=ONE)
+    resolver = resolving("192.0.2.1")
     resolver.fail("db.corp.test", SERVFAIL)
     for name, target in (("www", LB), ("a", "db.corp.test"), ("b", "no.corp.test")):
         world.put(service(name, target), is_limited=True)
@@ -412,7 +422,8 @@ def test_cname_in_our_zones_does_not_make_an_alias_of_an_administrator_reveal_an
 
 def test_search_for_loops_has_a_limit(monkeypatch):
     targets = [f"h{number}.test" for number in range(30)]
-    world, resolver = World(alias(), service("pool", *targets, check=NO_CHECK), nodes=ONE), StubResolver()
+    world = World(alias(), service("pool", *targets, check=NO_CHECK), nodes=ONE)
+    resolver = StubResolver()
     resolver.put(LB, "192.0.2.1", cnames=(from_text("pool.example.test"),))
     for target in targets:
         resolver.put(target, "192.0.2.1", cnames=tuple(from_text(f"c{hop}.{target}") for hop in range(16)))
@@ -428,7 +439,8 @@ def test_search_for_loops_has_a_limit(monkeypatch):
 
 
 def test_hanging_names_of_limited_clients_do_not_delay_a_new_name_of_an_administrator():
-    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    world = World(nodes=ONE)
+    resolver = resolving("192.0.2.1")
     for number in range(200):
         zone = from_text(f"tenant{number % 4}.test")
         resolver.fail(f"h{number}.test", HANGS)
@@ -444,7 +456,8 @@ def test_hanging_names_of_limited_clients_do_not_delay_a_new_name_of_an_administ
 
 
 def test_rebinding_does_not_reach_a_forbidden_address():
-    world, resolver = World(nodes=ONE), resolving("192.0.2.1")
+    world = World(nodes=ONE)
+    resolver = resolving("192.0.2.1")
     world.put(service("www", LB), is_limited=True)
 
     async def script(_):
@@ -458,7 +471,8 @@ def test_rebinding_does_not_reach_a_forbidden_address():
 
 
 def test_nodes_vote_on_each_agreed_address_also_while_the_resolver_is_dead():
-    world, resolver = World(service("www", LB)), resolving("192.0.2.1", "192.0.2.2")
+    world = World(service("www", LB))
+    resolver = resolving("192.0.2.1", "192.0.2.2")
     world.answers["192.0.2.1"] = REFUSED
 
     async def script(_):
@@ -482,7 +496,8 @@ def test_node_probes_what_the_majority_found_and_not_its_own_result():
 
 
 def test_rotating_pool_with_a_check_costs_few_entries_and_a_stable_one_none():
-    world, resolver = World(service("www", LB, interval_ms=10_000)), StubResolver()
+    world = World(service("www", LB, interval_ms=10_000))
+    resolver = StubResolver()
     changes = []
 
     async def script(_):
@@ -512,7 +527,8 @@ def test_registered_address_is_not_probed_where_the_egress_policy_forbids_it():
     assert "[egress] deny" in dict(stored.endpoints)["10.0.0.1"].withdrawn_votes[0][1].evidence
 
 
-METADATA, INNER = "100.100.100.200", "in.example.test"
+METADATA = "100.100.100.200"
+INNER = "in.example.test"
 
 
 def registering(*services):
@@ -655,7 +671,8 @@ def test_target_of_a_cname_passes_if_one_address_does():
 
 
 def test_node_that_cannot_resolve_the_target_of_a_cname_does_not_vote_down():
-    world, resolver = World(service("www", LB, answer="cname")), resolving("192.0.2.1")
+    world = World(service("www", LB, answer="cname"))
+    resolver = resolving("192.0.2.1")
 
     async def script(_):
         await until(lambda: world.votes("www"))

@@ -99,7 +99,8 @@ def test_process_group_is_killed(ending, tmp_path, monkeypatch):
     """At the deadline and when the probe is cancelled."""
     pid_file = tmp_path / "pids"
     argv = shell(f"echo $$ >{pid_file}; sleep 60 & echo $! >>{pid_file}; trap '' TERM; wait; sleep 60")
-    reading, expire = Mock(wraps=read_output), Deadline._expire
+    reading = Mock(wraps=read_output)
+    expire = Deadline._expire
 
     def has_started():
         return reading.called and pid_file.exists() and len(pid_file.read_text().split()) == 2

@@ -270,7 +270,8 @@ def test_unusable_client_certificate_does_not_load_the_trust_store_for_each_prob
 
 
 def test_probes_wait_for_one_trust_store_while_the_event_loop_goes_on(monkeypatch):
-    responds, make_context = threading.Event(), checks.make_context
+    responds = threading.Event()
+    make_context = checks.make_context
     load = Mock(side_effect=lambda **options: responds.wait(30) and make_context(**options))
     monkeypatch.setattr(checks, "make_context", load)
     resources = checks.ProbeResources()

@@ -21,13 +21,22 @@ class ImportReport(Struct):
     diff_is_cut: bool
     findings: list[str]
     answers: list[AnswerChange] | UnsetType = UNSET
-    """Only in a dry run: the answers of services, ALIAS records and automatic hints that would change, if there are any."""
+    """The answers of services, ALIAS records and automatic hints that would change.
+
+    This is set only in a dry run, and only if there are such answers.
+    """
     service_diff: list[str] | UnsetType = UNSET
     """Only when importing several files: the changes of services, client classes and their records."""
     shadowed: list[str] | UnsetType = UNSET
-    """Only when importing several files: name and type of each RRset that is left out, because a service has its name."""
+    """The name and type of each RRset that is left out because a service has its name.
+
+    This is set only when several files are imported.
+    """
     conflicts: list[str] | UnsetType = UNSET
-    """Only when importing several files: the cluster's serial, services, overrides and classes that conflict with the zone."""
+    """The cluster's serial, services, overrides and classes that conflict with the zone.
+
+    This is set only when several files are imported.
+    """
     index: Index | UnsetType = UNSET
     serial: int | UnsetType | None = UNSET
     changed: bool | UnsetType = UNSET

@@ -52,7 +52,8 @@ class AcmeStore:
         self._certificate_path = data_dir / "acme-certificate.pem"
         self._backoff_path = data_dir / "acme-backoff"
         self._names = names
-        # The certificate and the backoff begin with this line, so that another CA or other names cause an order at once.
+        # The files of the certificate and of the backoff begin with this line, so that a change of the CA or of
+        # the names causes a new order at once.
         self._heading = f"# {directory} {' '.join(names)}\n".encode()
 
     def account_key(self) -> bytes:

@@ -38,10 +38,11 @@ class ApiCertificate(Certificate):
 
 
 def choose_by_server_name(own: ApiCertificate, public: ApiCertificate) -> None:
-    """Make ``own.context`` show the public certificate to clients that ask for one of its names (RFC 6066 section 3).
+    """Make ``own.context`` show the public certificate to clients that ask for it.
 
-    Other nodes and ``qdns`` trust only the cluster's CA. They ask for a host of ``own``, or for no name at all. So these
-    hosts win: ``ns1.example.net`` keeps the node's certificate beside a public one for ``*.example.net``.
+    A client does so by sending one of the certificate's names (RFC 6066 section 3). Other nodes and ``qdns`` trust
+    only the cluster's CA, and they ask for a host of ``own`` or for no name at all. These hosts therefore take
+    precedence: ``ns1.example.net`` keeps the node's certificate even if the public one covers ``*.example.net``.
     """
 
     def choose(connection: ssl.SSLObject, name: str | None, _context: ssl.SSLContext) -> None:

@@ -75,9 +75,10 @@ def issue_certificates(
     api_key: ec.EllipticCurvePublicKey,
     now_ms: int,
 ) -> NodeCertificates:
-    """Issue the first certificates of a node, valid from ``now_ms``. Raises ``CertificateError`` for a host that is not valid.
+    """Issue the first certificates of a node, valid from ``now_ms``.
 
-    The node makes its keys with ``node.certificates.issuing.create_key``, and sends them with ``signing_request``.
+    The node makes its keys with ``node.certificates.issuing.create_key``, and sends their public parts with
+    ``signing_request``. Raises ``CertificateError`` if a host is not valid.
     """
     validity = Validity.starting(dt.datetime.fromtimestamp(now_ms / 1000, dt.UTC), LIFETIME_DAYS)
     try:

@@ -109,10 +109,11 @@ def certify_server(
     validity: Validity,
     role: Role | None,
 ) -> bytes:
-    """Return the certificate of a server with these host names and addresses, in PEM. Raises ``ValueError``.
+    """Return a PEM certificate for a server with these host names and addresses.
 
-    It cannot be used between nodes: it has no node URI and is no client certificate. ``role`` becomes the organizational
-    unit of the subject. With it, a client can tell a voter from a replica that has claimed the same host.
+    The certificate cannot be used between nodes, because it has no node URI and is not a client certificate.
+    ``role`` becomes the organizational unit of the subject, which lets a client tell a voter from a replica
+    that has claimed the same host. Raises ``ValueError`` if there is no host, or if one is not valid.
     """
     if not hosts:
         raise ValueError(f"no name or address of {name} is given")

@@ -44,7 +44,8 @@ class ClusterTime:
         now = dt.datetime.fromtimestamp(status.clock.now_ms() / 1000, dt.UTC)
         if status.clock.is_agreed:
             return cls(now, has_witness)
-        # After a suspension of 100 days, the last agreed time is 100 days behind, and only the machine's clock shows it.
+        # If the machine was suspended for 100 days, the last agreed time is 100 days behind, and only the
+        # machine's own clock shows that.
         readings = tuple(
             now + dt.timedelta(seconds=offset_s)
             for name, offset_s in status.clock.offsets_s.items()
@@ -84,8 +85,9 @@ def next_validity(certificate: x509.Certificate, time: ClusterTime) -> Validity:
         fresh = Validity.starting(time.now, LIFETIME_DAYS)
         # It reaches back, so that a node whose clock is some days behind accepts it as it did the present one.
         return Validity(min(fresh.begins, max(begins, time.now - _LIFETIME)), fresh.ends)
-    # This clock may be wrong, so the period only grows: every node that accepts the present certificate accepts the new one.
-    # If the clock says 2040, the certificate is valid from its present start to 2040, until the time is confirmed.
+    # This clock may be wrong, so the period only grows: every node that accepts the present certificate also
+    # accepts the new one. If the clock says 2040, the certificate is valid from its present start to 2040,
+    # until the time is confirmed.
     first, last = (Validity.starting(choose(time.possible), LIFETIME_DAYS) for choose in (min, max))
     return Validity(min(begins, first.begins), max(ends, last.ends))
 

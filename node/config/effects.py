@@ -1,6 +1,7 @@
 """Says how a changed setting takes effect, and compares two configurations.
 
-Each field of ``Config`` has an ``Effect`` in its annotation. The keys of a table inherit it, unless they have their own:
+Each field of ``Config`` has an ``Effect`` in its annotation. The keys of a table inherit the effect of that
+table, unless they have their own:
 
     dns: Annotated[DnsTable, RELOAD]                     # in Config
     udp_workers: Annotated[int, Key("..."), RESTART]     # in DnsTable

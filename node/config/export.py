@@ -1,7 +1,7 @@
 """Write the State as the configuration file in which a plan finds no differences.
 
-The keys come from the declarations that read the file (``node.util.fields``), and the tables from ``Root`` and the kinds.
-So a new key or kind needs no code here.
+The keys come from the declarations that read the file (``node.util.fields``), and the tables from ``Root`` and
+the kinds. So a new key or kind needs no code here.
 """
 
 from collections import defaultdict

@@ -95,9 +95,10 @@ def for_machine(
 
 
 def created_mark(config: Config) -> Path | None:
-    """Return the file that the first node writes at its first start; None unless ``qdns init`` has set up this machine.
+    """Return the path of the file that the first node writes at its first start.
 
-    From then on, an empty data directory means that data was lost. The file is beside the certificate, where a node can write.
+    Once the file exists, an empty data directory means that data was lost. The file is beside the certificate,
+    where a node can write. The result is None unless ``qdns init`` has set up this machine.
     """
     tls = config.cluster.tls
     if config.cluster.node is None or tls is None or tls.ca_key is None:

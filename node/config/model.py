@@ -71,7 +71,11 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """The whole configuration. Tables are those of the file; for this node, paths are absolute and ``{node}`` is its name."""
+    """The whole configuration.
+
+    The tables are those of the file, resolved for this node: paths are absolute, and ``{node}`` has been
+    replaced with the node's name.
+    """
 
     path: Path | None
     """None for text without a file."""

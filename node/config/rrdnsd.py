@@ -1,7 +1,7 @@
 """Parse rrdnsd's JSON into the data of a ``cluster.toml``.
 
-The behaviour stays that of rrdnsd: each node probes once a second, a single probe decides, fail-open only if enabled. Keys
-that begin with an underscore are comments, at any depth.
+The behaviour stays that of rrdnsd: each node probes once a second, a single probe decides, and fail-open
+applies only if it is enabled. Keys that begin with an underscore are comments, at any depth.
 """
 
 import dataclasses

@@ -83,7 +83,10 @@ def read_push_tokens(draft: ConfigDraft, targets: Sequence[tuple[Target, KeyPath
 
 
 def objects_of(draft: ConfigDraft, kind: Kind[S]) -> Iterator[tuple[S, KeyPath]]:
-    """Yield the objects of a kind with their paths. They are found by their type, so a kind only needs a key in ``Root``."""
+    """Yield the objects of a kind, each with its path in the file.
+
+    The objects are found by their type, so a new kind only needs a key in ``Root``.
+    """
     for section in keys_of(Root).values():
         if not section.is_list:
             table = getattr(draft.root, section.attribute)

@@ -65,7 +65,10 @@ _UNSIGNED = "warning: the zone is signed now and the file is not; while the pare
 _LOSES_FAILOVER = "replaces an ALIAS to a service, so this name will also give servers that are down or drained"
 _NO_DEFAULT_SERVERS = "the cluster has no default name servers yet: create the zone first, then import it"
 TRIED_CHANGES_MAX = 100_000
-"""A preview runs an import of up to this number of RRsets on a copy of the State. Freeing a larger copy would stop all threads."""
+"""Maximum number of changed RRsets for which a preview tries the import.
+
+The preview runs the import on a copy of the State. Freeing a larger copy would stop all threads.
+"""
 _UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; the import may still be refused"
 
 
@@ -235,8 +238,8 @@ def plan_file(
 ) -> ImportPlan:
     """Read a zone file and compare it with the zone. Raises ``ImportRefused`` with every bad line.
 
-    A new zone gets ``default_servers`` if the file has no NS records. Without ``shows_lines`` the findings do not name lines.
-    With ``replaces_servers`` the name servers in the file do not count.
+    A new zone gets ``default_servers`` if the file has no NS records. If ``shows_lines`` is false, the findings
+    do not name lines. If ``replaces_servers`` is true, the name servers in the file are ignored.
     """
     if find_cloudflare_zone(open_text(file).read(HEADER_CHARACTERS)) is not None:
         detail = "the file is a Cloudflare export, whose TTLs and comments have special meanings"
@@ -382,9 +385,10 @@ def _review_answered(
 
 
 def _find_checked_names(state: State, rrsets: list[RRset]) -> set[Name]:
-    """Return the names at which these records are exactly the endpoints of the service there, or behind the ALIAS there.
+    """Return the names at which these records are exactly the endpoints of a service.
 
-    The records would name the same servers, but without failover. So the ALIAS stays, and leaving them out is no loss.
+    The service is either at that name or behind an ALIAS at that name. The records would name the same servers,
+    but without failover. So the ALIAS stays, and nothing is lost by leaving the records out.
     """
     given: dict[Name, set[str]] = {}
     for rrset in rrsets:

@@ -216,7 +216,11 @@ def build_reports(plans: list[ZoneImportPlan]) -> list[ImportReport]:
 
 
 def iter_commands(state: State, plans: list[ZoneImportPlan]) -> Iterator[BatchCommand]:
-    """Yield the entries that stage all zones, and the one that applies them with their services. Raises ``ImportRefused``."""
+    """Yield the log entries that import all zones together.
+
+    The first entries stage the zones, and the last one applies them along with their services. Raises
+    ``ImportRefused`` if the services form a loop.
+    """
     group = uuid4().hex
     commits: list[Step] = []
     staged = [plan.records for plan in plans if plan.changes_records]

@@ -25,7 +25,10 @@ def find_bootstrap_problems(status: RaftStatus) -> Iterator[StatusProblem]:
 
 
 def explained_nodes(status: RaftStatus) -> set[str]:
-    """Return the nodes whose refusals these problems explain. The advice for a single refusal would be wrong for them."""
+    """Return the nodes whose refusals are explained by the problems of this module.
+
+    The usual advice for a single refusal would be wrong for these nodes.
+    """
     survey = status.survey
     if survey.other_clusters:
         return {status.node, *_connected(status), *survey.other_clusters}

@@ -3,8 +3,9 @@
 The modules ``*_problems`` beside this one find them, by subject. Clients without the scope ``admin``
 read these texts, so no text contains the name of a token.
 
-Every node evaluates this list periodically (``node.daemon.problem_monitor``), so keep it cheap. Code and subject identify
-a problem in log lines and notifications: they must stay the same while it lasts. Codes are labels of a metric.
+Every node evaluates this list periodically (``node.daemon.problem_monitor``), so keep it cheap. The code and
+the subject identify a problem in log lines and notifications, so they must stay the same while it lasts. The
+codes are also labels of a metric.
 """
 
 from collections import defaultdict

@@ -106,9 +106,10 @@ def monitor_row(context: NodeContext) -> NodeStatus:
 
 
 def find_own_problems(context: NodeContext, answers: Mapping[str, PeerAnswer]) -> list[StatusProblem]:
-    """Return the problems of the status without building the document. A replica leaves out those of other nodes.
+    """Return the problems of the status without building the whole document.
 
-    It takes a context ``for_thread``, and continues the scan of signatures: call it periodically, from one thread at a time.
+    A replica leaves out the problems of other nodes. The context must come from ``for_thread``. Each call
+    continues the scan of signatures, so call this periodically, and from one thread at a time.
     """
     state = context.state()
     replica = context.cluster.status()
@@ -323,7 +324,10 @@ def node_rows(
 
 
 def _read_status(answer: PeerAnswer) -> NodeStatus | str:
-    """Return the status that a node has sent, or why there is none. A node of another version may send something else."""
+    """Return the status that a node has sent, or the reason why there is none.
+
+    A node of another version may send something that this version cannot read.
+    """
     if answer.row is None:
         return answer.error
     try:

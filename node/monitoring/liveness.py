@@ -90,7 +90,8 @@ class LivenessChecks:
         return ""
 
     def _probe_problem(self) -> str:
-        # The summary visits every endpoint, and anybody can ask. So the requests of one turn of the event loop share it.
+        # The summary visits every endpoint, and anybody can ask for it. So all requests in one turn of the
+        # event loop share the same summary.
         if self._summary is None:
             self._summary = self._prober.summary()
             asyncio.get_running_loop().call_soon(setattr, self, "_summary", None)

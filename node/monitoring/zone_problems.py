@@ -19,7 +19,10 @@ SIGNATURE_DAYS = 7
 """Signatures that end within this many days are a problem: the leader renews them 10 days before."""
 DAY_S = 86_400
 SECONDARY_SIGNATURE_S = DAY_S
-"""In secondary zones, signatures that end within this many seconds are a problem: other signers renew later, Knot DNS by default less than two days before."""
+"""In secondary zones, signatures that end within this many seconds are a problem.
+
+Other signers renew later than we do. By default, Knot DNS renews a signature less than two days before it ends.
+"""
 SCAN_NAMES_MAX = 10_000
 """Maximum number of names whose signatures one call of ``scan_signatures`` reads."""
 RESCAN_S = 600.0

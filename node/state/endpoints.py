@@ -99,9 +99,10 @@ def has_only_ipv6(stored: ServiceState, key: str) -> bool:
 
 
 def is_checked_by_address(service: Service, endpoint: Endpoint) -> bool:
-    """Return whether the nodes vote on each address of this endpoint, which is a host name or one of its addresses.
+    """Return whether the nodes vote on each address of this endpoint separately.
 
-    Otherwise the addresses have the verdict of the name: heartbeats and a ``probe_address`` say nothing about one of them.
+    The endpoint is a host name or one of its addresses. Without separate votes, the addresses share the verdict
+    of the name: heartbeats and a ``probe_address`` say nothing about any single address.
     """
     is_probed = service.check.kind not in ("none", "push") and not endpoint.probe_address
     return is_probed and service.answer == "addresses"
@@ -184,7 +185,8 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
     published = set(stored.published)
     served = published.difference(stored.unproven)
 
-    # During maintenance, probes must not change the answer: neither by a verdict, nor by a hold or a refused connection.
+    # During maintenance, probes must not change the answer, whether through a verdict, through a hold or
+    # through a refused connection.
     frozen = stored.frozen_verdicts
     verdicts = {key: state.verdict for key, state in stored.endpoints} | frozen
     holds = {key: state.hold.kind for key, state in stored.endpoints if state.hold and key not in frozen}

@@ -30,7 +30,10 @@ def describe_field_change(field: str, before: str, after: str) -> str:
 
 
 def field_values(before: Any, after: Any, prefix: str = "") -> dict[str, str]:
-    """Return the fields that differ as values of an event: ``before.ttl`` and ``after.ttl``, with a prefix for ``ttl``."""
+    """Return the fields that differ, as the values of an event.
+
+    For example, a changed ``ttl`` gives ``before.ttl`` and ``after.ttl``. ``prefix`` goes in front of ``ttl``.
+    """
     values = {}
     for field, old, new in _changed_fields(before, after):
         values[f"before.{prefix}{field}"] = old[:_VALUE_CHARACTERS_MAX]

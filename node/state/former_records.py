@@ -210,7 +210,10 @@ def rrset_losses(old: RRset, new: RRset | None) -> list[_Loss]:
 
 
 def _unsigned_class_losses(state: State, apex: Name) -> list[_Loss]:
-    """Return the records of classes in a zone that gets signed: from now on, they have at most the TTL of the others."""
+    """Return the records of client classes in a zone that becomes signed, as losses.
+
+    From now on, their TTL is at most that of the records for all other clients.
+    """
     try_charge(len(state.class_rrsets))
     rows = (row for rows in state.class_rrsets.values() for row in rows if row.zone == apex)
     losses = [loss for row in rows for loss in rrset_losses(row.rrset, None)]

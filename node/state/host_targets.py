@@ -67,10 +67,11 @@ class _Redirection(NamedTuple):
 
 
 def readable_zones(zone: Name, host: str, writable_zones: tuple[Name, ...] | None) -> tuple[Name, ...] | None:
-    """Return ``HostState.zones`` for a new host name of a publisher in ``zone``; ``writable_zones`` is that of the ``Entry``.
+    """Return ``HostState.zones`` for a new host name of a publisher in ``zone``.
 
-    A client does not read the zones of other tenants from the State. It would learn addresses that its lookups must
-    not reveal, and each of their writes would have to follow up its host names.
+    ``writable_zones`` comes from the ``Entry``. A client does not read the zones of other tenants from the
+    State. It would learn addresses that its lookups must not reveal, and each write of these tenants would have
+    to follow up the client's host names.
     """
     if writable_zones is None:
         return None

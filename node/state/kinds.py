@@ -1,7 +1,7 @@
 """Kinds of objects, such as catalogs and tokens, and the changes of such objects.
 
-A plain object is a struct, its *spec*, in a ``Row`` of a table of the State. Its ``Kind`` gives it the commands ``Put`` and
-``Delete``, events, the audit log, undo, plans, the comparison with a backup, and its scopes.
+A plain object is a struct, its *spec*, in a ``Row`` of a table of the State. Its ``Kind`` gives it the commands
+``Put`` and ``Delete``, events, the audit log, undo, plans, the comparison with a backup, and its scopes.
 ``node.state.all_kinds`` lists these kinds.
 
 Services have their own commands, and use only ``BaseKind``: see ``node.state.changes.service_kinds``.
@@ -194,8 +194,8 @@ class BaseKind(ABC, Generic[S]):
 class Kind(BaseKind[S]):
     """The rules for one kind of plain object.
 
-    There are three hooks: ``apply``, ``view`` and ``can_undo``. Write any other special rule by hand where it is needed,
-    as ``backup``, ``plan`` and ``undo`` do for classes and secondary zones.
+    There are three hooks: ``apply``, ``view`` and ``can_undo``. Write any other special rule by hand where it
+    is needed, as ``backup``, ``plan`` and ``undo`` do for classes and secondary zones.
     """
 
     since: int = 1

@@ -6,14 +6,18 @@ import msgspec
 from immutables import Map
 
 RESERVE_DIVISOR = 20
-"""An owner's reserve is the limit divided by this. A client has at most 16 zones, so its reserves stay below the limit."""
+"""An owner's reserve is the limit divided by this number.
+
+A client has at most 16 zones, so the sum of its reserves stays below the limit.
+"""
 
 
 def fits_share(total: int, own: int, limit: int) -> bool:
     """Return whether a store may have ``total`` items, of which ``own`` belong to the owner that adds one.
 
-    Up to the limit, anybody may add items. Then each owner still has a reserve of 5 % of it, until the store is twice as large.
-    With a limit of 1,000 that one owner has used up, that owner is refused, and each other one can still have 50 items.
+    Up to the limit, anybody may add items. Beyond it, each owner still has a reserve of 5 % of the limit, until
+    the store holds twice the limit. For example, if one owner has used up a limit of 1,000, that owner is
+    refused, and each of the others can still have 50 items.
     """
     return total <= limit or (own <= limit // RESERVE_DIVISOR and total <= 2 * limit)
 
@@ -54,7 +58,10 @@ class Shares(msgspec.Struct, frozen=True):
 
     by_owner: "Map[str, Share]" = Map()
     following: "Map[int, int]" = Map()
-    """The number of the same owner's next item, by item: a linked list for each owner, so that the oldest needs no search."""
+    """For each item, the number of the same owner's next item.
+
+    This forms a linked list for each owner, so that the oldest item can be found without a search.
+    """
     size: int = 0
 
     def with_item(self, owner: str, number: int, size: int) -> "Shares":

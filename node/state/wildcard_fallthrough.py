@@ -1,8 +1,8 @@
 """Finds services and ALIAS records for which other servers answer worse than the nodes while they have no address.
 
-The nodes answer NODATA for such a name. Zone transfers and pushes carry only records, so elsewhere a name without any
-does not exist. That gives NXDOMAIN, which sends nobody anywhere, unless a wildcard answers instead (RFC 4592). And other
-servers give such an answer the negative TTL of the whole zone.
+The nodes answer NODATA for such a name. Zone transfers and pushes carry only records, so elsewhere a name
+without any does not exist. That gives NXDOMAIN, which sends nobody anywhere, unless a wildcard answers instead
+(RFC 4592). And other servers give such an answer the negative TTL of the whole zone.
 """
 
 from bisect import bisect_left

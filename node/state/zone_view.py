@@ -1,7 +1,7 @@
 """The view of the State for a client that may read only some zones.
 
-A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is added here,
-or until its ``Kind`` has a ``view``.
+A view begins empty and gets what belongs to these zones. So a new field of the State stays hidden until it is
+added here, or until its ``Kind`` has a ``view``.
 
 The history of a zone begins with its latest creation. ``ZoneView.shows_history`` decides for events and audit entries.
 """

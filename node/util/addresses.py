@@ -249,6 +249,9 @@ _IP_FREEBIND = 15  # Linux, also for IPv6 sockets
 
 
 def allow_unassigned(unbound: socket.socket) -> None:
-    """Let a socket bind an address that the machine does not have yet. It gets packets as soon as the address is there."""
+    """Let a socket bind an address that the machine does not have yet.
+
+    The socket receives packets as soon as the address is assigned.
+    """
     with contextlib.suppress(OSError):
         unbound.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)

@@ -17,7 +17,10 @@ SLICE_S = 0.002
 """After working for this many seconds, a thread sleeps, so that the event loop and Raft can run."""
 PAUSE_S = 0.0002
 URGENT_PAUSES_MAX = 25
-"""Further pauses of ``SLICE_S`` while another thread has urgent work. So a request slows down, but never stands still."""
+"""Maximum number of extra pauses while another thread has urgent work.
+
+Each pause lasts ``SLICE_S``. Because of this limit, a request slows down but never stands still.
+"""
 _CHECK_INTERVAL_S = 0.0002
 WORK_S_MAX = 30.0
 """Processor time that one request may use."""
@@ -52,7 +55,8 @@ _urgent_threads: set[int] = set()
 def urgent_work() -> Iterator[None]:
     """Let the work of requests pause during the block.
 
-    Threads take equal turns. Beside four busy requests, a log entry would take five times as long, and votes wait for it.
+    Threads take equal turns. Beside four busy requests, a log entry would take five times as long to apply, and
+    votes would have to wait for it.
     """
     thread_id = threading.get_ident()
     _urgent_threads.add(thread_id)

@@ -15,8 +15,8 @@ A value has up to three forms:
 - written: in TOML and JSON ("5s"). ``Text`` converts it, also for references to secrets and files.
 - typed: in an option or a form ("5"). ``Field.read_typed`` makes the written form of it.
 
-Tuples are lists, and a ``Spec`` in a ``Spec`` is a nested table. A field without a ``Key`` is only stored. A ``ClassVar``
-with a ``Key`` is only written, and ``from_keys`` and ``to_keys`` translate it.
+Tuples are lists, and a ``Spec`` in a ``Spec`` is a nested table. A field without a ``Key`` is only stored. A
+``ClassVar`` with a ``Key`` is only written, and ``from_keys`` and ``to_keys`` translate it.
 """
 
 import functools
@@ -415,7 +415,8 @@ def find_problem(spec: Spec) -> str | None:
 def fields_of_type(spec: type[Spec], own: str, keys_by_type: Mapping[Any, str]) -> list[Field]:
     """Return the keys that an object of the type ``own`` can have.
 
-    ``keys_by_type`` has the keys that depend on the type, like ``{"webhook": "url! secret"}``; ``!`` marks a required one.
+    ``keys_by_type`` lists the keys that depend on the type, as in ``{"webhook": "url! secret"}``. A key that
+    ends with ``!`` is required.
     """
     own_words = keys_by_type[own].split()
     dependent_names = " ".join(keys_by_type.values()).replace("!", "").split()

@@ -1,7 +1,7 @@
 """Standard error, standard output and journald, without waiting for their readers.
 
-The descriptors stay blocking. Other processes share that flag, such as the shell of a terminal, and it has no effect on a
-file whose disk hangs. So one thread does the writes.
+The descriptors stay blocking. Other processes share that flag, such as the shell of a terminal, and it has no
+effect on a file whose disk hangs. So one thread does the writes.
 """
 
 import io
@@ -75,7 +75,10 @@ class QueuedStream(io.TextIOBase):
 
 
 def queue_standard_streams() -> QueuedStream:
-    """Replace ``sys.stdout`` and ``sys.stderr``, which warnings, tracebacks and libraries also use; return the latter."""
+    """Replace ``sys.stdout`` and ``sys.stderr`` with queued streams.
+
+    This also covers warnings, tracebacks and libraries, which write to them. Returns the new ``sys.stderr``.
+    """
     sys.stdout = _queued(sys.stdout)
     sys.stderr = stderr = _queued(sys.stderr)
     return stderr

@@ -2,8 +2,8 @@
 
 Lines are repeated if their event and texts are the same; numbers may differ. Info lines are not limited.
 
-Fields in journald are ``MESSAGE``, ``PRIORITY``, ``SYSLOG_IDENTIFIER``, ``CODE_FILE``, ``CODE_LINE``, ``CODE_FUNC``, and
-``QDNS_…`` for each value of the line.
+Fields in journald are ``MESSAGE``, ``PRIORITY``, ``SYSLOG_IDENTIFIER``, ``CODE_FILE``, ``CODE_LINE``,
+``CODE_FUNC``, and ``QDNS_…`` for each value of the line.
 """
 
 import asyncio

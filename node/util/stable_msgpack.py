@@ -49,7 +49,10 @@ def _with_default_objects(value: Any) -> Any:
 
 @cache
 def _unstable_fields(struct: type[msgspec.Struct]) -> list[tuple[str, object, bool]]:
-    """Return the fields to look at, each with its default and with whether it can hold structs that have such fields."""
+    """Return the fields that have an unstable default or can contain one.
+
+    Each item has the field's name, its default, and whether it can hold structs that have such fields.
+    """
     unstable = []
     for field in msgspec.structs.fields(struct):
         is_nested = _can_hold_unstable(field.type, set())

@@ -22,7 +22,8 @@ logger = structlog.get_logger()
 def exit_at_once() -> NoReturn:
     """End the process with ``EXIT_TRY_AGAIN``, from any thread.
 
-    An orderly shutdown needs memory, and could hang. To the UDP workers this looks like a crash, so they keep answering.
+    An orderly shutdown needs memory, and could hang. To the UDP workers, the immediate exit looks like a crash,
+    so they keep answering queries.
     """
     try:
         log_queue.flush()

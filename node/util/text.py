@@ -123,7 +123,10 @@ class Glob:
         return _has_in_order(self._pieces, text)
 
     def _matches_characters(self, text: str) -> bool:
-        """Simulate all matches at once: bit N is set if the text so far matches the first N characters of the pattern."""
+        """Return whether the text matches, by following all possible matches at once.
+
+        Bit N of ``reached`` is set if the text so far matches the first N characters of the pattern.
+        """
         reached = 1
         masks = self._masks
         any_ = self._any

@@ -44,8 +44,8 @@ _abandoned_lock = threading.Lock()
 def start_thread(work: Callable[[], object]) -> None:
     """Run ``work`` in a new daemon thread. Raises ``RuntimeError`` at a limit of threads or memory.
 
-    ``threading.Thread.start`` never returns if the new thread has no memory for its first call. That would stop an event
-    loop for good, even after a short lack of memory.
+    ``threading.Thread.start`` never returns if the new thread has no memory for its first call. That would stop
+    an event loop for good, even after a short lack of memory.
     """
     starting = threading.Lock()
     starting.acquire()
@@ -69,8 +69,9 @@ async def run_in_own_thread(
 ) -> T:
     """Return the result of a call that runs at once, in a new thread.
 
-    ``subject`` is what the call may wait for, such as a path or a host name. Raises ``TimeoutError`` if ``ABANDONED_MAX``
-    earlier calls still wait for it. ``discard`` gets the result if the caller was cancelled.
+    ``subject`` is what the call may wait for, such as a path or a host name. Raises ``TimeoutError`` if
+    ``ABANDONED_MAX`` earlier calls are still waiting for the same subject. If the caller was cancelled, the
+    result is passed to ``discard``.
     """
     if _abandoned[subject] >= ABANDONED_MAX:
         raise TimeoutError(errno.ETIMEDOUT, "earlier attempts still hang")
@@ -102,9 +103,10 @@ async def run_in_own_thread(
 
 
 async def run_in_own_loop(subject: object, call: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of a coroutine that computes for long between its awaits. It gets its own thread and event loop.
+    """Run a coroutine in its own thread and event loop, and return its result.
 
-    Cancelling the caller cancels it at its next await. See ``run_in_own_thread`` for ``subject``.
+    This is for coroutines that compute for a long time between their awaits. If the caller is cancelled, the
+    coroutine is cancelled at its next await. See ``run_in_own_thread`` for ``subject``.
     """
     cancellation: Future[None] = Future()
 

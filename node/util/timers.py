@@ -7,7 +7,10 @@ import asyncio
 
 _Moment = tuple[asyncio.AbstractEventLoop, float]
 _sleepers: dict[_Moment, list[asyncio.Future[None]]] = {}
-"""The tasks that wait for a moment share one timer. Timers of their own would also be rounded to different milliseconds."""
+"""The tasks that wait for each moment.
+
+They share one timer. Separate timers would also be rounded to different milliseconds.
+"""
 
 
 async def next_period(period_s: float) -> None:

@@ -47,7 +47,10 @@ class Model:
     __slots__ = ()
 
     def problems(self) -> Iterable[tuple[str, str]]:
-        """Return the broken rules between keys, each as a key and a sentence. An empty key stands for the whole table."""
+        """Return the violations of rules that involve several keys.
+
+        Each violation is a key and a sentence. An empty key stands for the whole table.
+        """
         return ()
 
     @classmethod
@@ -71,7 +74,10 @@ class Parse:
 
 @dataclass(frozen=True, slots=True)
 class Text(Parse):
-    """In ``Annotated``: the annotated type is the stored one. ``function`` makes it from a value of the type ``written``."""
+    """Marks, in ``Annotated``, a value that is written differently than it is stored.
+
+    The annotated type is the stored one. ``function`` makes the stored value from a value of the type ``written``.
+    """
 
     write: Callable[[Any], Any]
     written: Any = str
@@ -79,7 +85,10 @@ class Text(Parse):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ValueLimits:
-    """In ``Annotated``: limits of the stored value. Unlike those of ``msgspec.Meta``, they do not keep it from being decoded."""
+    """Limits of the stored value, for use in ``Annotated``.
+
+    Unlike the limits of ``msgspec.Meta``, they do not prevent a value that breaks them from being decoded.
+    """
 
     ge: int | None = None
     le: int | None = None

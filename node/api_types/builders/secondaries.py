@@ -16,7 +16,10 @@ LATE_S = 60
 """Seconds that a secondary may be behind without a warning; less if the SOA refresh is shorter."""
 
 _SERIAL_MARGIN = 1000
-"""The advised serial exceeds the secondary's by this much. The next one may be in use for other data on another secondary."""
+"""How far the advised serial exceeds that of the secondary.
+
+The very next serial would not do, because another secondary may already use it for other data.
+"""
 _INCREMENT_MAX = MODULUS // 2 - 1
 """A serial that is raised by more does not count as newer (RFC 1982 section 3.1)."""
 
@@ -98,7 +101,10 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
 
 
 def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:
-    """Say how to make a secondary with this serial transfer the zone. Its answer may be forged, so the operator decides."""
+    """Say how to make a secondary with this serial transfer the zone.
+
+    The secondary's answer may be forged, so the decision is left to the operator.
+    """
     name = format_name(zone.name)
     force = f"force a transfer on the secondary; with BIND: rndc retransfer {shlex.quote(name)}"
     if is_read_only(state, zone):

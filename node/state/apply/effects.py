@@ -6,7 +6,8 @@ permitted there, whether a client, a foreign primary or the cluster's own schedu
 - the NS and DS records that delegate the command's zones
 - the signals of their first DS, in a zone that exists for that purpose
 
-A new zone also takes names from the zone above it. That needs rights to the zone above, unless it does not use these names.
+A new zone also takes over names from the zone above it. That requires rights to the zone above, unless that
+zone does not use these names.
 """
 
 from collections.abc import Collection, Iterator

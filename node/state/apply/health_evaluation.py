@@ -105,8 +105,8 @@ def evaluate_service(
 ) -> None:
     """Update the verdicts of all endpoints, then the published records.
 
-    ``former_values`` and ``former_ttl`` are the ``record_values`` and the served TTL from before a change of the host names.
-    ``with_former_holds`` is the service from before a change of its holds or verdicts.
+    ``former_values`` and ``former_ttl`` are the ``record_values`` and the served TTL from before a change of
+    the host names. ``with_former_holds`` is the service from before a change of its holds or verdicts.
     """
     service_state = draft.state.services[fqdn]
     if former_values is None:
@@ -347,7 +347,8 @@ def _update_verdict(
 ) -> EndpointState:
     """Rules 1 and 2: return the row with its new verdict. ``sites`` has the site of each member."""
     service = service_state.service
-    # Only the nodes in ``sites`` count. With ``probe_from`` of three nodes, two are a majority even in a cluster of five.
+    # Only the nodes in ``sites`` count. If ``probe_from`` names three nodes, two of them are a majority, even
+    # in a cluster of five.
     if endpoint.probe_from:
         sites = {name: site for name, site in sites.items() if name in endpoint.probe_from}
 
@@ -382,7 +383,11 @@ def _update_verdict(
 
 
 def _counts_for_holds(before: EndpointState, after: EndpointState) -> bool:
-    """Return whether a changed verdict is a flap or a recovery. A first one is not, nor is a fault of our own network."""
+    """Return whether a changed verdict counts as a flap or a recovery.
+
+    The first verdict of an endpoint does not count, and neither does an outage that our own
+    network may have caused.
+    """
     is_first = before.verdict == "undecided" or before.is_new
     return not is_first and not before.is_blind and not after.is_blind
 

@@ -53,10 +53,11 @@ Row = tuple[str, EndpointState]
 
 
 def with_address_rows(draft: Draft, stored: ServiceState, *, is_created: bool = False) -> ServiceState:
-    """Return the service with a row for each endpoint and each address, and without the overrides of other rows.
+    """Return the service with a row for each endpoint and each address.
 
-    ``stored.endpoints`` must have the defined and the replaced endpoints, in any order. An address keeps its row when it
-    moves to another host name. With ``is_created``, no address is new: nothing else could be published meanwhile.
+    The overrides of any other rows are removed. ``stored.endpoints`` must contain the defined and the replaced
+    endpoints, in any order. An address keeps its row when it moves to another host name. With ``is_created``,
+    no address counts as new, because nothing else could be published in the meantime.
     """
     service = stored.service
     states = dict(stored.endpoints)
@@ -272,7 +273,8 @@ def _limit_former_rows(rows: Sequence[Row], overrides: Mapping[str, Override]) -
 def without_deleted_names(stored: ServiceState) -> ServiceState:
     """Rule 7: drop the last addresses of host names that were deleted from our zones, if another endpoint is up.
 
-    They are kept for an hour in case the deletion is a mistake, but a server that signs off must not get clients that long.
+    Otherwise the addresses are kept for an hour, in case the deletion is a mistake. But a server that signs off
+    must not get clients for that long.
     """
     deleted = {
         endpoint.key for endpoint in stored.service.endpoints if _is_deleted(stored.hosts.get(endpoint.key))

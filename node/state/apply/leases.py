@@ -442,7 +442,10 @@ def _expire_in(draft: Draft, zone: Zone | None, keys: tuple[LeaseKey, ...]) -> N
 
 
 def _expiry_weight(draft: Draft, zone: Name, rrset: RRset | None) -> int:
-    """Return the number of ordinary RRsets that this one counts as: large ones, long names and signatures take longer."""
+    """Return how many ordinary RRsets this one counts as when its lease expires.
+
+    An RRset takes longer to remove if it is large, has a long name or is signed.
+    """
     if rrset is None:
         return 1
     steps = 4 * comparison_steps(rrset.type, rrset.rdatas) + 2 * len(rrset.rdatas) + 2 * len(rrset.name)

@@ -498,7 +498,11 @@ def _correct_future_times(draft: Draft, fqdn: Name, now_ms: int) -> None:
 
 
 def _correct_maintenance(maintenance: Maintenance | None, now_ms: int) -> Maintenance | None:
-    """Maintenance "from now" moves like an override. One with a given start keeps its times, and waits for them again."""
+    """Adjust a maintenance window after the clock has gone back.
+
+    Maintenance that was set to begin "from now" moves like an override. Maintenance with a given start keeps
+    its times, and waits again if that start is now in the future.
+    """
     if maintenance is None:
         return None
     if not maintenance.from_ms:

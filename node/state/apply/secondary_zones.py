@@ -125,7 +125,11 @@ def restored_zones(rows: dict[Name, SecondaryState], content: State, index: int)
 
 
 def _can_undo(change: Change[SecondaryZone], before: State, after: State) -> bool:
-    """Leave out the members of catalogs, and zones that were or became the cluster's own: undo would lose their records."""
+    """Return whether this change of a secondary zone can be undone.
+
+    That excludes the members of catalogs, and zones that were or became the cluster's own, because an undo
+    would lose their records.
+    """
     name = change.key
     if catalog_of(before, name) is not None or catalog_of(after, name) is not None:
         return False

@@ -827,8 +827,8 @@ def format_minute(time_s: int) -> str:
 def signing_work(state: State, name: Name, now_s: int) -> Iterator[KeepSignatures | None]:
     """Yield the commands that bring a zone's signatures up to date, to be committed one after the other.
 
-    Yields None after each thousand names without work. It looks at the zone as it is now: changes that follow are signed
-    when they are applied.
+    Yields None after each thousand names without work. The function looks at the zone as it is now, because
+    later changes are signed when they are applied.
     """
     zone = state.zones[name]
     signing = state.signing[name]

@@ -1,7 +1,8 @@
 """Move the signing time of a zone forward, or back after a wrong clock.
 
-If the clock goes back, either it was ahead before, or it is behind now. A single node cannot tell which. So for
-``DOUBT_S`` new signatures begin at the earlier time and end after the later one, and resolvers accept them in both cases.
+If the clock goes back, either it was ahead before, or it is behind now. A single node cannot tell
+which. So for ``DOUBT_S`` new signatures begin at the earlier time and end after the later one, and
+resolvers accept them in both cases.
 """
 
 from msgspec.structs import replace

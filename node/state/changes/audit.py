@@ -1,7 +1,7 @@
 """The audit log: who changed what, when and why.
 
-It has an entry for each log entry that somebody asked for. Votes, leases that end, pushes, signatures and log-ins are left
-out, so they cannot push out older entries. ``node.state.changes.audit_log`` keeps the entries.
+It has an entry for each log entry that somebody asked for. Votes, leases that end, pushes, signatures and
+log-ins are left out, so they cannot push out older entries. ``node.state.changes.audit_log`` keeps the entries.
 
 An entry holds the changed objects before and after. Address records of a service or ALIAS count as absent.
 """
@@ -100,7 +100,11 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     """The names of the changed maps. A few versions of a map's contents would push out all other entries."""
     objects: tuple[_EncodedChange, ...] = ()
     limited: tuple[tuple[Name, bool, tuple[str, ...]], ...] = ()
-    """The former ``has_limited_check`` and ``limited`` of changed services that had any, and limited targets of ALIAS records."""
+    """What was limited before the change, by name.
+
+    For each changed service that had either, this holds the former ``has_limited_check`` and ``limited``. It
+    also holds the limited targets of ALIAS records.
+    """
     metadata: tuple[tuple[Name, str, Values, Values], ...] = ()
     """Zone, key, and the values before and after. New zones are left out: undo deletes them as a whole."""
 

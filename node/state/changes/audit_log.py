@@ -4,7 +4,8 @@ Each owner has a share of the log. An owner is one actor, or all tokens of one u
 An owner that exceeds its share loses its own data, oldest first:
 
 1. The former and new values of its entries go, which undo needs. Who changed what and when stays.
-2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which kinds, and in which zones.
+2. Its entries go. Until they are ``KEPT_DAYS`` old, a summary for each day says how many there were, of which
+   kinds, and in which zones.
 
 When the whole log is full, expired entries go first, and then those of owners with large shares.
 """

@@ -1,8 +1,8 @@
 """Keep the events of quiet zones after a busy zone has pushed them out of the newest ones.
 
-The newest events have no gaps, as streams and notifications need all of them. At 200 writes per second they cover less than a minute,
-and a receiver that is down for longer would never learn of an ``endpoint.down``. So events that are not about single
-records move on to ``State.older_events``, where each zone has its share.
+The newest events have no gaps, as streams and notifications need all of them. At 200 writes per second they
+cover less than a minute, and a receiver that is down for longer would never learn of an ``endpoint.down``. So
+events that are not about single records move on to ``State.older_events``, where each zone has its share.
 """
 
 from collections import Counter

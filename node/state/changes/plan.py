@@ -1,7 +1,8 @@
 """Compare the State with a file, and make the commands that remove the differences.
 
-A request has one line of JSON for the header, then one for each part of at most a few hundred records, so that a node
-decodes a large request in small steps. The node must read the format of the client; otherwise unknown keys would be lost.
+A request has one line of JSON for the header, then one for each part of at most a few hundred records, so that
+a node decodes a large request in small steps. The node must be able to read the format that the client uses,
+because the keys that it does not know would otherwise be lost.
 
 The file decides about the zones, services and push targets that it names, and about all records of a zone for which it
 has any, except addresses of services, leased records, ACME challenges, and unlisted RRsets that match its ``ignore``.

@@ -1,7 +1,7 @@
 """The kinds that give services their audit entries, plans and undo.
 
-Services keep their own commands. The overrides and the maintenance of a service are objects of their own here, as people
-set and undo them apart from its definition.
+Services keep their own commands. The overrides and the maintenance of a service are objects of their own here,
+as people set and undo them apart from its definition.
 """
 
 from collections.abc import Collection, Iterator

@@ -1,8 +1,9 @@
 """Split a large change into parts, which take effect together with the last log entry.
 
-No heartbeats are sent while an entry is applied, so one entry cannot change a large zone. Instead, ``StageImport``
-commands change a copy of the zone part by part, and nobody answers from that copy. One ``CommitImport`` then puts it in
-place (see ``node.state.apply.zone_import``). Each part must leave a valid zone, so the order of the changes matters here.
+No heartbeats are sent while an entry is applied, so one entry cannot change a large zone. Instead,
+``StageImport`` commands change a copy of the zone part by part, and nobody answers from that copy. One
+``CommitImport`` then puts it in place (see ``node.state.apply.zone_import``). Each part must leave a valid
+zone, so the order of the changes matters here.
 """
 
 from collections.abc import Callable, Iterable, Iterator

@@ -283,7 +283,8 @@ def _undo_metadata(builder: _ChangeBuilder, changes: AuditedChanges) -> None:
 def _undo_plain_objects(builder: _ChangeBuilder, changes: list[Change[Any]]) -> None:
     """Undo the changes of plain objects.
 
-    A push token works only with the URL that it was made for. So a target and its token are undone together or not at all.
+    A push token works only with the URL that it was made for. So the changes of a target and of its token are
+    undone together or not at all.
     """
     kept_targets = set()
     for change in changes:
@@ -434,8 +435,9 @@ def _undo_services(
 def _why_name_stays(state: State, zone: Name, name: Name, index: int, restored: Container[Name] = ()) -> str:
     """Return why what the entry ``index`` created at a name must not be deleted; empty if it may be.
 
-    Example: BIND has long had www, and a new service checks its addresses. Deleting the service would delete them there.
-    Only a target of whole zones gets plain records, such as those that the undo gives back to the ``restored`` names.
+    For example, BIND has long had www, and a new service checks its addresses. Deleting the service would
+    delete these addresses from BIND. Only a target of whole zones gets plain records, such as those that the
+    undo gives back to the ``restored`` names.
     """
     for target, row in state.whole.targets.items():
         gets_plain_records = row.spec.records == "all"
@@ -512,7 +514,10 @@ def _former_rrset(rrset: RRset) -> RRset:
 
 
 def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:
-    """Return an SOA with this serial, and any other RRset as it is. Every change moves the serial, so it is not compared."""
+    """Return an SOA with this serial, or any other RRset unchanged.
+
+    Every change of a zone moves its serial, so the serial must not count when RRsets are compared.
+    """
     return soa_with_serial(rrset, serial) if rrset is not None and rrset.type == SOA else rrset
 
 

@@ -172,9 +172,9 @@ class ChangeZone(RecordsCommand, frozen=True):
 class StageImport(BaseCommand, frozen=True):
     """Apply part ``part`` (from 0) of a large change to a copy of the zone that is not served.
 
-    The first part copies the zone, which must have the serial ``if_serial``, or creates it with ``create``. The last part may be
-    sent again. An import that is not committed is dropped after a while. Zones that are imported together have the same ``id``
-    up to a dot: as long as one of them progresses, all stay.
+    The first part copies the zone, which must have the serial ``if_serial``, or creates it with ``create``. The
+    last part may be sent again. An import that is not committed is dropped after a while. Zones that are
+    imported together have the same ``id`` up to a dot, and all of them are kept as long as one makes progress.
     """
 
     scope = "records:write"
@@ -259,7 +259,8 @@ class FirstHealth(msgspec.Struct, frozen=True, omit_defaults=True):
 class PutService(BaseCommand, frozen=True):
     """Create or replace a service; votes on remaining addresses are kept.
 
-    This cannot be a ``Put``: the rights to a service depend on its zone, and the command says whether its author is limited.
+    This cannot be a ``Put``: the rights to a service depend on its zone, and the command says whether
+    its author is limited.
     """
 
     scope = "services:write"

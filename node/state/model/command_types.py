@@ -277,8 +277,8 @@ class Prerequisite(msgspec.Struct, frozen=True):
 class LeaseRequest(msgspec.Struct, frozen=True):
     """Grant, renew or end a lease.
 
-    ``ttl_s`` is its duration, 0 for no end. None ends a directory that was created explicitly: it then exists as long as
-    there is something below it.
+    ``ttl_s`` is its duration, 0 for no end. None ends a directory that was created explicitly: it then exists
+    as long as there is something below it.
     """
 
     key: LeaseKey
@@ -313,8 +313,9 @@ class ReportProblem(BaseCommand, frozen=True):
 class ReportNotification(BaseCommand, frozen=True):
     """Progress of a notification receiver, reported by ``node``.
 
-    ``started``: the receiver is new and gets future events. ``delivered``, ``skipped`` and ``abandoned`` finish all events
-    before number ``next``. ``failed``: the event with that number was not accepted.
+    The outcome ``started`` means that the receiver is new and gets future events. ``delivered``, ``skipped``
+    and ``abandoned`` finish all events before number ``next``. ``failed`` means that the receiver did not
+    accept the event with that number.
     """
 
     is_automatic = True

@@ -97,7 +97,10 @@ class FirstZone(Spec, frozen=True):
 
     zone: Name
     has_had_tenant: bool = False
-    """Whether a limited client or a primary could change its name servers at some time. What it wrote outlasts its rights."""
+    """Whether a limited client or a primary could ever change the zone's name servers.
+
+    The past matters, because the records that they wrote remain after they have lost their rights.
+    """
 
 
 class OidcRole(Spec, frozen=True):

@@ -46,7 +46,10 @@ def with_endpoint(label: str, text: str) -> str:
 
 
 def named_event_text(event: Event, names: Mapping[str, str]) -> str:
-    """Like ``event_text``, but begin with the name of the event's endpoint, because the subject has only its address."""
+    """Return ``event_text`` with the name of the event's endpoint in front.
+
+    The name is added because the subject of the event has only the endpoint's address.
+    """
     text = event_text(event, names)
     name = names.get(event.data.get("endpoint", ""))
     return with_endpoint(name, text) if name else text

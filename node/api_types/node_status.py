@@ -159,7 +159,8 @@ class NodeStatus(Struct):
     delays: Annotated[
         list[tuple[int, int, int]] | UnsetType,
         doc(
-            "changes that it got late: after which log index, up to which, and when (ms since 1970); only with scope=monitor"
+            "changes that it got late: after which log index, up to which, and when (ms since 1970); "
+            "only with scope=monitor"
         ),
     ] = UNSET
     clock_offset_s: Annotated[float | None, doc("how far its clock is ahead of the cluster's time")] = None

@@ -88,7 +88,8 @@ class EndpointRow(Struct):
     presence: Annotated[
         Presence,
         doc(
-            "whether the service or `host` still has the address; a `replaced` one stays until a new one is up, a `gone` one only keeps its override"
+            "whether the service or `host` still has the address; "
+            "a `replaced` one stays until a new one is up, a `gone` one only keeps its override"
         ),
     ] = "current"
     inherits_override: Annotated[bool, doc("whether `override` is that of `host`")] = False

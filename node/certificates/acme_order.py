@@ -140,7 +140,10 @@ def _explain(error: Exception) -> str:
             details = "; ".join(
                 str(challenge.error.detail) for challenge in failed.challenges if challenge.error
             )
-            return f"the CA could not validate {failed.identifier.value} (is its zone delegated to this cluster?): {details}"
+            return (
+                f"the CA could not validate {failed.identifier.value} "
+                f"(is its zone delegated to this cluster?): {details}"
+            )
         case errors.IssuanceError():
             return _explain(error.error)
         case messages.Error():

@@ -160,7 +160,8 @@ class _Attempt:
         is_trusted = any(is_issued_by(successor, ca) for ca in trusted)
         if not is_trusted or successor.public_key() != present.public_key():
             raise CertificateError(
-                f"the certificate that the voter issued does not match this node's key or {self._settings.raft.authority}"
+                "the certificate that the voter issued does not match "
+                f"this node's key or {self._settings.raft.authority}"
             )
         uncovered = [now for now in self._time.possible if not suits(present, now)] or self._time.possible
         if not any(suits(successor, now) for now in uncovered):

@@ -55,7 +55,10 @@ _PLACEHOLDERS_HEAD = """
 _SECRETS_WARNING = (
     "the file may contain secrets, because checks have headers, data or a path that read-only users may not see"
 )
-_OWN_KEYS_WARNING = "the file has the cluster's public DNSSEC keys beside those of another signer; export it again after each key rollover"
+_OWN_KEYS_WARNING = (
+    "the file has the cluster's public DNSSEC keys beside those of another signer; "
+    "export it again after each key rollover"
+)
 _BROAD_RIGHT_WARNING = (
     "qdns apply would revert the updates of {holder}, whose pattern is too broad to be ignored; "
     "move the names that it updates from records to ignore in these zones"

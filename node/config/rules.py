@@ -173,7 +173,10 @@ def check_signing(draft: ConfigDraft) -> None:
                 (*path, "dnssec"),
                 "signing needs a secret shared by all nodes",
                 code="missing-key",
-                suggestion='generate one with openssl rand -hex 32, then add: [encryption] secret = "file:secrets/encryption"',
+                suggestion=(
+                    "generate one with openssl rand -hex 32, "
+                    'then add: [encryption] secret = "file:secrets/encryption"'
+                ),
             )
 
 

@@ -312,7 +312,8 @@ def check_seed(
         biggest = max(zones, key=lambda zone: len(msgspec.msgpack.encode(zone.command)), default=None)
         draft.error(
             biggest.path if biggest else ("services",),
-            f"zones and services are {size // 1024} KiB in total; the limit for this file is {ENTRY_BYTES_MAX // 1024} KiB",
+            f"zones and services are {size // 1024} KiB in total; "
+            f"the limit for this file is {ENTRY_BYTES_MAX // 1024} KiB",
             code="too-large",
             suggestion="remove the records of large zones from the file and import them: qdns zone import",
         )

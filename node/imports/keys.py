@@ -73,7 +73,8 @@ def choose_keys(keyring: Keyring, zone: Zone, files: Sequence[GivenKey]) -> Chos
         if key not in (ksk, zsk)
     ]
     warnings += [
-        f"the zone has another KSK, {key_tag(dnskey)}; before you switch, check that the parent zone has a DS for {ksk.tag}"
+        f"the zone has another KSK, {key_tag(dnskey)}; "
+        f"before you switch, check that the parent zone has a DS for {ksk.tag}"
         for dnskey in dnskeys
         if int.from_bytes(dnskey[:2]) == KSK_FLAGS and dnskey != ksk.dnskey
     ]

@@ -61,7 +61,10 @@ SINGLE_ENTRY_CHANGES_MAX = 2_000
 _LARGE_IMPORT_BYTES = 5_000_000
 _PAUSE_S = 0.0005
 
-_UNSIGNED = "warning: the zone is signed now and the file is not; while the parent zone has a DS record, resolvers reject it"
+_UNSIGNED = (
+    "warning: the zone is signed now and the file is not; "
+    "while the parent zone has a DS record, resolvers reject it"
+)
 _LOSES_FAILOVER = "replaces an ALIAS to a service, so this name will also give servers that are down or drained"
 _NO_DEFAULT_SERVERS = "the cluster has no default name servers yet: create the zone first, then import it"
 TRIED_CHANGES_MAX = 100_000
@@ -69,7 +72,10 @@ TRIED_CHANGES_MAX = 100_000
 
 The preview runs the import on a copy of the State. Freeing a larger copy would stop all threads.
 """
-_UNTRIED = f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; the import may still be refused"
+_UNTRIED = (
+    f"warning: more than {TRIED_CHANGES_MAX} RRsets change, too many to try in advance; "
+    "the import may still be refused"
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -137,7 +137,8 @@ class ZoneRestore:
             signing = replace(signing, next_s=0, ds_s=0)
         if signing.step == "withdraw-ds":
             self.problems.append(
-                f"DNSSEC is still being turned off for the zone; to keep it on, run qdns dnssec sign {format_name(apex)}"
+                "DNSSEC is still being turned off for the zone; "
+                f"to keep it on, run qdns dnssec sign {format_name(apex)}"
             )
         # Another node may have dropped a former secret already, and would stop at a key that needs it.
         keys = tuple(self._keyring.with_first_secret(apex, key) for key in signing.keys)

@@ -31,7 +31,8 @@ def find_class_problems(state: State) -> Iterator[StatusProblem]:
         return
     more = and_more(len(names) - NAMES_SHOWN_MAX)
     text = (
-        f"clients do not get their nearest site: no networks are loaded for {', '.join(names[:NAMES_SHOWN_MAX])}{more}; "
+        "clients do not get their nearest site: "
+        f"no networks are loaded for {', '.join(names[:NAMES_SHOWN_MAX])}{more}; "
         "load the maps (qdns import prints the commands), or delete unused classes"
     )
     yield problem_row("class_without_networks", "warning", text, "qdns class list")

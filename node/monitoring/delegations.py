@@ -175,8 +175,10 @@ def _find_exposed_defaults(checks: DelegationChecks, state: State) -> Iterator[S
         used = (ns for ns, zones in zones_by_server.items() if is_within(ns, source) and zones != [source])
         if name := name or next(filter(checks.has_tenant, used), None):
             text = (
-                f"a limited token, user or TSIG key may write {format_name(name)}, and so redirect all zones with the name servers "
-                f"of {format_name(source)}; limit it to other names or types, or give those zones other name servers with qdns zone set --ns"
+                f"a limited token, user or TSIG key may write {format_name(name)}, "
+                "and so redirect all zones with the name servers "
+                f"of {format_name(source)}; limit it to other names or types, "
+                "or give those zones other name servers with qdns zone set --ns"
             )
             yield problem_row("name_servers_writable", "note", text, "qdns token list")
 
@@ -204,7 +206,10 @@ def _iter_lost_servers(checks: DelegationChecks, state: State, running: set[str]
     if source and source not in state.zones:
         for server, zones in servers.items():
             if is_within(server, source) and not own_addresses(state, server):
-                text = f"of {format_name(min(zones))} has no address here, as the zone {format_name(source)} was deleted"
+                text = (
+                    f"of {format_name(min(zones))} has no address here, "
+                    f"as the zone {format_name(source)} was deleted"
+                )
                 yield _ServerFault(server, [], text)
 
 

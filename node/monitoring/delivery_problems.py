@@ -42,7 +42,10 @@ def find_transfer_problems(state: State, nodes: list[NodeStatus]) -> Iterator[St
         if names:
             first = min(names)
             more = and_more(len(names) - 1)
-            text = f"the secondary zone {format_name(first)}{more} {what}: {describe_transfer_problem(troubled[first].problem)}"
+            text = (
+                f"the secondary zone {format_name(first)}{more} {what}: "
+                f"{describe_transfer_problem(troubled[first].problem)}"
+            )
             command = f"qdns zone show {format_name(first)}"
             yield problem_row(code, "critical" if what == "expired" else "warning", text, command)
 
@@ -115,5 +118,8 @@ def find_receiver_problems(context: NodeContext) -> Iterator[StatusProblem]:
         progress = receiver.progress
         if progress is not None and progress.failures:
             tries = pluralize(progress.failures, "failed attempt")
-            text = f"notifications to {receiver.name} are failing: {tries}, the last from {progress.node}: {progress.detail}"
+            text = (
+                f"notifications to {receiver.name} are failing: {tries}, "
+                f"the last from {progress.node}: {progress.detail}"
+            )
             yield problem_row("receiver_failing", "warning", text, "qdns notify test", receiver.name)

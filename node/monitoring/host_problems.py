@@ -68,7 +68,10 @@ def _iter_omissions(state: State) -> Iterator[StatusProblem]:
                 limit = f"a service can have at most {ENDPOINTS_MAX} endpoints"
             text = f"{fqdn} leaves out {count} of its host names: {limit}"
         else:
-            text = f"{fqdn} has only the lowest {FAMILY_ADDRESSES_MAX} IPv4 or IPv6 addresses of {stored.definition.target}"
+            text = (
+                f"{fqdn} has only the lowest {FAMILY_ADDRESSES_MAX} "
+                f"IPv4 or IPv6 addresses of {stored.definition.target}"
+            )
         yield problem_row("addresses_omitted", "warning", text, "qdns explain", fqdn)
 
 

@@ -58,7 +58,10 @@ def find_node_problems(row: NodeStatus, *, is_cut_off: bool) -> Iterator[StatusP
     if (row.lag_entries or 0) > LAG_ENTRIES_MAX:
         yield problem_row("node_lags", "warning", f"{name} is {row.lag_entries} changes behind", *show)
     if row.member_role == "replica" and (row.stale_s or 0) > STALE_S_MAX:
-        text = f"{name} has had no contact with a leader for {format_seconds(round(row.stale_s or 0))}; its DNS data may be outdated"
+        text = (
+            f"{name} has had no contact with a leader for {format_seconds(round(row.stale_s or 0))}; "
+            "its DNS data may be outdated"
+        )
         yield problem_row("replica_stale", "warning", text, *show)
 
     if (row.disk_write_ms or 0) > DISK_WRITE_MS_MAX:

@@ -75,7 +75,10 @@ def find_consistency_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
         if report.skipped_index is not None:
             skipped_by.append(name)
         if report.repaired_s is not None and report.repaired_s < DAY_S:
-            text = f"{name} had data that differed from that of the majority, and has repaired itself; please report this bug"
+            text = (
+                f"{name} had data that differed from that of the majority, and has repaired itself; "
+                "please report this bug"
+            )
             severity: Literal["warning", "note"] = "warning" if _is_just_repaired(report) else "note"
             yield replace(problem_row("state_repaired", severity, text, "qdns bugreport"), subject=name)
 
@@ -96,7 +99,8 @@ def _version_conflict(nodes: list[NodeStatus], sides: list[list[str]]) -> Status
     text = (
         f"the versions disagree: {groups} have different data after the same changes, and are not repaired; "
         "stop the upgrade, make a backup of each side with qdns backup create --stale, and report this bug; "
-        'then go back to the old version with qdns node repair; see "Versions that disagree" in docs/reference/upgrades.md'
+        "then go back to the old version with qdns node repair; "
+        'see "Versions that disagree" in docs/reference/upgrades.md'
     )
     return problem_row("versions_disagree", "critical", text, "qdns upgrade status")
 
@@ -135,17 +139,18 @@ def find_replication_problems(nodes: list[NodeStatus]) -> Iterator[StatusProblem
     for row in nodes:
         if row.stalled_s:
             text = (
-                f"the leader {row.name} has been unable to commit for {format_seconds(round(row.stalled_s))}, because too few nodes "
-                "are up to date; writes fail, and failed endpoints stay in DNS"
+                f"the leader {row.name} has been unable to commit for {format_seconds(round(row.stalled_s))}, "
+                "because too few nodes are up to date; writes fail, and failed endpoints stay in DNS"
             )
             yield problem_row("cannot_commit", "critical", text, "qdns node list")
         for name, count in row.lost_entries.items():
             lag = lags.get(name)
             has_caught_up = lag is not None and lag < count
             text = (
-                f"{name} came back without {pluralize(count, 'change')} that it had confirmed, perhaps because its disk "
-                f"was rolled back; {'it has caught up' if has_caught_up else 'it is catching up'}. This can make the "
-                "whole cluster lose confirmed changes: next time, use qdns node replace"
+                f"{name} came back without {pluralize(count, 'change')} that it had confirmed, "
+                "perhaps because its disk was rolled back; "
+                f"{'it has caught up' if has_caught_up else 'it is catching up'}. "
+                "This can make the whole cluster lose confirmed changes: next time, use qdns node replace"
             )
             yield problem_row("entries_lost", "warning", text, "qdns node show", name)
 

@@ -109,7 +109,10 @@ def _health_problems(
         text = _describe_outage(row, stored, judged)
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
     elif row.fail_open or dead_published(stored):  # ``when_down`` can keep dead IPv6 addresses
-        text = f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; fail-open keeps {_list_endpoints(row, dead_published(stored))} in DNS"
+        text = (
+            f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; "
+            f"fail-open keeps {_list_endpoints(row, dead_published(stored))} in DNS"
+        )
         yield problem_row("fail_open", "critical", text, "qdns service show", fqdn, since_at=since_at)
     else:
         yield from _endpoint_problems(state, row, stored, down)

@@ -20,7 +20,10 @@ def find_signing_problems(state: State, now_s: int) -> Iterator[StatusProblem]:
         left_s = signing.valid_until_s - now_s
         if signing.valid_until_s and left_s < SIGNATURE_DAYS * DAY_S:
             day = (format_time(signing.valid_until_s * 1000) or "")[:10]
-            text = f"the signatures of {name} {'expire' if left_s > 0 else 'expired'} on {day} and are not being renewed"
+            text = (
+                f"the signatures of {name} {'expire' if left_s > 0 else 'expired'} on {day} "
+                "and are not being renewed"
+            )
             severity: Literal["critical", "warning"] = "critical" if left_s < 3 * DAY_S else "warning"
             yield problem_row("signatures_end", severity, text, "qdns dnssec status", name)
         yield from _signing_time_problems(name, signing, now_s)

@@ -29,7 +29,10 @@ def describe_host(name: str, host: HostState) -> str:
             "from this cluster's zones" if host.publisher is None else f"from a service of this cluster{lack}"
         )
     if host.basis == "differing":
-        source = "the nodes disagree, so the addresses that most of them found are used, or else those of the first node"
+        source = (
+            "the nodes disagree, so the addresses that most of them found are used, "
+            "or else those of the first node"
+        )
     elif host.basis != "majority":
         source = "not yet confirmed by a majority of the nodes"
     elif host.reports and not _has_support(host):

@@ -42,7 +42,10 @@ def describe_probe_load(state: State, fqdns: Collection[Name] | None = None) -> 
         f"{address} gets {round(rates[address], 1):g} probes a second from {service_counts[address]} services"
     )
     if len(busy) > 1:
-        text += f" (the rate is also above {PROBES_PER_SECOND_MAX} at {pluralize(len(busy) - 1, 'other address', 'other addresses')})"
+        text += (
+            f" (the rate is also above {PROBES_PER_SECOND_MAX} "
+            f"at {pluralize(len(busy) - 1, 'other address', 'other addresses')})"
+        )
     return (
         f"{text}; sites on the same servers need only one check: keep one service, "
         "and make each other name an ALIAS to it with qdns record set NAME ALIAS SERVICE"

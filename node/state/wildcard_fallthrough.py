@@ -97,8 +97,9 @@ def describe_long_denial(state: State, publisher: Publisher, has_secondaries: Ha
     else:
         return ""
     return (
-        f"{format_name(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, {where} resolvers cache that "
-        f"for {longest_ttl} s, not for {publisher.ttl} s; you can lower the negative TTL {remedy}"
+        f"{format_name(publisher.definition.fqdn)}: while it lacks IPv4 or IPv6 addresses, "
+        f"{where} resolvers cache that for {longest_ttl} s, not for {publisher.ttl} s; "
+        f"you can lower the negative TTL {remedy}"
     )
 
 

@@ -166,7 +166,10 @@ def report_dropped_lines(reported: int) -> int:
     """
     dropped = log_queue.dropped
     if log_queue.blocked_s() >= _BLOCKED_S:
-        text = "nothing reads its log, so lines wait or are dropped; check the reader of its standard error, or journald"
+        text = (
+            "nothing reads its log, so lines wait or are dropped; "
+            "check the reader of its standard error, or journald"
+        )
     elif dropped > reported:
         text = "it has dropped lines of its log; check the reader of its standard error, or the space for its log file"
         logger.error(_DROPPED, lines_since_start=dropped)

@@ -77,7 +77,10 @@ def name_problem(name: str) -> str | None:
     """Return why a class or a map cannot have this name, or None."""
     if _WORD.fullmatch(name):
         return None
-    return f'"{name[:70]}" is not a valid class name: use up to 63 lowercase letters, digits and hyphens, starting with a letter'
+    return (
+        f'"{name[:70]}" is not a valid class name: '
+        "use up to 63 lowercase letters, digits and hyphens, starting with a letter"
+    )
 
 
 def _class_problem(definition: ClientClass) -> str | None:
@@ -451,7 +454,10 @@ def _limit_problem(state: State, rrsets: list[ClassRRset]) -> str | None:
         len(msgspec.msgpack.encode(rrsets)) > NAME_BYTES_MAX
         or len({row.rrset.type for row in rrsets}) > TYPES_MAX
     ):
-        return f"all classes together can have at most {TYPES_MAX} types and {NAME_BYTES_MAX // 1024} KiB of records at a name"
+        return (
+            f"all classes together can have at most {TYPES_MAX} types "
+            f"and {NAME_BYTES_MAX // 1024} KiB of records at a name"
+        )
     return None
 
 

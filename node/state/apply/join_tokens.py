@@ -168,7 +168,10 @@ def _refuse_taken(draft: Draft, row: JoinTokenState, command: UseJoinToken) -> R
     for other in _joining_tokens(draft, row):
         if other.node == command.node or other.raft == command.raft:
             detail = f"another machine has begun to join as {other.node} at {other.raft}"
-            hint = f"choose another --name and --address, or end that join: qdns node join-token --revoke {other.spec.name}"
+            hint = (
+                "choose another --name and --address, "
+                f"or end that join: qdns node join-token --revoke {other.spec.name}"
+            )
             return draft.refused("conflict", detail, hint)
     return None
 

@@ -211,7 +211,10 @@ def _request_problem(draft: Draft, zone_name: Name, request: LeaseRequest) -> Re
     if is_read_only(draft.state, zone):
         return draft.refuse_read_only(zone.name)
     if key.type in UNLEASABLE_TYPES and zone.name in draft.state.signing:
-        detail = f"{describe_lease(key)} cannot be leased in a signed zone: all names below it would have to be signed when it expires"
+        detail = (
+            f"{describe_lease(key)} cannot be leased in a signed zone: "
+            "all names below it would have to be signed when it expires"
+        )
         return draft.refused("invalid", detail)
     if key.type == ALIAS:
         return draft.refused(

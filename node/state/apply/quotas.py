@@ -43,7 +43,10 @@ class Excess(NamedTuple):
     def detail(self) -> str:
         """The limit, the amount, and who can raise it."""
         what = f"{self.amount:,} {self.limit.replace('_', ' ')}"
-        return f"{format_name(self.zone)} would have {what}, but its quota is {self.allowed:,}; an administrator can raise it"
+        return (
+            f"{format_name(self.zone)} would have {what}, but its quota is {self.allowed:,}; "
+            "an administrator can raise it"
+        )
 
     @property
     def hint(self) -> str:

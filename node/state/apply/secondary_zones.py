@@ -63,7 +63,10 @@ def source_problem(source: SecondaryZone) -> str | None:
     if len(source.tsig) > 255:
         return "the name of a TSIG key can have at most 255 characters"
     if source.tls and not re.fullmatch(r"[\w:-]{1,63}(\.[\w-]{1,63}){0,15}", source.tls, re.ASCII):
-        return f'tls must be the name in the certificate of the primary, such as "ns.example.net", not {source.tls[:80]!r}'
+        return (
+            "tls must be the name in the certificate of the primary, "
+            f'such as "ns.example.net", not {source.tls[:80]!r}'
+        )
     if source.is_catalog and len(source.name) > CATALOG_NAME_BYTES_MAX:
         return f"the name of a catalog can have at most {CATALOG_NAME_BYTES_MAX - 2} characters"
     return None

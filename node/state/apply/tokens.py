@@ -202,7 +202,8 @@ def lockout(draft: Draft, name: str) -> Refused | None:
     if was_open:
         return draft.refused(
             "conflict",
-            "the first token or user needs the scope admin and no expiry date, because clients on this machine must log in from then on",
+            "the first token or user needs the scope admin and no expiry date, "
+            "because clients on this machine must log in from then on",
             "qdns token create admin --scope admin",
         )
     return draft.refused(

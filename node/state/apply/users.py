@@ -215,7 +215,10 @@ def add_user_token(draft: Draft, command: AddUserToken) -> Result:
     if reason is not None:
         return draft.refused("invalid", reason)
     if token.scopes and user.subject:
-        text = f"{user.name} logs in with single sign-on and cannot have tokens: the identity provider could not revoke them"
+        text = (
+            f"{user.name} logs in with single sign-on and cannot have tokens: "
+            "the identity provider could not revoke them"
+        )
         return draft.refused("forbidden", text, "ask an administrator for a token")
     lacking = next((scope for scope in token.scopes if not covers(user.scopes, scope)), None)
     if lacking is not None:

@@ -494,7 +494,8 @@ class Target(Spec, frozen=True):
     ownership: Annotated[
         Literal["addresses", "name"],
         Key(
-            "`addresses` keeps addresses that others added to a pushed name; `name` removes them and conflicting CNAMEs",
+            "`addresses` keeps addresses that others added to a pushed name; "
+            "`name` removes them and conflicting CNAMEs",
             label="Records to replace at a service's name",
             hint="",
             choice_labels=("Only our addresses", "All addresses and CNAMEs"),

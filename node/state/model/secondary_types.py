@@ -22,7 +22,8 @@ class SecondaryZone(Spec, frozen=True):
         Listed,
         Typed("ADDRESS"),
         Key(
-            "servers to transfer the zone from, tried in this order; see [secondary zones](secondaries.md#secondary-zones)",
+            "servers to transfer the zone from, tried in this order; "
+            "see [secondary zones](secondaries.md#secondary-zones)",
             name="primary",
             label="Primary servers",
             min_length=1,

@@ -439,7 +439,10 @@ def _setting(values: Values) -> str:
         source = values.get("nameservers_from")
         return f"new zones get the name servers of {source}; {text}" if source else text
     if "tenant_zone" in values:
-        return f"others may change the name servers of {values['tenant_zone']}, so new zones get them only if nameservers_from says so"
+        return (
+            f"others may change the name servers of {values['tenant_zone']}, "
+            "so new zones get them only if nameservers_from says so"
+        )
     if "first_zone" in values:
         return f"{values['first_zone']} is the first zone with the nodes as its name servers"
     return values.get("issuer", "for single sign-on")

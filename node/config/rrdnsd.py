@@ -160,7 +160,10 @@ def _parsed(source: Source) -> dict[str, Any]:
         given = json.loads(source.text, parse_constant=refuse_constant)
         message = "an rrdnsd configuration is a JSON object in braces"
     except json.JSONDecodeError as error:
-        given, line, column, message = None, error.lineno, error.colno, f"invalid JSON: {error.msg.lower()}"
+        given = None
+        line = error.lineno
+        column = error.colno
+        message = f"invalid JSON: {error.msg.lower()}"
     except (ValueError, RecursionError) as error:
         reason = "too many nested levels" if isinstance(error, RecursionError) else str(error)
         given = None

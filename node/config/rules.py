@@ -283,7 +283,8 @@ def _check_secret(
     example = "-hex 32"
     try:
         if isinstance(table, TsigTable):
-            value, bytes_min = secret.read_base64(environ), TSIG_SECRET_BYTES[table.algorithm]
+            value = secret.read_base64(environ)
+            bytes_min = TSIG_SECRET_BYTES[table.algorithm]
             example = f"-base64 {bytes_min}"
         elif path[:2] == ("dns", "cookie_secret"):
             secret.read_cookie_secret(environ)

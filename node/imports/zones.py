@@ -207,7 +207,8 @@ def build_reports(plans: list[ZoneImportPlan]) -> list[ImportReport]:
     left = DIFF_LINES_MAX
     for plan in plans:
         row = plan.records.row(0 if plan.records.create else left)
-        row.service_diff, row.conflicts = plan.services.lines, plan.services.conflicts
+        row.service_diff = plan.services.lines
+        row.conflicts = plan.services.conflicts
         row.shadowed = plan.shadowed
         left -= len(row.diff)
         del row.findings[FINDINGS_MAX:]

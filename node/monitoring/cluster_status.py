@@ -357,7 +357,9 @@ def _replica_row(context: NodeContext, member: Row, reported: tuple[str, Replica
     if not report.connected:
         _mark_unreachable(context, row, f"no Raft connection with {reporter}", report.last_contact_s)
     elif report.halt_reason is not None:
-        row.state, row.error, row.applied_index = "halted", report.halt_reason, report.index
+        row.state = "halted"
+        row.error = report.halt_reason
+        row.applied_index = report.index
     elif report.is_empty:
         row.error = f"it has not confirmed any data to {reporter}"
     return row
@@ -387,7 +389,8 @@ def _silent_row(context: NodeContext, member: Row, error: str, peer: PeerStatus 
     tags = decode(peer.tags)
     row.state = "connected"
     row.error = f"its status is unknown: {error}"
-    row.version, row.reads_format = tags.version or None, tags.reads_format or None
+    row.version = tags.version or None
+    row.reads_format = tags.reads_format or None
     return row
 
 

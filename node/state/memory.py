@@ -69,7 +69,8 @@ class MemoryEstimate:
                 self._by_zone[name] = zone_bytes(state.zones[name], is_signed=name in state.signing)
                 self._bytes += self._by_zone[name]
         if state.class_rrsets is not self._class_rrsets:  # they are not part of a zone, nor of ``changed``
-            self._class_rrsets, usage = state.class_rrsets, state.usage
+            self._class_rrsets = state.class_rrsets
+            usage = state.usage
             counts = ((zone, count) for (zone, limit), count in usage.items() if limit == "class_records")
             self._class_bytes = sum(
                 data_bytes(count, count, usage.get((zone, "bytes"), 0)) for zone, count in counts

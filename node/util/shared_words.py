@@ -20,7 +20,8 @@ def _load_library() -> ctypes.PyDLL | None:
         library = open_checked(LIBRARY)
     except Unusable:
         return None
-    library.native_load.argtypes, library.native_load.restype = [ctypes.c_void_p], ctypes.c_uint64
+    library.native_load.argtypes = [ctypes.c_void_p]
+    library.native_load.restype = ctypes.c_uint64
     library.native_store.argtypes = [ctypes.c_void_p, ctypes.c_uint64]
     library.native_store.restype = None
     return library

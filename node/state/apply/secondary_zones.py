@@ -43,8 +43,10 @@ ZONES_MAX = 10_000
 PRIMARIES_MAX = 16
 MEMBERS_PER_ENTRY = 100
 _MEMBER_STEPS = 500
-INTERVAL_S_MIN, INTERVAL_S_MAX = 2, 86_400
-"""Minimum and maximum seconds between two checks of a zone."""
+INTERVAL_S_MIN = 2
+"""Minimum seconds between two checks of a zone."""
+INTERVAL_S_MAX = 86_400
+"""Maximum seconds between two checks of a zone."""
 RETRY_S_MIN = 60
 """Minimum seconds for the retry of an SOA: each failed check costs a log entry."""
 TIMERS_PER_ENTRY = 500

@@ -150,7 +150,11 @@ class _Choice(NamedTuple):
 
 
 def select(service: Service, endpoints: Endpoints, last: Collection[str] = ()) -> Selection:
-    """Apply the rules to the endpoints of a service, in its order. ``last`` has the keys that are published so far."""
+    """Apply the rules, and return which endpoints to publish and why.
+
+    ``endpoints`` must be in the order of the service, and ``last`` has the keys that are published so far. Like
+    all functions of this module, it depends only on its arguments, so any thread may call it.
+    """
     endpoints = infer_verdicts(endpoints)
     if not service.separate_families:
         return _apply_rules(service, endpoints, last)
@@ -387,9 +391,8 @@ def _keep_max_answers(service: Service, chosen: Endpoints) -> Endpoints:
         return chosen
 
     ranked = sorted(chosen, key=lambda endpoint: (_rank(endpoint), -endpoint.weight))
-    if (
-        service.answer == "cname" and service.chooses_endpoints
-    ):  # each query gets one of them, by site or weight
+    if service.answer == "cname" and service.chooses_endpoints:
+        # Keep all of the best rank: each query gets one of them, by site or weight.
         return [endpoint for endpoint in chosen if _rank(endpoint) == _rank(ranked[0])]
 
     # A host name counts once, so that it keeps both families. The limit then applies to the addresses of each.
@@ -450,7 +453,11 @@ def _find_ipv4_to_add(service: Service, eligible: Endpoints, chosen: Endpoints) 
 
 
 def _fails_open(chosen: Endpoints) -> bool:
-    """With a healthy standby in DNS, for example, rule 5 has kept nothing that is down, and must not be reported."""
+    """Return whether an endpoint is chosen although it is down.
+
+    It is not enough that rule 5 applied. With a healthy standby in DNS, for example, it has kept nothing that
+    is down, so fail-open must not be reported.
+    """
     return any(endpoint.is_down for endpoint in chosen)
 
 
@@ -539,7 +546,10 @@ def _of_family(service: Service, family: AddressFamily) -> Service:
 
 
 def address_rrsets(definition: Service | Alias, values: tuple[RecordValue, ...], ttl: int) -> tuple[RRset, ...]:
-    """Return the A and AAAA RRsets of IP addresses, or the CNAME of a host name."""
+    """Return the A and AAAA RRsets of IP addresses, or the CNAME of a host name.
+
+    ``ttl`` is in seconds. A type without values gets no RRset.
+    """
     by_type: dict[int, list[bytes]] = {A: [], AAAA: [], CNAME: []}
     for type_, rdata in map(record_of, values):
         by_type[type_].append(rdata)

@@ -3,6 +3,8 @@
 A node votes up after ``rise`` good probes in a row and down after ``fall`` bad ones; before that it has no vote.
 Two good probes in a row clear the count of bad ones, or one if ``rise`` is 1.
 A verdict changes only if one side has the votes that the rule demands. With too few votes the last verdict stays.
+
+These functions depend only on their arguments, so any thread may call them.
 """
 
 from collections.abc import Collection, Mapping
@@ -120,10 +122,13 @@ def evaluate_votes(
     *,
     is_push: bool = False,
 ) -> HealthVerdict:
-    """Return the verdict of the votes (name to up) under the rule; ``voters`` gives each voter's site.
+    """Return the verdict under the rule, or ``last`` if the votes decide nothing.
 
-    Votes of others than the voters do not count. A site without a name is a site of its own. Where ``is_push``, the
-    endpoint reports to any one node, so one vote for up is enough.
+    ``votes`` maps the name of a node to whether it votes up, and ``voters`` maps the name of each voter to its
+    site. Votes of other nodes do not count. A voter without a site counts as a site of its own.
+
+    ``is_push`` says that the check is of the kind ``push``, which has nothing to do with push targets: the
+    endpoint sends heartbeats to any one node, so one vote for up is enough.
     """
     counted = {name: votes[name] for name in voters if name in votes}
     if is_push and any(counted.values()):

@@ -84,7 +84,11 @@ def config_of(service: Service, node_count: int = 1, turn: int = 0) -> ProbeConf
 
 @dataclass(slots=True, eq=False)
 class EndpointProbe:
-    """An endpoint of a service that this node probes, or a reference target."""
+    """An endpoint of a service that this node probes, or a reference target.
+
+    It lasts for many probes, and holds their schedule and the vote that follows from their results. That vote
+    is ``streak.vote``: True for "up", False for "down", and None while this node has no vote.
+    """
 
     fqdn: Name
     address: str
@@ -257,7 +261,10 @@ class EndpointProbe:
         self.streak, self.connection_streak = ProbeStreak(bad=self.streak.bad), ProbeStreak()
 
     def is_down_and_due(self, now_s: float) -> bool:
-        """Return whether the vote is "down", and the next probe only waits for a place or for its timeout."""
+        """Return whether the vote is "down", and the next probe is due or running.
+
+        That probe then only waits for other probes to make room, or for its own timeout.
+        """
         return self.streak.vote is False and self.has_failed and self.due_s <= now_s
 
     @property

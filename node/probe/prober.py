@@ -96,7 +96,11 @@ _STALE_CHECK_S = 1.0
 
 
 class Prober:
-    """Probes this node's endpoints and votes on them, and reports the addresses of their host names."""
+    """Probes this node's endpoints and votes on them, and reports the addresses of their host names.
+
+    Call its methods in the main event loop. Only ``latest_latency_ms`` may be called from any thread.
+    Attributes that hold a point in time are in seconds of the monotonic ``clock_s``.
+    """
 
     def __init__(
         self,
@@ -117,9 +121,13 @@ class Prober:
         is_local: Callable[[str], bool] | None = None,
         on_probe: Callable[[Name, bool, float], object] = lambda *_: None,
     ) -> None:
-        """``share_percent`` of one processor is for the checks that limited clients defined in a zone.
+        """Create a prober for the node named ``node``; it is idle until ``start``.
 
-        Raises ``ValueError`` if a reference is not ``ip:port``.
+        The checks that limited clients have defined in one zone may use ``share_percent`` of one processor.
+        ``on_probe`` is called after each probe, except in trials, with the name of the service, whether the
+        probe passed, and its duration in seconds.
+
+        Raises ``ValueError`` if a reference target in ``table`` is not of the form ``ip:port``.
         """
         self._node = node
         self._state = state
@@ -170,6 +178,7 @@ class Prober:
         self._compared_s = float("-inf")
         self._stale_checked_s = clock_s()
         self._ran_s = 0.0
+        """The value of ``_running_s`` at the time ``_stale_checked_s``."""
         self._is_behind = False
         self._blind: dict[EndpointProbe, None] = {}
         """Probes whose vote became blind after the last response of any endpoint."""
@@ -195,7 +204,11 @@ class Prober:
         await self._resources.close()
 
     def services_changed(self, fqdns: Iterable[Name] | None = None) -> None:
-        """Process changes of these services or of votes on them; None means any service."""
+        """Note that these services, or the votes on them, have changed in the State.
+
+        None means that any service may have changed. This only wakes the scheduling task, which reads the State
+        at most once in ``_REFRESH_S``.
+        """
         if fqdns is None:
             self._changed_services = None
         elif self._changed_services is not None:
@@ -289,9 +302,10 @@ class Prober:
             timer.cancel()
 
     def _run_due(self) -> float:
-        """Start the probes that are due; return the seconds to the next one."""
+        """Do the periodic work, start the due probes, and return the seconds to sleep."""
         now_s = self._clock_s()
         refresh_in_s = self._refreshed_s + _REFRESH_S - now_s
+        # This is no test for truth, because None means that any service may have changed.
         if self._changed_services != {} and refresh_in_s <= 0:
             self._refresh(now_s)
 
@@ -414,7 +428,11 @@ class Prober:
             probe.task.cancel()
 
     def _running_s(self, now_s: float) -> float:
-        """Return the running time without pauses of the process, which must not make results look old."""
+        """Return the seconds for which the prober has run, without pauses of the process.
+
+        The age of a result is measured with this clock. If a virtual machine is suspended for a minute, for
+        example, it advances by only two seconds, so the node does not withdraw all its votes when it resumes.
+        """
         return self._ran_s + min(now_s - self._stale_checked_s, 2 * _STALE_CHECK_S)
 
     def _withdraw_stale_votes(self, now_s: float) -> None:
@@ -438,6 +456,7 @@ class Prober:
         spread_s = min(probe.config.interval_s, _START_SPREAD_MAX_S)
         probe.last_result_s = self._running_s(now_s)
         probe.next_regular_s = now_s + wait_s
+        # Scale the wait down, so that the first probes keep their order but all start within ``spread_s``.
         self._schedule.put(probe, now_s + wait_s * (spread_s / probe.config.period_s))
 
     def _until_regular_s(self, probe: EndpointProbe) -> float:
@@ -485,6 +504,10 @@ class Prober:
     # --- results -----------------------------------------------------------------------------------
 
     async def _run_probe(self, probe: EndpointProbe, share: ProbeShare | None) -> None:
+        """Probe an endpoint once, handle the result, and schedule its next probe.
+
+        Each probe runs in a task of its own, so the context variables that are set here apply only to it.
+        """
         current_share.set(share)
         is_limited_check.set(probe.limited_zone is not None)
         started_s = self._clock_s()
@@ -538,7 +561,9 @@ class Prober:
         vote_before = probe.streak.vote
 
         if result.up and vote_before is False and self._isolation.holds_back(probe):
-            probe.forget_results()  # or the vote would go out now, since the endpoint is no longer silent
+            # Drop the down vote that was held back. Otherwise the voter would propose it now, because the
+            # endpoint is no longer silent.
+            probe.forget_results()
 
         self._update_staleness(probe, result, now_s)
         probe.last = result

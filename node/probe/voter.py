@@ -34,6 +34,9 @@ class _EntryLimit:
 
     The extra work of signing with slow DNSSEC keys has a limit of its own, so that the votes of other zones do
     not wait behind it.
+
+    The cost of an entry is counted in names that it may rewrite: one for each vote, and more if the service is
+    large or other names follow it.
     """
 
     def __init__(self, state: State) -> None:
@@ -177,6 +180,7 @@ class Voter:
             self._wake.set()
 
     def wake(self) -> None:
+        """Look at the pending votes again, as one that was held back may be free to go."""
         if self._pending:
             self._wake.set()
 
@@ -205,7 +209,9 @@ class Voter:
             self._backoff_s = 0.0
             _log_cast(command)
         elif isinstance(result, Accepted) and _is_obsolete(self._state(), command):
-            self._backoff_s = 0.0  # or the writer of a host name could delay the votes on all services
+            # This is no failure. If we backed off, a client that keeps changing the addresses of a host name
+            # could delay the votes on all services.
+            self._backoff_s = 0.0
         else:
             logger.info("vote.outcome_unknown", outcome=str(outcome))
             self._back_off()
@@ -221,7 +227,7 @@ class Voter:
         """Return the next command to propose, or None if the State is up to date."""
         state = self._state()
         if not any(member.name == self._node for member in state.members):
-            return None  # later results compare again
+            return None  # this node is no voter now; the next result of a probe calls ``compare`` again
         if self._isolation.is_isolated:
             return self._drop_votes(state)
 
@@ -229,7 +235,8 @@ class Voter:
         limit = _EntryLimit(state)
         stale = [vote for vote in new_withdrawals(state, self._node, self._pending) if limit.take(vote.fqdn)]
 
-        # The two kinds take turns, so that a stream of addresses that cannot be checked holds up no failover.
+        # Votes and withdrawals take turns, so that a stream of addresses that cannot be checked holds
+        # up no failover.
         if (not stale or self._has_just_withdrawn) and (votes := self._health_votes(state)):
             return CastVotes(self._node, tuple(votes), epoch)
         return WithdrawVotes(self._node, tuple(stale), epoch) if stale else None
@@ -271,7 +278,11 @@ class Voter:
 
 
 def _is_replicated(probe: EndpointProbe, replicated: dict[str, Vote] | None) -> bool:
-    """Return whether the State has this node's vote, or no such endpoint."""
+    """Return whether there is no vote to propose for this endpoint.
+
+    That is so if the State already has this node's vote, if this node has no vote, or if the endpoint is gone.
+    ``replicated`` is the result of ``replicated_votes`` for its service.
+    """
     if probe.is_removed or probe.streak.vote is None or replicated is None:
         return True
     vote = replicated.get(probe.address)

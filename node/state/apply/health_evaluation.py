@@ -10,6 +10,10 @@
 
 Example: ns1 votes 192.0.2.1 down, which changes nothing. With the vote of ns2, two of three nodes agree, so the verdict
 is down (rule 1), and the same log entry removes the address from the zone (rule 6).
+
+The entry point is ``evaluate_service``. A *row* is an item of ``ServiceState.endpoints``: the state of an endpoint,
+or of one address of a host name. ``grounds`` are the values with which an event explains a verdict. A *blind* vote
+comes from a node whose own network may be at fault; see rule 6 of ``node.probe.isolation``.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -58,6 +62,7 @@ from node.zone.name import Name
 from node.zone.zone import Replacement
 
 RETIRED_MAX = 64
+"""Maximum number of former addresses or CNAME targets that a publisher remembers."""
 
 
 def with_retired(draft: Draft, before: Publisher, after: AnyPublisher) -> AnyPublisher:
@@ -71,7 +76,10 @@ def with_retired(draft: Draft, before: Publisher, after: AnyPublisher) -> AnyPub
 
 
 def owned_values(publisher: Publisher) -> tuple[RecordValue, ...]:
-    """Return all present and former addresses or CNAME targets, the latest ones last."""
+    """Return all present and former addresses or CNAME targets, the latest ones last.
+
+    A push may remove these from a target, because they are known to be ours. Any thread may call this.
+    """
     return tuple(dict.fromkeys((*publisher.retired, *possible_values(publisher))))
 
 
@@ -315,7 +323,7 @@ def _update_name_verdict(
     before = states[name]
     verdict, grounds = verdict_without_votes(service_state, name)
     if verdict is None:
-        verdict = _sum_up({state.verdict for state in checked}, before.verdict)
+        verdict = _combine_address_verdicts({state.verdict for state in checked}, before.verdict)
         grounds = {"cause": f"addresses_{verdict}"}
 
     is_new = before.is_new and verdict != "up"
@@ -331,7 +339,7 @@ def _update_name_verdict(
     return after
 
 
-def _sum_up(verdicts: set[HealthVerdict], last: HealthVerdict) -> HealthVerdict:
+def _combine_address_verdicts(verdicts: set[HealthVerdict], last: HealthVerdict) -> HealthVerdict:
     """Return the verdict of a host name from those of its addresses. Only an address that is up ends an outage."""
     if "up" in verdicts:
         return "up"
@@ -402,6 +410,7 @@ def _confirm_after_drain(
     service = service_state.service
     votes = {name: vote.up for name, vote in state.votes}
     verdict, _ = verdict_without_votes(service_state, state.host or key)
+    # With "up" as the last verdict, the result is "down" only if the present votes are enough to decide so.
     verdict = verdict or evaluate_votes(service.rule, votes, sites, "up", is_push=service.check.kind == "push")
     if verdict != "down":
         return state
@@ -427,8 +436,8 @@ def _with_acceptance(state: EndpointState) -> EndpointState:
     """Return an endpoint with the ``accepts_connections`` that follows from its verdict and its votes."""
     if state.verdict != "down":
         accepts = False
-    elif said := [vote.accepts_connections for _, vote in state.votes if not vote.up]:
-        accepts = 2 * said.count(True) >= len(said)
+    elif acceptances := [vote.accepts_connections for _, vote in state.votes if not vote.up]:
+        accepts = 2 * acceptances.count(True) >= len(acceptances)  # at least half of the down votes
     else:
         return state
     return msgspec.structs.replace(state, accepts_connections=accepts)
@@ -443,6 +452,7 @@ def _is_blind(
         return key in service_state.hosts and service_state.hosts[key].is_blind
     if not state.is_blind and not any(vote.is_blind for _, vote in state.votes):
         return False
+    # Count the blind votes as up, and see whether the endpoint would still be down.
     votes = {name: vote.up or vote.is_blind for name, vote in state.votes}
     # Only the node that got an endpoint's heartbeats knows why they have stopped, so its blind vote is enough.
     service = service_state.service

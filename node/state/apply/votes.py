@@ -39,15 +39,22 @@ An RRset whose automatic hints change counts as a service.
 
 @applies(CastVotes, WithdrawVotes)
 def cast_votes(draft: Draft, command: CastVotes | WithdrawVotes) -> Result:
-    """Store a node's changed or withdrawn votes, and evaluate their services."""
+    """Store a node's changed or withdrawn votes, and evaluate their services.
+
+    The whole command is refused if the node is not a member, if its votes have been cleared since it made the
+    command, or if it has more than ``VOTES_MAX`` votes. A single vote that no longer applies, such as one on a
+    deleted endpoint, is ignored.
+    """
     error = _votes_problem(draft, command.node, command.epoch, len(command.votes))
     if error:
         return error
     by_service: dict[Name, list[HealthVote | WithdrawnVote]] = {}
     for vote in command.votes:
         by_service.setdefault(vote.fqdn, []).append(vote)
-    touched = [fqdn for fqdn, votes in by_service.items() if _record_votes(draft, command.node, fqdn, votes)]
-    for fqdn in touched:
+    changed_services = [
+        fqdn for fqdn, votes in by_service.items() if _record_votes(draft, command.node, fqdn, votes)
+    ]
+    for fqdn in changed_services:
         health_evaluation.evaluate_service(draft, fqdn)
     return draft.accepted()
 
@@ -151,10 +158,10 @@ def _record_votes(draft: Draft, node: str, fqdn: Name, votes: list[HealthVote | 
         if isinstance(vote, WithdrawnVote):
             after = _with_withdrawn_vote(draft, node, vote, before)
         elif vote.if_undrained_index not in (None, before.undrained_index):
-            continue
+            continue  # the vote rests on probes from before the endpoint was undrained
         else:
             after = _with_vote(draft, node, vote, before)
-            if vote.up and service_state.service.check.kind == "push":
+            if vote.up and service_state.service.check.kind == "push":  # heartbeats, not a push target
                 after = _without_down_votes(after)
         endpoints[vote.address] = after
         is_changed = is_changed or after is not before
@@ -182,7 +189,11 @@ def _with_withdrawn_vote(
 
 
 def renew_vote(stored: Vote, new_vote: HealthVote) -> Vote:
-    """Return a stored vote with all that ``new_vote`` says, but with its own time and latency."""
+    """Return ``stored`` updated from ``new_vote``, keeping its index, time and latency.
+
+    If the result equals ``stored``, the new vote has nothing to add, so the voter does not propose it. Any
+    thread may call this.
+    """
     return msgspec.structs.replace(
         stored,
         up=new_vote.up,

@@ -48,6 +48,7 @@ from node.zone.rrset import (
 from node.zone.zone import Zone
 
 Own = Literal["addresses", "name"]
+"""What the cluster owns in an RRset of the target: only its own records, or all (rule 1)."""
 
 TTL_OPEN = -1
 """This TTL means that the server chooses it."""
@@ -194,9 +195,12 @@ async def deliver(
 ) -> DeliveryResult:
     """Make the server's zone hold the desired RRsets, except records that it refuses.
 
-    ``suspects`` are records that it refused before. They are sent last, one by one, and updated here.
-    ``former`` gets the records that are replaced before they are sent, as the response may be lost.
-    Raises ``PushError`` for errors of the whole zone or server.
+    ``suspects`` has the records that the server has refused before. They are sent last, one by one, and this
+    function updates the dictionary. It also adds the records that it replaces to ``former``. It does so before
+    it sends a change, because the server may make the change even if its response is lost.
+
+    ``check_current`` is awaited before each message that changes something. Raises ``PushError`` if that check
+    fails, and for errors of the whole zone or server. Errors of single RRsets are in the result.
     """
     if options.fence and not client.can_fence:
         raise PushError("permanent", "fence", "this kind of target cannot be fenced; set fence = false")
@@ -214,7 +218,7 @@ async def deliver(
 
         accepted, refused = await sender.send(due, present, is_last=attempt == READINGS_MAX)
         result.replaced += accepted
-        result.failed |= await _not_shown(client, zone, accepted)
+        result.failed |= await _read_back(client, zone, accepted)
 
         conflicts = {}
         for change, error in refused:
@@ -234,11 +238,15 @@ async def deliver(
 
 
 def _note_former(former: FormerTtls, zone: Name, change: PushReplacement, open_ttl: int) -> None:
+    """Note for how long resolvers may cache the records that a change replaces.
+
+    ``--wait expired`` needs the TTL that the target served, which may be higher than ours.
+    """
     if change.before is None:
         return
     ttl = open_ttl if change.before.ttl == TTL_OPEN else change.before.ttl
     losses = rrset_losses(msgspec.structs.replace(change.before, ttl=ttl), change.after)
-    # Without losses, resolvers have the RRset without its new records.
+    # A change that only adds records has no losses, but resolvers still cache the RRset without the new ones.
     for name, type_, server, _ in losses or [(change.name, change.type, b"", ttl)]:
         key = (zone, name, type_, server) if len(former) < FORMER_MAX else (zone, zone, ANY, b"")
         former[key] = max(ttl, former.get(key, 0))
@@ -452,7 +460,7 @@ def _replacements(
         if cname is not None and desired.rdatas and desired.type != CNAME:
             removal = PushReplacement(desired.name, CNAME, cname, None)
             if not _may_remove_cname(removal, own_cnames.get(desired.name), options.own):
-                failed[desired.key] = _alias_in_the_way(desired)
+                failed[desired.key] = _cname_in_the_way(desired)
                 continue
             due.setdefault(removal.key, removal)
 
@@ -503,14 +511,14 @@ def _cut_in_the_way(desired: DesiredRRset, above: Name, type_: int) -> PushError
     return PushError("permanent", "delegated", f"{text}; remove the delegation there", scope="records")
 
 
-def _alias_in_the_way(desired: DesiredRRset) -> PushError:
+def _cname_in_the_way(desired: DesiredRRset) -> PushError:
     text = f"{to_text(desired.name)} is a CNAME on the server, and a server ignores records beside one"
     return PushError(
         "permanent", "cname", f'{text}; remove it there or set ownership = "name"', scope="records"
     )
 
 
-async def _not_shown(
+async def _read_back(
     client: PushClient, zone: Name, accepted: Sequence[PushReplacement]
 ) -> dict[Key, PushError]:
     """Read the replaced RRsets; return errors for those that the server does not show (rule 6)."""

@@ -11,6 +11,8 @@ be ours, which may be removed.
 
 If several rules give an RRset its records, the last one wins. For example, a service has the endpoints A and B, of which
 B is down, and C was just deleted. Its desired RRset publishes A, and owns A, B (rule 4) and C (rule 2).
+
+These functions do not change the State or contact the target, and any thread may call them.
 """
 
 import weakref
@@ -113,7 +115,7 @@ def desired_rrsets(
     removed: _RemovedRdatas = {}
     names = set(again)
     for record in state.deliveries.get(target.name, Delivery()).removed_records:
-        if record.index:
+        if record.index:  # the records of a deleted zone have the index 0, and stay on the target
             removed.setdefault(record.zone, {}).setdefault((record.name, record.type), set()).add(record.rdata)
         if record.index > since:
             names.add(record.name)

@@ -1,6 +1,8 @@
 """Keeps push targets up to date, with one attempt at a time for each target.
 
-Every node runs a pusher.
+Every node runs a pusher. A *plan* is the set of records that a target should hold. A value called ``plan`` is
+its number, which is the log index of the latest change that affects the target. An attempt is *verifying* if
+the target should be up to date already, so that the attempt only looks for something to repair.
 
 1. The assigned node pushes. The State determines which one that is; see ``node.push.schedule``.
 2. Before it sends, a node confirms by a linearizable read that it belongs to the majority, and that no other node has
@@ -76,7 +78,11 @@ CURRENT_FOR_S = 1.0
 
 
 class Pusher:
-    """Makes all targets hold the records of the newest State."""
+    """Makes all targets hold the records of the newest State.
+
+    Call its methods in the main event loop, except for ``diff``, ``progress`` and ``find_pushers``. A failed
+    push raises nothing to the caller: the pusher reports it in the log and tries again.
+    """
 
     def __init__(
         self,
@@ -91,6 +97,12 @@ class Pusher:
         random_share: Callable[[], float] = random.random,
         on_attempt: Callable[[str, bool, float], object] = lambda *_: None,
     ) -> None:
+        """Create a pusher for the node named ``node``; it is idle until ``start``.
+
+        ``is_current`` makes the linearizable read of rule 2. ``reachable`` returns the other nodes that this one is
+        in contact with; without it, all count as reachable. ``on_attempt`` is called after each attempt that was
+        not cut off, with the name of the target, whether the attempt succeeded, and its duration in seconds.
+        """
         self._node = node
         self._state = state
         self._propose = propose
@@ -271,9 +283,11 @@ class Pusher:
 
         Raises ``PushError`` if no zone of the target can be changed (rule 4).
         """
-        check_current = self._check_current(schedule)
+        check_current = self._make_current_check(schedule)
         await check_current()
-        schedule.sent_plan = None  # not earlier: a node that is cut off has yet to learn of newer pushes
+        # Forget the last message only after that check. A node that is cut off has yet to learn of newer pushes,
+        # and ``next_step`` then needs ``sent_plan`` to see that our message may have overwritten one of them.
+        schedule.sent_plan = None
 
         target = schedule.target
         attempt = _Attempt(schedule, client, self._state(), verifying=verifying)
@@ -292,7 +306,9 @@ class Pusher:
         for zone_plan in zone_plans:
             await attempt.deliver_zone(zone_plan, check_before_sending)
 
-        # This comes last, so that it delays no failover. The error of a real change says more than that of a proof.
+        # Test whether the target would accept a failover; see ``node.push.write_proofs``. This comes last, so
+        # that it delays no real failover. If both a change and a proof of an RRset fail, we keep the error of
+        # the change, which says more.
         await attempt.look_ahead(zone_plans)
         refusals = await schedule.proofs.run(client, is_change_due)
         failed = refusals | attempt.failed
@@ -310,7 +326,7 @@ class Pusher:
         schedule.serials = attempt.serials
         return attempt.replaced_count
 
-    def _check_current(self, schedule: TargetSchedule) -> CheckCurrent:
+    def _make_current_check(self, schedule: TargetSchedule) -> CheckCurrent:
         """Return a check that raises ``PushError`` if this node may not send to the target now (rule 2)."""
         asked_at = -CURRENT_FOR_S
 
@@ -355,6 +371,7 @@ class Pusher:
         schedule.set_failed(failed, self._settings, _now())
 
     async def _failed(self, schedule: TargetSchedule, error: PushError, *, verifying: bool) -> None:
+        """Schedule the next attempt, and report the failure if it is news to the cluster."""
         self._note_failure(schedule, error)
         # While nothing is due, a lost packet or a quick restart is no news. The next attempt follows in half a second.
         is_glitch = verifying and error.kind == "retryable" and schedule.failures == 1
@@ -363,14 +380,15 @@ class Pusher:
 
         state = self._state()
         delivery = state.deliveries.get(schedule.target.name, Delivery())
-        # The node whose success follows our failure in the log may be dead by now. Or it only has a better route,
-        # and answers each of our reports with its own.
+        # A later success of another node hides our failure in the status, although that node may be dead by
+        # now. So we repeat our report, but rarely: the other node may just have a better route, and would
+        # answer each of our reports with its own.
         is_old = _now() >= schedule.reported_at + verify_every_s(schedule, self._settings)
         is_hidden = is_old and not delivery.has_latest_failed
         if schedule.reported_code != error.code or not delivery.has_failed(self._node) or is_hidden:
             logger.warning("push.failed", target=schedule.target.name, kind=error.kind, detail=str(error))
             plan = latest_change_index(state, schedule.target)
-            if await self._report(schedule, plan, False, str(error)):
+            if await self._report(schedule, plan, ok=False, detail=str(error)):
                 schedule.reported_code, schedule.reported_at = error.code, _now()
 
     def _note_failure(self, schedule: TargetSchedule, error: PushError | None) -> float:
@@ -388,7 +406,8 @@ class Pusher:
         plan = schedule.unreported
         if plan is None:
             return
-        if await self._report(schedule, plan, True, detail):
+        if await self._report(schedule, plan, ok=True, detail=detail):
+            # Keep the replaced records that did not fit into this report for the next one.
             schedule.former = dict(islice(schedule.former.items(), 2 * FORMER_MAX, None))
             schedule.unreported = None
             schedule.reported_code = ""
@@ -399,7 +418,11 @@ class Pusher:
             self._note_failure(schedule, None)
 
     async def _report(self, schedule: TargetSchedule, plan: int, ok: bool, detail: str) -> bool:
-        """Record the result of an attempt in the log; return whether that is settled."""
+        """Propose the result of an attempt, and return whether the log has it.
+
+        A report that was committed but refused counts too. Its target may have been deleted, for example, so
+        there is no point in repeating it.
+        """
         report = ReportPush(schedule.target.name, self._node, plan, ok, detail)
         if ok:
             report = msgspec.structs.replace(
@@ -552,5 +575,8 @@ def _ms(seconds: float) -> int:
 
 
 def desired_index(state: State, target: Target) -> int:
-    """Return the log index that a target should have; 0 if it gets no records. Visits all its zones and services."""
+    """Return the log index that a target should have, or 0 if it gets no records.
+
+    Any thread may call this. It visits all zones and services of the target, so it is slow for a large State.
+    """
     return latest_change_index(state, target) if zones_of(state, target) else 0

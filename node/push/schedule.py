@@ -46,6 +46,11 @@ def preferred_nodes(
 
 
 Action = Literal["none", "report", "push", "verify"]
+"""What a node does next for a target.
+
+``push`` delivers a change or a requested refresh. ``verify`` reads a target that should be up to date, and
+repairs it. ``report`` repeats the report of a delivery that the log still lacks.
+"""
 
 
 @dataclass(slots=True)
@@ -54,14 +59,18 @@ class TargetSchedule:
 
     target: Target
     next_verify_at: float
+    """When all RRsets of the target are read again."""
     next_serial_at: float
+    """When its SOA serials are read again, which is a cheap way to notice other writers."""
     behind_since: float | None = None
+    """Since when the target lacks a change and no node has delivered; None if it is up to date."""
     delivered: int = -1
     """``Delivery.applied_index`` when ``behind_since`` was set."""
     verified: int = 0
     """The plan whose records this node has seen on the target."""
     serials: dict[Name, int | None] = field(default_factory=dict)
     failures: int = 0
+    """Number of attempts or reports that have failed in a row. Single records are in ``failed``."""
     retry_at: float = 0.0
     sent_at: float | None = None
     sent_plan: int | None = None
@@ -71,8 +80,9 @@ class TargetSchedule:
     former: FormerTtls = field(default_factory=dict)
     """What the next report has to say about replaced records."""
     reported_code: str = ""
+    """The code of the last failure that this node has reported; empty once it has reported a success."""
     reported_at: float = 0.0
-    """These two are about the last failure that this node has reported."""
+    """When this node last reported a failure."""
     problem: PushError | None = None
     failed: dict[RecordKey, PushError] = field(default_factory=dict)
     """Records that the target refuses, while it accepts others."""
@@ -116,7 +126,11 @@ def next_step(
     settings: PusherSettings,
     now: float,
 ) -> tuple[Action, float]:
-    """Return this node's next action for the target and its earliest time; update ``behind_since``."""
+    """Return this node's next action for the target, and its earliest time.
+
+    That time and ``now`` are in seconds of the event loop's clock. This also updates ``behind_since`` and
+    ``delivered`` in the schedule.
+    """
     members = tuple(member.name for member in state.members)
     delivery = state.deliveries.get(schedule.target.name, Delivery())
     if node not in members or delivery.paused or not zones_of(state, schedule.target):

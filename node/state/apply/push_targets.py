@@ -95,7 +95,8 @@ def report_push(draft: Draft, command: ReportPush) -> Result:
     if command.target not in draft.state.targets:
         return TARGET.not_found(draft, command.target)
     before = draft.state.deliveries.get(command.target, Delivery())
-    # An attempt from the future would count as the latest one, and hide this result.
+    # Drop attempts that a wrong clock has dated in the future. Such an attempt would count as the latest one,
+    # and hide this result.
     attempts = {
         node: attempt for node, attempt in before.attempts if not is_in_future(attempt.at_ms, draft.entry.at_ms)
     }
@@ -105,7 +106,7 @@ def report_push(draft: Draft, command: ReportPush) -> Result:
     after = msgspec.structs.replace(before, attempts=tuple(sorted(attempts.items())))
     if command.ok and command.index >= before.applied_index:
         after = _delivered(draft, command, after)
-        _report_delivered(draft, command, before)
+        _add_delivery_event(draft, command, before)
     if not command.ok and (last is None or last.ok):
         draft.add_event("push.failed", command.target, target=command.target, node=command.node, detail=detail)
     draft.update(deliveries=draft.state.deliveries.set(command.target, after))
@@ -114,7 +115,12 @@ def report_push(draft: Draft, command: ReportPush) -> Result:
 
 
 def _remember_former(draft: Draft, command: ReportPush) -> None:
-    """Let waits count the target's own TTLs, from now on. A prompt push with our TTLs adds no rows."""
+    """Remember the records that a push replaced, for ``--wait expired``.
+
+    Resolvers may cache them for the TTL that the target served, counted from this report. If the target served
+    our TTL and the report came within ``_PROMPT_MS``, the rows of the original change already cover that, and
+    none are added.
+    """
     at_ms = draft.entry.at_ms
     for zone, records in groupby(sorted(command.former, key=astuple), key=attrgetter("zone")):
         former = draft.state.former_records.get(zone, FormerRecords())
@@ -124,14 +130,17 @@ def _remember_former(draft: Draft, command: ReportPush) -> None:
             for row in former.recent
             if row.until_ms - 1000 * row.ttl >= at_ms - _PROMPT_MS
         }
+        # A loss has the fields of ``PushedOver`` without the zone: name, type, server and TTL.
         if losses := [loss for record in records if (loss := astuple(record)[1:]) not in known]:
             former = with_rows(former, zone, losses, min(command.index, draft.index), at_ms)
             draft.update(former_records=draft.state.former_records.set(zone, former))
 
 
 def _delivered(draft: Draft, command: ReportPush, before: Delivery) -> Delivery:
-    # Removed records are remembered until a push without failures has covered them. Those of a deleted zone have the
-    # index 0, and stay.
+    """Return the progress of a target after a successful push."""
+    # Removed records are remembered until a push without failures has covered them. Those of a deleted zone
+    # have the index 0, and stay. An ``UNWRITABLE`` RRset is no such failure: it is correct on the target, which
+    # would only refuse a future change.
     lacking_count = command.failed - sum(failure.code == UNWRITABLE for failure in command.failures)
     complete = before.complete_index if lacking_count else command.index
     failures = tuple(
@@ -153,7 +162,7 @@ def _delivered(draft: Draft, command: ReportPush, before: Delivery) -> Delivery:
     )
 
 
-def _report_delivered(draft: Draft, command: ReportPush, before: Delivery) -> None:
+def _add_delivery_event(draft: Draft, command: ReportPush, before: Delivery) -> None:
     """Add an event for a complete push, or for newly refused records."""
     reported = {(failure.zone, failure.name, failure.type) for failure in before.failures}
     fresh = [

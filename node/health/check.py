@@ -183,7 +183,7 @@ class TlsRequirements(Spec, frozen=True):
 
 
 class Check(Spec, frozen=True):
-    """How to probe an endpoint; intervals and timeouts belong to the service. A text is short for ``url`` or ``tcp``."""
+    """How to probe an endpoint; the service sets intervals and timeouts. A text is short for ``url`` or ``tcp``."""
 
     # Exactly one of these keys, or ``parts``, says what is probed.
     url: ClassVar[
@@ -235,7 +235,10 @@ class Check(Spec, frozen=True):
         Key(
             "name for the `Host` header and TLS, or `{}` for that of each endpoint; default: the service's name",
             label="Host name",
-            hint="For the Host header and TLS. Leave empty for the service's name, or enter {} for that of each endpoint",
+            hint=(
+                "For the Host header and TLS. "
+                "Leave empty for the service's name, or enter {} for that of each endpoint"
+            ),
             public=True,
         ),
     ] = ""
@@ -553,7 +556,10 @@ def describe_check(check: Check, *, with_path: bool = False) -> str:
 
 
 def describe_hosts(check: Check, fqdn: Name) -> str:
-    """Return the host names that the check of a service asks for; empty if it sends none. ``{}`` is that of each endpoint."""
+    """Return the host names that the check of a service asks for.
+
+    The result is empty if the check sends no host name. In it, ``{}`` stands for the host name of each endpoint.
+    """
     names = []
     for sent in check.single_checks:
         if any(name.lower() == "host" for name, _ in sent.headers):
@@ -699,7 +705,10 @@ class CredentialScope(NamedTuple):
     """Which checks can use a table ``[checks.credentials.NAME]``."""
 
     services: tuple[str, ...]
-    """Patterns of service names. Without them, anybody who may create a service could send a password to their own server."""
+    """Patterns of service names.
+
+    Without them, anybody who may create a service could send a password to their own server.
+    """
     has_authorization: bool
     """Whether there is a password or a token."""
     has_certificate: bool

@@ -1,7 +1,7 @@
 """Finds services whose IPv4 and IPv6 clients are treated very differently.
 
-A and AAAA queries are answered independently, each from the endpoints that have such an address. So an endpoint with 5 % of
-the weight gets all IPv6 clients if no other one has IPv6, and most clients that have IPv6 prefer it.
+A and AAAA queries are answered independently, each from the endpoints that have such an address. So an endpoint
+with 5 % of the weight gets all IPv6 clients if no other one has IPv6, and most clients that have IPv6 prefer it.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence

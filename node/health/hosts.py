@@ -58,13 +58,20 @@ class HostState(msgspec.Struct, frozen=True, omit_defaults=True):
     basis: Basis = "first"
     """Their source: the lookup before the first commit, a majority, voters that differ, or our own zones."""
     lookup: str = ""
-    """The name that the voters look up: the host name, or the end of its CNAMEs in our zones. Empty if our zones answer."""
+    """The name that the voters look up.
+
+    It is the host name itself, or the name at which its chain of CNAMEs leaves our zones. It is empty if our
+    own zones have the answer.
+    """
     reports: tuple[tuple[str, HostReport], ...] = ()
     """Results for ``lookup``, by node name."""
     disputed_ms: int = 0
     """When ``agree`` began to wait because the voters disagree, in milliseconds since 1970 UTC, or 0."""
     unresolved_ms: int = 0
-    """Since when the name has no address, in milliseconds since 1970 UTC; else 0. ``addresses`` stay for ``KEEP_MS``."""
+    """When the name stopped resolving, in milliseconds since 1970 UTC, or 0.
+
+    The last ``addresses`` are kept for ``KEEP_MS`` after this time.
+    """
     problem: str = ""
     """Why it is unresolved: a code such as ``NO_ADDRESS``, or what a voter reported."""
     publisher: Name | None = None

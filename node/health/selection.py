@@ -1,7 +1,8 @@
 """Decide which endpoints of a service are in DNS.
 
-The rules apply in this order. From rule 3 on, an endpoint without a verdict counts as up, so nothing is withdrawn
-before the nodes have voted. The exception is in ``infer_verdicts``. "Force up" overrules the verdict, and rules 2 and 4.
+The rules apply in this order. From rule 3 on, an endpoint without a verdict counts as up, so nothing is
+withdrawn before the nodes have voted. The exception is in ``infer_verdicts``. "Force up" overrules the verdict,
+and rules 2 and 4.
 
 1. Endpoints that are drained or forced down are left out, and so are host names without an address.
 2. A new or undrained endpoint that has not been up yet is left out while another one is known to be up. It also waits
@@ -310,7 +311,8 @@ def _find_dead_ipv6(endpoints: Endpoints) -> dict[str, Reason]:
 def _find_ipv6_targets(endpoints: Endpoints, excluded: Collection[str]) -> dict[str, Reason]:
     """Rule 3. Unlike an address, a CNAME cannot get its A records from another endpoint of the same priority.
 
-    A target that never had IPv4 is left out only if a better priority has it. Beside an equal one, it is there on purpose.
+    A target that never had IPv4 is left out only if a better priority has IPv4. Beside a target of equal
+    priority, it is there on purpose.
     """
     up = [endpoint for endpoint in _without(endpoints, excluded) if not endpoint.is_down]
     if not any(endpoint.serves_ipv4 for endpoint in up):
@@ -368,7 +370,10 @@ def _keep_best_priority(
 
 
 def _needs_ipv4(endpoints: Endpoints, priority: int) -> bool:
-    """Return whether this priority or a better one has an IPv4 endpoint. If not, IPv6 alone is what the operator wants."""
+    """Return whether this priority or a better one has an IPv4 endpoint.
+
+    If none has, we assume that the operator wants IPv6 alone.
+    """
     return any(
         endpoint.serves_ipv4 or endpoint.lacks_ipv4 for endpoint in endpoints if endpoint.priority <= priority
     )

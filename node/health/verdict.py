@@ -150,7 +150,10 @@ def evaluate_votes(
 def is_verdict_kept(
     rule: Rule, votes: Mapping[str, bool], voters: Mapping[str, str], verdict: str, *, is_push: bool
 ) -> bool:
-    """Return whether a verdict only stays because the votes decide nothing. The arguments are those of ``evaluate_votes``."""
+    """Return whether a verdict stays only because the votes decide nothing.
+
+    The arguments are those of ``evaluate_votes``, with ``verdict`` as the last verdict.
+    """
     return (
         verdict != "undecided"
         and evaluate_votes(rule, votes, voters, "undecided", is_push=is_push) == "undecided"

@@ -39,7 +39,10 @@ class AlarmFile:
             logger.warning("alarms.not_loaded", file=str(path), detail=f"{error}; {effect}")
 
     def save(self, content: object) -> None:
-        """Start to write a changed content, unless a write is running. Call it regularly: that repeats failed writes."""
+        """Start to write the content if it has changed and no write is running.
+
+        Call this regularly, because only a later call repeats a write that failed or was skipped.
+        """
         data = msgspec.json.encode(content, order="deterministic")
         is_writing = self._task is not None and not self._task.done()
         if self._path is not None and not is_writing and msgspec.json.decode(data) != self.content:

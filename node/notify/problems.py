@@ -60,7 +60,10 @@ class TrackedProblem:
     first_seen_ms: int
     rounds_seen: int = 0
     rounds_absent: int = 0
-    """Consecutive rounds without it. A problem that comes and goes keeps its ``rounds_seen``, so it begins only once."""
+    """Number of consecutive rounds in which the problem was not seen.
+
+    A problem that comes and goes keeps its ``rounds_seen``, so it begins only once.
+    """
     rounds_begun: int = 0
     """Rounds in which it was seen since it began, or became critical; 0 before it begins."""
     explained_until: int = 0
@@ -101,7 +104,10 @@ class ProblemTracker:
         return any((cause, subject) in self.tracked for cause in causes)
 
     def is_consequence(self, key: ProblemKey) -> bool:
-        """Return whether a tracked problem needs no alarm, because its cause has one. A critical one always needs it."""
+        """Return whether a tracked problem needs no alarm, because its cause has one.
+
+        A critical problem always needs an alarm of its own.
+        """
         tracked = self.tracked[key]
         return tracked.problem.severity == "warning" and self._rounds <= tracked.explained_until
 

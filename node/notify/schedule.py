@@ -127,7 +127,8 @@ def next_step(
     since = _due_since(schedule, (progress.next, schedule.searched_until, progress.failures), now)
     at = since + waits_s + back_off_s(progress.failures, settings)
     if schedule.receiver.is_for_people:
-        # The wait counts from the event, so the waits of several messages do not add up. The limits are for wrong clocks.
+        # The wait counts from the time of the event, so the waits of several messages do not add up. It is kept
+        # between 0 and ``gather_s`` in case a clock is wrong.
         happened = now - (wall_ms - events[0].at_ms) / 1000
         at += min(max(happened + settings.gather_s - since, 0.0), settings.gather_s)
         if at <= now:

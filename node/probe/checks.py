@@ -40,7 +40,11 @@ _ESCAPE_ADVICE = (
     "send has a backslash escape, which is sent as typed: "
     r"""for a line break, write $'...\r\n' in Bash or "...\r\n" in TOML"""
 )
-"""It quotes nothing from ``send``, which may hold a password: clients that may not read the check still see the evidence."""
+"""Advice for a check that gets no answer and has a backslash escape in ``send``.
+
+It quotes nothing from ``send``, which may hold a password, because clients that may not read the check still
+see the evidence.
+"""
 _LOADING_S = 5.0
 """Seconds that a probe waits for a TLS context. Reading the trust store takes up to half a second of processor time."""
 _LOADINGS_MAX = 2
@@ -53,8 +57,8 @@ _ContextKey = tuple[bool, tuple[str, ...], tuple[Path, Path] | None]
 def combine_results(check: Check, results: Sequence[ProbeResult]) -> ProbeResult:
     """Return the result of a composite check from its parts' results, in their order.
 
-    It is up if all required parts and at least ``min_passing`` parts are up. If parts that could not run might change the
-    outcome, the result has ``tried=False``.
+    It is up if all required parts and at least ``min_passing`` parts are up. If parts that could not run might
+    change the outcome, the result has ``tried=False``.
     """
     parts = list(zip(check.parts, results, strict=True))
     counted = [(part, result) for part, result in parts if not part.observe_only]

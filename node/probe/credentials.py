@@ -62,7 +62,10 @@ class CredentialStore:
         """The start and the task of the latest reading, by name."""
 
     async def refresh(self, name: str) -> None:
-        """Read credentials if that is due; call it before ``find``. While their disk hangs, the last ones stay in use."""
+        """Reload the credentials if they are missing or older than ``REREAD_S``.
+
+        Call this before ``find``. If the disk hangs, the previous credentials stay in use.
+        """
         if name not in self._sources:
             return
         now_s = self._clock_s()

@@ -59,8 +59,9 @@ class LoopLag:
 class Deadline:
     """Ends the task's block with ``DeadlineExpired`` after ``timeout_s``.
 
-    While the event loop is blocked, responses wait in the sockets. So the deadline is extended once by the blocked time, at
-    most ``timeout_s``. If the loop is blocked for most of that too, the block ends with ``NodeTooBusy``.
+    While the event loop is blocked, responses wait in the sockets. So the deadline is extended once by the time
+    for which the loop was blocked, but by at most ``timeout_s``. If the loop is blocked for most of the
+    extension too, the block ends with ``NodeTooBusy``.
     """
 
     def __init__(self, timeout_s: float, lag: LoopLag | None = None) -> None:

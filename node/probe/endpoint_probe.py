@@ -57,7 +57,10 @@ class ProbeConfig(NamedTuple):
 
 
 def config_of(service: Service, node_count: int = 1, turn: int = 0) -> ProbeConfig:
-    """Return the configuration for an endpoint of the service. Each node looks for heartbeats at least once a second."""
+    """Return how this node probes an endpoint of the service.
+
+    If the endpoints send heartbeats, each node looks for them at least once a second.
+    """
     if service.check.kind == "push":
         period_s = min(service.interval_ms / 1000, _LISTENING_INTERVAL_MAX_S)
         return ProbeConfig(
@@ -98,7 +101,10 @@ class EndpointProbe:
     is_remote: bool = True
     """Whether it is reached by the network; local addresses do not prove that the uplink works."""
     host_name: str = ""
-    """The host name that the endpoint is, or is an address of. Checks send it to the target, also to a ``probe_address``."""
+    """The endpoint's host name, or the host name that it is an address of.
+
+    Checks send this name to the target, even if the target is a ``probe_address``.
+    """
     sources: tuple[Name, ...] = ()
     """The names in our own zones that decide the addresses of ``target``. Limited clients may write there."""
     addresses: tuple[str, ...] = ()
@@ -185,7 +191,10 @@ class EndpointProbe:
         return self.last is not None and self.last.tried and not self.last.up
 
     def may_resume(self, now_s: float) -> bool:
-        """Return whether a probe may resume a TLS session: the endpoint is up, and one failure does not change the vote."""
+        """Return whether a probe may resume a TLS session.
+
+        It may do so only while the endpoint is up, and only if a single failure would not change the vote.
+        """
         config = self.config
         is_healthy = self.streak.vote is True and not self.streak.bad and self.last is not None and self.last.up
         is_permitted = now_s >= self.full_handshakes_until_s and 2 * config.period_s <= RESUMED_S_MAX

@@ -3,8 +3,8 @@
 An endpoint may send its heartbeats to any node. So the nodes vote by three rules:
 
 1. A node that received a heartbeat within the lease votes up. One such vote is enough, whatever the service's rule.
-2. Other nodes do not vote while there is an up vote; their earlier votes are removed by it (``node.state.apply.services``).
-   An up vote is withdrawn at the end of the lease.
+2. Other nodes do not vote while there is an up vote, which also removes their earlier down votes
+   (``node.state.apply.votes``). An up vote is withdrawn at the end of the lease.
 3. Without an up vote, a node votes down: at once if the up vote was replaced by a down vote, else after a lease without
    a heartbeat. Then the service's rule decides, as for other checks.
 

@@ -78,7 +78,10 @@ class Bar:
 
 
 def uptime_percent(bars: Sequence[Bar]) -> float | None:
-    """Return the share of time in which users were served, without unknown time and maintenance; None if none is left."""
+    """Return the percentage of the time in which users were served.
+
+    Maintenance and time in an unknown state do not count. The result is None if there is no other time.
+    """
     served_s = sum(bar.up_s + bar.degraded_s for bar in bars)
     known_s = served_s + sum(bar.down_s for bar in bars)
     return 100 * served_s / known_s if known_s else None

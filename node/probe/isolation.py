@@ -1,7 +1,7 @@
 """Detects that this node has lost its network, so that it stops voting.
 
-Without a network, a node would vote all endpoints down. *Silence* shows the difference: a refused connection, a reset or
-an HTTP 503 proves that the network works; a timeout or a missing route does not. The rules:
+Without a network, a node would vote all endpoints down. *Silence* shows the difference: a refused connection, a
+reset or an HTTP 503 proves that the network works; a timeout or a missing route does not. The rules:
 
 1. Detection needs remote endpoints of at least two services at two addresses, or reference targets. With less, an
    outage looks like a lost uplink, and down votes are cast at once. Local addresses do not count.
@@ -15,14 +15,14 @@ an HTTP 503 proves that the network works; a timeout or a missing route does not
    interval. Results from before do not count; the node votes after ``rise`` or ``fall`` new ones.
 5. Without references, isolation also ends after ``hold_s`` if no other node votes up on any of the endpoints. So a real
    outage of all endpoints is voted down, even in a cluster of one node.
-6. Such a down vote may still be the fault of the node, so it is marked as *blind*. It withdraws the endpoint, but starts
-   no hold. This needs only two remote addresses that answered lately; see ``is_blind``.
+6. Such a down vote may still be the fault of the node, so it is marked as *blind*. It withdraws the endpoint,
+   but starts no hold. This needs only two remote addresses that answered lately; see ``is_blind``.
 7. When an endpoint with a blind vote passes again, the others of its service are probed at once, and up votes wait for
    their results. Otherwise a standby that happens to be probed first would be published until the primary is up too.
 
-For example, the route is lost for 1.5 s. A probe of A times out, and so does its recheck. The probe of B that began with
-that recheck times out too. B's recheck is answered, but that does not release the vote on A (rule 2): A is probed
-again and passes, so the vote is dropped. Had A lost power, B would have answered the first time.
+For example, the route is lost for 1.5 s. A probe of A times out, and so does its recheck. The probe of B that began
+with that recheck times out too. B's recheck is answered, but that does not release the vote on A (rule 2): A is
+probed again and passes, so the vote is dropped. Had A lost power, B would have answered the first time.
 """
 
 from collections.abc import Callable, Iterable

@@ -54,7 +54,10 @@ class Meter:
         self._window.running_s += running_s
 
     def turn(self, now_s: float, busy_s: float) -> bool:
-        """Start a new window if the current one is over, and return whether it is; ``busy_s`` is the thread's processor time."""
+        """Start a new window if the current one is over, and return whether it was.
+
+        ``busy_s`` is the processor time that the thread has used so far.
+        """
         if self._since is None:
             self._since = now_s, busy_s
             return False

@@ -1,8 +1,8 @@
 """Searches regular expressions with a time limit.
 
-Python's engine backtracks: ``(a+)+$`` may run for hours on a hostile body, and holds the interpreter lock meanwhile. So
-patterns with repetition or alternatives run in a worker process with limited processor time. Others cannot backtrack and
-run here.
+Python's engine backtracks: ``(a+)+$`` may run for hours on a hostile body, and holds the interpreter lock
+meanwhile. So patterns with repetition or alternatives run in a worker process with limited processor time.
+Others cannot backtrack and run here.
 """
 
 import asyncio

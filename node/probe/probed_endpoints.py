@@ -47,7 +47,10 @@ class ProbedEndpoints:
         self._isolation = isolation
         self._is_local = is_local or is_own_address
         self._voters: list[str] = []
-        """The nodes that probe, in the order of their turns. Learners and replicas have no vote, so they send nothing."""
+        """The nodes that probe, in the order of their turns.
+
+        Learners and replicas have no vote, so they send no probes.
+        """
         self._seen: dict[Name, ServiceState] = {}
         self._probes: dict[Name, dict[str, EndpointProbe]] = {}
         self.references = tuple(_reference(text) for text in references)

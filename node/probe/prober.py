@@ -2,7 +2,8 @@
 
 1. The nodes take turns, so that an endpoint gets one regular probe in each ``interval``.
 2. This node's vote changes after ``rise`` good results in a row, or ``fall`` bad ones without two good ones in a row.
-3. After a result that differs from the vote, and until such a failure is cleared, probes follow in the time ``recheck``.
+3. After a result that differs from the vote, and until such a failure is cleared, probes follow each other at
+   the interval ``recheck``.
 4. When another node votes otherwise, this node probes at once, unless it is waiting for a recheck.
 5. A probe that could not run, say for lack of file descriptors, is neither good nor bad.
 6. An endpoint without a recent result is *stale*, and this node withdraws its vote on it.
@@ -438,8 +439,9 @@ class Prober:
     def _withdraw_stale_votes(self, now_s: float) -> None:
         """Withdraw votes on endpoints whose last result is too old (rule 6).
 
-        This happens if probes cannot run (no file descriptor, no permission), start far too late, or do not end.
-        A down vote stays while its probe is late: a server that hangs takes up the places, and so delays its own probes.
+        This happens if probes cannot run (no file descriptor, no permission), start far too late, or do not
+        end. A down vote stays while its probe is late, because the probes of a server that hangs use up the
+        limit of concurrent probes, and so delay its further ones.
         """
         self._ran_s = self._running_s(now_s)
         self._stale_checked_s = now_s

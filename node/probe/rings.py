@@ -61,7 +61,8 @@ class CounterRing:
 class Tracks:
     """A ring for each span, by service and endpoint.
 
-    In a file, all records have the same size and a checksum of their own. So damage costs only the records that it hits.
+    In a file, all records have the same size and a checksum of their own. So damage costs only the records
+    that it hits.
     """
 
     def __init__(self, spans: Mapping[str, Span], count_max: int) -> None:

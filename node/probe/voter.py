@@ -26,7 +26,10 @@ from node.zone.name import Name, to_text
 from raft.proposal import Committed, Outcome
 
 VOTES_MAX = 250
-"""Maximum number of votes in a log entry. In a signed zone each may cost 0.6 ms, and no heartbeats are sent meanwhile."""
+"""Maximum number of votes in a log entry.
+
+In a signed zone, each vote may take 0.6 ms to apply, and Raft sends no heartbeats in the meantime.
+"""
 
 
 class _EntryLimit:

@@ -10,8 +10,8 @@
 6. Servers may silently ignore an addition, so all changes are read back.
 7. With a *fence*, each message stores the plan's number in a sentinel record, and no older plan is delivered.
 
-For example, www has our addresses A and B, and C of another writer. To withdraw B, we send "if www is A, B and C, make it
-A and C" (rules 1 and 4), and read www again (6).
+For example, www has our addresses A and B, and C of another writer. To withdraw B, we send "if www is A, B and
+C, make it A and C" (rules 1 and 4), and read www again (6).
 """
 
 import itertools
@@ -64,7 +64,10 @@ POSTPONED = "postponed"
 REFUSED_MAX = 200
 """Number of refusals that end a delivery; the next one begins with the records that were not sent."""
 FORMER_MAX = 2_000
-"""Maximum number of replaced records that a report names, so that it fits into an entry. Others count as their zones."""
+"""Maximum number of replaced records that a report names.
+
+The limit lets the report fit into a log entry. Further records are reported as a change of their whole zone.
+"""
 
 WHOLE_ZONE = 0
 """The type in a key that stands for all RRsets of a zone."""
@@ -688,5 +691,8 @@ def find_size_errors(state: State, target: Target) -> dict[RecordKey, PushError]
 
 
 def _too_large_error(zone: Zone) -> PushError:
-    text = f"the zone has {zone.rrset_count} RRsets, but at most {RRSETS_MAX} can be pushed; use a zone transfer instead"
+    text = (
+        f"the zone has {zone.rrset_count} RRsets, but at most {RRSETS_MAX} can be pushed; "
+        "use a zone transfer instead"
+    )
     return PushError("permanent", "too-many", text, scope="zone")

@@ -9,8 +9,8 @@ be ours, which may be removed.
 3. A target with ``records = "all"`` gets whole zones, unless they have more than ``RRSETS_MAX`` RRsets.
 4. Each target gets the published records of the services and ALIAS records in its zones. Withdrawn ones are still ours.
 
-If several rules give an RRset its records, the last one wins. For example, a service has the endpoints A and B, of which
-B is down, and C was just deleted. Its desired RRset publishes A, and owns A, B (rule 4) and C (rule 2).
+If several rules give an RRset its records, the last one wins. For example, a service has the endpoints A and B, of
+which B is down, and C was just deleted. Its desired RRset publishes A, and owns A, B (rule 4) and C (rule 2).
 
 These functions do not change the State or contact the target, and any thread may call them.
 """

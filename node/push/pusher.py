@@ -166,7 +166,8 @@ class Pusher:
     async def diff(self, target: str) -> Comparison:
         """Compare a target with its desired records. The result is empty for an unknown target.
 
-        It runs in the API's event loop, and takes no slot from deliveries. Raises ``PushError`` if the target cannot be read.
+        It runs in the API's event loop, and takes no slot from deliveries. Raises ``PushError`` if the target
+        cannot be read.
         """
         definition = TARGET.find(self._state(), target)
         if definition is None:

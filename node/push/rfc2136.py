@@ -79,7 +79,10 @@ DEADLINE_S = 20.0
 def _read_transfer(
     address: ServerAddress, key: dns.tsig.Key | None, zone: Name, keys: Collection[Key]
 ) -> dict[Key, RRset]:
-    """Transfer the zone; return the RRsets of the keys, CNAMEs at their names, and delegations and DNAMEs above them."""
+    """Transfer the zone, and return the RRsets of these keys.
+
+    The result also has the CNAMEs at their names, and the delegations and DNAMEs above them.
+    """
     wanted = {*keys, *((name, CNAME) for name, _ in keys), (zone, DNAME)}
     for name in {name for name, _ in keys}:
         for above in takewhile(zone.__ne__, iter_ancestors(name)):

@@ -56,7 +56,10 @@ class AddressReporter:
         self._wake = asyncio.Event()
 
     def compare(self, fqdns: Iterable[Name]) -> None:
-        """Compare the results for these services and ALIAS records with the State soon, and propose those that differ."""
+        """Queue these services and ALIAS records for a comparison with the State.
+
+        The reporter soon compares the results of their lookups, and proposes those that differ.
+        """
         self._pending.update(dict.fromkeys(fqdns))
         self._wake.set()
 

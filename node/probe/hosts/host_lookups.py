@@ -151,9 +151,10 @@ class HostLookup:
 
 
 def _hides_failures(stored: HostState) -> bool:
-    """Return whether a failed lookup must look like NXDOMAIN: SERVFAIL would reveal an internal zone to a limited client.
+    """Return whether a failed lookup must look like NXDOMAIN.
 
-    A name that has addresses is exempt, because an outage of the resolvers must not remove its addresses.
+    SERVFAIL would reveal to a limited client that an internal zone exists. A name that has addresses is exempt,
+    because an outage of the resolvers must not remove its addresses.
     """
     return stored.is_limited and not stored.addresses
 
@@ -308,7 +309,10 @@ class HostLookups:
         return False
 
     async def run(self, host: HostLookup, timeout_s: float) -> float:
-        """Wait for its turn, and look up both families within ``timeout_s`` each. Return the time of the next lookup."""
+        """Look up a host name when its turn comes, and return when to look it up again.
+
+        The lookups of IPv4 and IPv6 may each take ``timeout_s``. The result is in seconds of ``clock_s``.
+        """
         host.waits_in = frozenset(host.publishers.values())
         async with self._turns[host.queue, host.is_limited].turn(host.waits_in):
             host.waits_in = frozenset()

@@ -128,8 +128,8 @@ class Resolver:
 async def _follow_chain(server: ServerAddress, name: Name, type_: int, timeout_s: float) -> AddressAnswer:
     """Ask one server, and again for the end of a chain that it left unfinished.
 
-    Only records of the names in the chain count (RFC 5452 section 6). A chain that comes back to one of its names, or is
-    too long, has no addresses. Raises ``OSError``, ``TimeoutError``, ``BadResponse`` or ``_NoResult``.
+    Only records of the names in the chain count (RFC 5452 section 6). A chain that comes back to one of its names,
+    or is too long, has no addresses. Raises ``OSError``, ``TimeoutError``, ``BadResponse`` or ``_NoResult``.
     """
     chain = [name]
     ttl_s = _NO_TTL

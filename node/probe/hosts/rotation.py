@@ -13,7 +13,10 @@ _ANSWERS_MAX = 16
 _ROTATING_CHANGES = 4
 """Number of changes among the last answers from which a name counts as rotating."""
 _STEADY_ANSWERS = 6
-"""Number of equal answers in a row after which a name counts as steady again, as when a failover has stopped flapping."""
+"""Number of equal answers in a row after which a name counts as steady again.
+
+This happens, for example, when a failover has stopped flapping.
+"""
 
 
 class RotationFilter:

@@ -20,9 +20,10 @@ from node.zone.rrset import BadRdata, comparable_rdatas, lowercase_names, rdata_
 
 _DATAGRAM_BYTES_MAX = 65_535
 STRAY_DATAGRAMS_MAX = 1_000
-"""Maximum number of datagrams that do not answer the query. While they keep coming, nothing else runs in the event loop.
+"""Maximum number of datagrams that do not answer the query.
 
-It is high because a raw socket also gets the replies to all other pings of the same address.
+There is a limit because nothing else runs in the event loop while they keep coming. It is high because a raw
+socket also gets the replies to all other pings of the same address.
 """
 _DNS_BYTES_MAX = 1232
 """Maximum size of a response whose records are read, which limits the cost of a probe.

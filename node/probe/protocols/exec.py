@@ -1,7 +1,7 @@
 """Exec checks.
 
-The replicated check has only a name. The command comes from the local configuration file, so changing a service does not
-allow running commands on nodes.
+The replicated check has only a name. The command comes from the local configuration file, so changing a service
+does not allow running commands on nodes.
 """
 
 import signal

@@ -52,7 +52,11 @@ class HttpProbe:
         tls_for: Callable[[HttpRequest], Tls],
         refusal: Callable[[Check, str], str | None],
     ) -> None:
-        """For the request that follows from a redirect, ``tls_for`` returns the TLS settings, ``refusal`` why it is forbidden."""
+        """Prepare a probe of the endpoint at ``address``.
+
+        The two functions are for a request that follows a redirect. ``tls_for`` returns its TLS settings, and
+        ``refusal`` returns why it is forbidden, or None if it is allowed.
+        """
         self._refusal = refusal
         self._address = address
         self._patterns = patterns

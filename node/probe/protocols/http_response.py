@@ -38,7 +38,11 @@ class HttpReader:
     def __init__(
         self, *, wants_body: bool, method: str = "GET", is_decided: Callable[[], bool] = lambda: False
     ) -> None:
-        """``is_decided`` says whether ``status`` and ``location`` are enough, so that even a bad body does not count."""
+        """Prepare to read one response.
+
+        ``is_decided`` returns whether ``status`` and ``location`` are enough to judge the response. If they are,
+        even a bad body does not count.
+        """
         self.status = 0
         self.location = ""
         """Target of a redirect, one character for each byte; empty for other responses."""

@@ -181,8 +181,8 @@ def explain_os_error(error: OSError, progress: Progress, tls_name: str = "") -> 
 def explain_connect_error(error: OSError) -> OSError | ProbeFailed:
     """Return the meaning of an error before anything was sent.
 
-    Without a route to its network (for example without IPv6), this node cannot check an endpoint. ``EACCES`` comes from this
-    node here, and from a router or the endpoint's firewall later.
+    This node cannot check an endpoint if it has no route to its network, for example because it lacks IPv6. At
+    this point, ``EACCES`` comes from this node itself; later it comes from a router or the endpoint's firewall.
     """
     if error.errno == errno.EACCES:
         return OSError(errno.EPERM, error.strerror)

@@ -1,7 +1,8 @@
 """TLS contexts, certificates and session resumption.
 
-A full handshake is most of the cost of a TLS probe, so frequent probes resume sessions. The certificate is still verified
-at least every ``RESUMED_S_MAX``. A failed probe ends the session, so a vote changes only after full handshakes.
+A full handshake is most of the cost of a TLS probe, so frequent probes resume sessions. The certificate is
+still verified at least every ``RESUMED_S_MAX``. A failed probe ends the session, so a vote changes only
+after full handshakes.
 """
 
 import ssl

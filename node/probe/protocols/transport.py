@@ -1,6 +1,7 @@
 """Fast TCP and TLS connections for asyncio protocols.
 
-``loop.create_connection`` takes more than half of the time of an HTTP probe, and asyncio's TLS as much as the handshake.
+``loop.create_connection`` takes more than half of the time of an HTTP probe, and asyncio's TLS layer takes as
+much time as the handshake itself.
 """
 
 import asyncio
@@ -23,7 +24,10 @@ A lost packet does not mean that the endpoint is down. The kernel repeats the st
 when a probe has usually given up.
 """
 TRIES = 3
-"""How often it is sent in all. If a tenth of the packets is lost each way, one probe in 150 fails; with two, one in 30."""
+"""How many times a query or the start of a connection is sent in all.
+
+If a tenth of the packets is lost each way, one probe in 150 fails. With two tries, one in 30 would fail.
+"""
 
 
 class TcpTransport(asyncio.Transport):

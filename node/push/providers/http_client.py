@@ -164,7 +164,10 @@ class HttpApi:
         if not is_write or status not in _REFUSED_RECORDS:
             raise error
         if status == 403:
-            text = f"{self._location()} refuses the change (403){_quote(error_message(data))}; is the token allowed to change this name?"
+            text = (
+                f"{self._location()} refuses the change (403){_quote(error_message(data))}; "
+                "is the token allowed to change this name?"
+            )
             raise PushError("permanent", "refused", text, scope="records")
         error.scope = "records"
         raise error

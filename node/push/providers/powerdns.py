@@ -53,7 +53,8 @@ class PowerDns(Provider):
             is_edited = served_serial != settings["serial"]
         # The rule INCREASE adds 1 to the stored serial, which may leave the served one as it is.
         raises_serial = serial_rule == "DEFAULT" or (serial_rule == "INCREASE" and not is_edited)
-        # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. With the old serial, its secondaries would transfer nothing.
+        # A zone from "pdnsutil load-zone" lacks SOA-EDIT-API. If it kept its old serial, its secondaries would
+        # not transfer the change.
         if is_primary and serial_rule == "EPOCH":
             await asyncio.sleep(1)  # two changes in one second would get the same serial
         elif is_primary and not raises_serial:

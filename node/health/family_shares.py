@@ -10,8 +10,10 @@ from node.health.endpoint_texts import endpoint_label
 from node.health.service import Endpoint, HostName, Service
 from node.health.terms import family_of
 
-_RATIO_MIN, _DIFFERENCE_MIN = 2, 0.1
-"""Two shares are very different if one is at least twice the other, and 10 percentage points more."""
+_RATIO_MIN = 2
+"""Two shares are very different only if one is at least twice the other."""
+_DIFFERENCE_MIN = 0.1
+"""The larger share must also exceed the smaller one by at least 10 percentage points."""
 _TYPES = {"IPv4": "A", "IPv6": "AAAA"}
 
 

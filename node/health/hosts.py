@@ -26,8 +26,10 @@ SILENT_WAIT_MS = 30_000
 """How long to wait for missing reports when the voters disagree about a new name."""
 CHANGE_WAIT_MS = 360_000
 """How long voters may disagree while a target changes. Each voter looks it up at least every five minutes."""
-LOOKUP_TTL_MIN, LOOKUP_TTL_MAX = 5, 3600
-"""Minimum and maximum seconds to which the TTL of an external name is clamped."""
+LOOKUP_TTL_MIN = 5
+"""Seconds to which a lower TTL of an external name is raised."""
+LOOKUP_TTL_MAX = 3600
+"""Seconds to which a higher TTL of an external name is lowered."""
 NO_ADDRESS = "no-address"
 
 Basis = Literal["first", "majority", "differing", "own"]

@@ -33,7 +33,8 @@ class CounterRing:
 
     def open(self, at_s: int) -> int:
         """Return the offset of the counters for a time, and clear the slots that still hold the previous lap."""
-        (slots, step_s), counters = self.span, self.counters
+        slots, step_s = self.span
+        counters = self.counters
         period = at_s // step_s
         newest = counters[-1]
         if period <= newest - slots:  # the clock was set back by more than a lap: start again
@@ -47,7 +48,8 @@ class CounterRing:
 
     def read(self, now_s: int) -> list[tuple[int, ...]]:
         """Return the start in seconds and the four counters of each period up to now, oldest first."""
-        (slots, step_s), counters = self.span, self.counters.tolist()
+        slots, step_s = self.span
+        counters = self.counters.tolist()
         newest = counters[-1]
         current = now_s // step_s
         rows = []

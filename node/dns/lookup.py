@@ -1,4 +1,7 @@
-"""Finds the answer, authority and additional sections of a response (RFC 1034 section 4.3.2)."""
+"""Finds the answer, authority and additional sections of a response.
+
+The algorithm is that of RFC 1034 section 4.3.2. The functions only read the zones, so any thread may call them.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -77,6 +80,7 @@ class Answer:
         is_signed = self.answer[-1].type == RRSIG
         variant = msgspec.structs.replace(self.choice.rrset, rdatas=self.choice.variants[number])
         owner = self.answer[-1].name
+        # Keep the aliases that led here. Replace the last RRset, and its RRSIG if one follows.
         rrsets = [*self.answer[: -1 - is_signed], as_owner(variant, owner)]
         if is_signed:
             rrsets.append(RRset(owner, RRSIG, variant.ttl, self.choice.sign(variant)))
@@ -84,7 +88,12 @@ class Answer:
 
 
 def lookup(zones: Mapping[Name, Zone], name: Name, type_: int, *, dnssec: bool = False) -> Answer:
-    """Answer a query of class IN; ``dnssec`` adds signatures and denial of existence (RFC 4035 section 3.1)."""
+    """Answer a query of class IN, following CNAMEs and DNAMEs within the zone.
+
+    ``dnssec`` adds signatures and denial of existence (RFC 4035 section 3.1). A name outside all zones is no
+    error: its answer has the kind ``OUTSIDE``. Raises ``OverBudget`` if the caller has set a ``Budget`` and the
+    lookup exceeds it.
+    """
     zone = zone_for(zones, name, type_)
     if zone is None:
         return Answer(AnswerKind.OUTSIDE, authoritative=True)

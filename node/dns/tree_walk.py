@@ -1,6 +1,6 @@
 """Finds names in a zone: closest encloser, wildcards and additional records (RFC 1034 section 4.3.2).
 
-Additional records come from the same zone only.
+Additional records come from the same zone only. The functions only read the zone, so any thread may call them.
 
 Searches call ``charge``, so they raise ``OverBudget`` if the caller has set a budget. A query has one only while its
 zone has used up its time (``node.dns.server.time_limit``).

@@ -6,6 +6,9 @@ write it. A published block never changes: a change writes a new block and store
 ``lookup`` and ``message`` render all answers when they are written. A reader only adjusts compression pointers to
 the length of the question, inserts the zone's current serial, rotates addresses, and adds NSEC or NSEC3 records.
 
+In this package, a *node* is the block with the answers for one name, not a member of the cluster. A *reader* is
+a worker process that answers from the table.
+
 Example: zone number 1 is ``example.``, and has ``www 300 A 192.0.2.1``. A query for this name takes three steps.
 
 1. The list at ``WORD_ZONES`` has the longest apex that the name ends with, and its number.

@@ -95,6 +95,7 @@ class SocketBatch:
     def serve(self, reader: NativeReader) -> int:
         """Answer or forward waiting datagrams; return how many were read, at most ``BATCH * BATCHES``."""
         count = reader.serve(self._header)
+        # The reader has sent its own responses. ``left`` has the indexes of the datagrams that it left to us.
         if self._header.left_count:
             for number in self._header.left[: self._header.left_count]:
                 sender = self._sender(number, self._header.tickets[number])

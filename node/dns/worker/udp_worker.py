@@ -48,13 +48,18 @@ class UdpWorker:
         self._identity = identity
         self._orphan_life_s = orphan_life_s
         self._link: socket.socket | None = None
+        """The connection to the main process, or None while there is none."""
         self._alone_since = time.monotonic()
         self._heard_at = time.monotonic()
         """When the last message of the main process came."""
         self._is_table_maintained = False
         """Whether the table is from the main process that is connected now."""
         self._maintained_at = self._heard_at
-        """When that process was last heard. One that fails to start sends messages too, but leaves the table old."""
+        """When the main process that maintains the table last sent a message.
+
+        This differs from ``_heard_at`` if a new main process fails to start: it sends messages, but never
+        updates the table.
+        """
         self._missing_since: float | None = None
         self._next_try = 0.0
         # Not epoll: it makes the kernel search for a waiter with every datagram.
@@ -77,8 +82,9 @@ class UdpWorker:
         """None while the library does not fit this program: then all queries are forwarded."""
         self._refusal = ""
         """Why the library does not fit, as last reported to the main process."""
-        self._line = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
-        self._notices = expiry.Notices(self._line[stats.NOTICE_WORDS])
+        self._counters = memoryview(bytearray(stats.LINE_WORDS * 8)).cast("Q")
+        """This worker's line of the shared ``stats``; a private placeholder until ``_set_up``."""
+        self._notices = expiry.Notices(self._counters[stats.NOTICE_WORDS])
         self._notice: bytes | None = None
         """The datagram with which the leader says that this node is behind."""
 
@@ -87,13 +93,14 @@ class UdpWorker:
         self._is_ending = True
 
     def run(self) -> None:
+        """Answer queries and handle the messages of the main process until ``end``."""
         while not self._is_ending:
             if self._link is None:
                 self._connect()
             timeout_ms = _POLL_TIMEOUT_MS if self._link is not None else _CONNECT_INTERVAL_S * 1000
             for fd, _ in self._poll.poll(timeout_ms):
                 served = self._sockets.get(fd)
-                if served is None:
+                if served is None:  # not a DNS socket, so the main process or a signal woke us
                     self._read_messages()
                     continue
                 self._serve(served[1])
@@ -111,11 +118,12 @@ class UdpWorker:
             self._read_messages()
 
     def _serve(self, batch: SocketBatch) -> None:
+        """Answer a socket's waiting queries, or forward them if the table is unusable."""
         if self._reader is None or self._has_expired():
             batch.forward_batch()
             return
         for _ in range(_ROUNDS):
-            if batch.serve(self._reader) < BATCH * BATCHES:
+            if batch.serve(self._reader) < BATCH * BATCHES:  # only a full round suggests that more are waiting
                 break
 
     def _has_expired(self) -> bool:
@@ -174,7 +182,7 @@ class UdpWorker:
             if received is None:
                 return
             message, fds = received
-            if not message:
+            if not message:  # the main process has closed the connection
                 self._poll.unregister(self._link.fileno())
                 self._link.close()
                 self._link = None
@@ -192,9 +200,9 @@ class UdpWorker:
             case ipc.ANSWER:
                 number, sender, packet = ipc.unpack_packet(message)
                 self._backlog.release(sender.ticket)
-                bound = self._bound(number)
+                bound = self._find_socket(number)
                 if packet and bound is not None and not send_one(bound, packet, sender):
-                    self._line[stats.UNSENT] += 1
+                    self._counters[stats.UNSENT] += 1
             case ipc.RELEASE:
                 for (ticket,) in ipc.TICKET.iter_unpack(message[1:]):
                     self._backlog.release(ticket)
@@ -202,7 +210,7 @@ class UdpWorker:
                 self._set_up(fds, ipc.read_fields(message))
                 self._is_table_maintained = True
             case ipc.TABLE:
-                self._switch(*fds)
+                self._switch_table(*fds)
                 self._is_table_maintained = True
             case ipc.POLICY:
                 self._apply_policy(ipc.read_fields(message))
@@ -210,15 +218,14 @@ class UdpWorker:
                 self.end()
             case ipc.PING:
                 self._send(ipc.PONG)
-                if (
-                    self._is_table_maintained and not self._notices.is_behind()
-                ):  # the main process is back in time
+                if self._is_table_maintained and not self._notices.is_behind():
+                    # The main process has returned before the leader's notice took effect.
                     self._notices.forget()
                 self._load_reader()
                 if message == ipc.PING_AND_CLEAR:
                     self._backlog.clear()
 
-    def _bound(self, number: int) -> socket.socket | None:
+    def _find_socket(self, number: int) -> socket.socket | None:
         return next((bound for bound, batch in self._sockets.values() if batch.number == number), None)
 
     def _set_up(self, fds: list[int], rules: dict[str, Any]) -> None:
@@ -227,7 +234,7 @@ class UdpWorker:
         self._fds = fds
         self._capture = CaptureMemory(capture)
         all_lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
-        self._line = all_lines.line(self._number)
+        self._counters = all_lines.line(self._number)
         self._notices = expiry.Notices(all_lines.words[stats.NOTICE_WORDS])
         self._accounts = mmap.mmap(counters, ACCOUNTS_BYTES, offset=stats.BYTES)
         self._table = MappedTable(table, epochs, self._number)
@@ -262,7 +269,7 @@ class UdpWorker:
         if self._refusal:
             return
         self._reader = NativeReader()
-        self._reader.use_counters(self._line)
+        self._reader.use_counters(self._counters)
         self._reader.use_capture(self._capture, FIRST_UDP_LINE + self._number)
         self._reader.set_policy(self._policy)
         self._reader.use_limiter(self._limiter)
@@ -279,7 +286,7 @@ class UdpWorker:
             with contextlib.suppress(OSError):
                 self._link.send(message, socket.MSG_DONTWAIT)
 
-    def _switch(self, table: int, epochs: int) -> None:
+    def _switch_table(self, table: int, epochs: int) -> None:
         """Answer from another table."""
         self._table = MappedTable(table, epochs, self._number)
         if self._reader is not None:
@@ -290,7 +297,12 @@ class UdpWorker:
         self._notices.forget()
 
     def _forward(self, number: int, packet: bytes, sender: Sender) -> None:
-        """Forward a packet to the main process; shed it if it has no ticket or the queue is full."""
+        """Forward a packet from the socket with this number to the main process.
+
+        The packet is shed if it got no place in the backlog (no ticket), or if the queue to the main process is
+        full. The worker answers SERVFAIL itself if it has no main process, or if the table has expired and that
+        process is silent. The leader's notice that this node is behind also arrives here, and is not forwarded.
+        """
         if packet == self._notice:
             self._notices.note(self._maintained_at)
             self._backlog.release(sender.ticket)
@@ -298,9 +310,9 @@ class UdpWorker:
         if self._link is None or (
             self._has_expired() and time.monotonic() - self._heard_at > expiry.MAIN_SILENT_S
         ):
-            self._line[stats.UNCONNECTED] += 1
+            self._counters[stats.UNCONNECTED] += 1
             self._backlog.release(sender.ticket)
-            bound = self._bound(number)
+            bound = self._find_socket(number)
             if bound is not None and expiry.is_query(packet):
                 send_one(bound, expiry.servfail(packet), sender)
             return
@@ -309,15 +321,15 @@ class UdpWorker:
             return
         try:
             self._link.send(ipc.pack_packet(ipc.QUESTION, number, sender, packet), socket.MSG_DONTWAIT)
-            self._line[stats.FORWARDED] += 1
+            self._counters[stats.FORWARDED] += 1
         except OSError:
             self._backlog.release(sender.ticket)
             self._shed(number, packet, sender)
 
     def _shed(self, number: int, packet: bytes, sender: Sender) -> None:
-        self._line[stats.SHED] += 1
+        self._counters[stats.SHED] += 1
         response = limited_shed_response(packet, sender.address()[0], self._limiter)
-        bound = self._bound(number)
+        bound = self._find_socket(number)
         if response and bound is not None:
             send_one(bound, response, sender)
 

@@ -49,7 +49,8 @@ class Access:
     def in_zone(self, key: Name, zone: Name, zones: Container[Name]) -> "Access":
         """Return what a key may change in one of the cluster's ``zones``.
 
-        A grant for names of a zone below, such as ``**.team.example.com``, covers only its NS and DS in ``example.com``.
+        If a grant is for the names of a child zone, such as ``**.team.example.com``, then in ``example.com`` it
+        covers only the NS and DS records of that child.
         """
         grants = []
         for grant in self.updates.get(key, ()):
@@ -66,7 +67,10 @@ class Access:
         """Return why a key may not change this RRset, or None."""
         grants = [grant for grant in self.updates.get(key, ()) if grant.covers(name, type_)]
         if type_ in KEY_TYPES and not any(grant.types for grant in grants):
-            return f"no grant of the key {key_text(key)} names the type {type_to_text(type_)}, which can hold signing keys"
+            return (
+                f"no grant of the key {key_text(key)} names the type {type_to_text(type_)}, "
+                "which can hold signing keys"
+            )
         if grants:
             return None
         return f"no grant of the key {key_text(key)} covers {to_text(name)} {type_to_text(type_)}"

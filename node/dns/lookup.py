@@ -121,7 +121,11 @@ def is_followed(zones: Mapping[Name, Zone], zone: Zone, target: Name, type_: int
 
 
 def zone_for(zones: Mapping[Name, Zone], name: Name, type_: int) -> Zone | None:
-    """Return the closest enclosing zone; for a DS at an apex the parent zone, if it is ours (RFC 4035 section 3.1.4.1)."""
+    """Return the zone that answers for a name and type, or None if we have none.
+
+    This is the closest enclosing zone. The DS at an apex is an exception: the parent zone answers for it, if
+    that zone is ours (RFC 4035 section 3.1.4.1).
+    """
     if type_ == DS and name in zones:
         above = _closest_zone(zones, parent(name))
         if above is not None and name != above.name:

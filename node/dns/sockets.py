@@ -38,7 +38,11 @@ _KINDS = {
 
 
 class ListenFailed(Exception):
-    """Listening on an address failed; the message says which, why, and what to do. Its cause is the system's error, if any."""
+    """Listening on an address failed.
+
+    The message names the address, and says why it failed and what to do. If the system reported an error, that
+    error is the cause of this exception.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,7 +69,8 @@ def _change_records(deltas: tuple[Delta, ...], soa: RRset) -> Iterator[RRset]:
 def _condense(deltas: list[Delta]) -> Delta:
     """Return the changes of one log entry as one change (RFC 1995 section 5).
 
-    A secondary may serve each version that it gets. If an ALIAS replaces an A record, the version between has no address.
+    A secondary may serve each version that it gets, so it must not get the intermediate ones. For example, if
+    an ALIAS replaces an A record, the version in between has no address.
     """
     if len(deltas) == 1:
         return deltas[0]

@@ -296,7 +296,11 @@ class Collector:
 
 
 def main(arguments: list[str]) -> int:
-    """Run the collector. Arguments: the directory of the statistics, the version that dnstap names, and ``paused_s``."""
+    """Run the collector.
+
+    The arguments are the directory of the statistics, the version to report in dnstap, and the number of
+    seconds for which the collector was paused.
+    """
     directory = Path(arguments[0])
     version = arguments[1]
     # systemd signals all processes of a service. This one must save its data after the others have stopped.

@@ -21,7 +21,10 @@ class Sample(NamedTuple):
     time_s: float
     """Seconds since 1970."""
     name: str
-    """In lower case and without the last dot, like ``node.zone.name.format_name``: only printable ASCII, with escapes."""
+    """The queried name, in lower case and without the last dot.
+
+    As with ``node.zone.name.format_name``, it has only printable ASCII, and other bytes are escaped.
+    """
     type: int
     rcode: str
     """One of ``RCODES``."""

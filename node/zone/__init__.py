@@ -1,1 +1,4 @@
-"""DNS data without I/O: names, RRsets, serials and zones. ``dnssec`` signs zones, and ``files`` has their text formats."""
+"""DNS data without I/O: names, RRsets, serials and zones.
+
+The package ``dnssec`` signs zones, and ``files`` has their text formats.
+"""

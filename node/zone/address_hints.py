@@ -1,7 +1,7 @@
 """``ipv4hint=auto`` and ``ipv6hint=auto`` in SVCB and HTTPS records (RFC 9460 section 7.3).
 
-The stored value of an automatic hint is the byte ``MARK``, followed by the TTL and the addresses that it has now, if any.
-No valid record has a value of that length. So one rdata holds both of its forms:
+The stored value of an automatic hint is the byte ``MARK``, followed by the TTL and the addresses that it has
+now, if any. No valid record has a value of that length. So one rdata holds both of its forms:
 
     stored     ipv4hint = 00  00 00 00 05  c0 00 02 01
     written    ipv4hint = 00                            ``written_rdata``: compared, and shown as ``auto``

@@ -46,8 +46,8 @@ class Budget:
 
     A budget that is not enforced never raises ``OverBudget``. It only tells optional work when to stop.
 
-    ``checkpoint`` is called after each ``CHECKPOINT_STEPS``, also by the budgets within the block. It may pause, or raise
-    to end the work.
+    ``checkpoint`` is called after each ``CHECKPOINT_STEPS``, also by the budgets within the block. It may
+    pause, or raise to end the work.
     """
 
     __slots__ = ("_refused_above", "_token", "checked_above", "checkpoint", "limit", "steps")
@@ -62,7 +62,11 @@ class Budget:
         self.checked_above = min(CHECKPOINT_STEPS, self._refused_above)
 
     def check(self) -> None:
-        """Call it when ``steps`` has passed ``checked_above``. Raises ``OverBudget``, and what the checkpoint raises."""
+        """Run the checkpoint and enforce the limit.
+
+        Call this when ``steps`` has passed ``checked_above``. Raises ``OverBudget``, as well as any exception
+        that the checkpoint raises.
+        """
         if self.checkpoint is not None:
             self.checkpoint()
         if self.steps > self._refused_above:
@@ -128,7 +132,10 @@ def charge_for_loop(items: _Items, steps_each: int = 0) -> _Items:
 
 
 def with_pauses(items: Iterable[_Item], pause: Callable[[], None]) -> Iterator[_Item]:
-    """Yield the items, and call ``pause`` after each thousand: for work that has no budget, but must let other work in."""
+    """Yield the items, and call ``pause`` after every thousand of them.
+
+    This is for long work that has no budget, but must give other work a chance to run.
+    """
     rest = iter(items)
     while part := list(islice(rest, _ITEMS_PER_PAUSE)):
         yield from part

@@ -1,7 +1,8 @@
 """A zone as parts of a snapshot, small enough that other threads can run between them.
 
-Parts have the nodes as they are in memory, so that nothing is counted, hashed or sorted at a restart. The new version
-shares unchanged names with the former one. Freeing a million names at once would stop all threads as long as building them.
+Parts have the nodes as they are in memory, so that nothing is counted, hashed or sorted at a restart. The new
+version shares unchanged names with the former one, because freeing a million names at once would stop all
+threads for as long as building them does.
 """
 
 from collections.abc import Iterable, Iterator

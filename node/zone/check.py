@@ -1,6 +1,7 @@
 """Zone checks, as in ``named-checkzone``.
 
-``check_zone`` applies the rules to a whole zone. ``SpotCheck`` applies the same rules to single RRsets, for writes and pages.
+``check_zone`` applies the rules to a whole zone. ``SpotCheck`` applies the same rules to single RRsets, for
+writes and pages.
 """
 
 import re
@@ -126,11 +127,15 @@ def iter_signing_findings(rrsets: Iterable[RRset], origin: Name) -> Iterator[Fin
     _, _, expire, minimum = _soa_times(soa)
     negative_ttl = min(soa.ttl, minimum)
     if negative_ttl > NEGATIVE_TTL_MAX_S:
-        text = f"resolvers deny new names for up to {format_seconds(negative_ttl)} (RFC 8198); use a negative TTL of 60 seconds"
+        text = (
+            f"resolvers deny new names for up to {format_seconds(negative_ttl)} (RFC 8198); "
+            "use a negative TTL of 60 seconds"
+        )
         yield Finding("warning", origin, SOA, text)
     if expire + longest_ttl > RENEWAL_S:
         text = (
-            f"expire ({format_seconds(expire)}) and the longest TTL ({format_seconds(longest_ttl)}) are more than {RENEWAL_S // _DAY_S} days: "
+            f"expire ({format_seconds(expire)}) and the longest TTL ({format_seconds(longest_ttl)}) "
+            f"are more than {RENEWAL_S // _DAY_S} days: "
             "a secondary that is cut off would serve expired signatures"
         )
         yield Finding("warning", origin, SOA, text)

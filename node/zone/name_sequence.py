@@ -108,9 +108,9 @@ class SortedNames(ABC, Generic[T]):
         changed = {*added, *removed}
         gone = set(removed)
         _charge_searches(changed)
-        # Only the changed names and their neighbours matter. With a, c, e, g, adding d and removing e, the small ring is
-        # c, d, e, g. Without e it gives the links c -> d and d -> g. Its link g -> c is not real, and is left out because
-        # neither of the two has changed.
+        # Only the changed names and their neighbours matter. With a, c, e, g, adding d and removing e, the
+        # small ring is c, d, e, g. Without e it gives the links c -> d and d -> g. Its link g -> c is not real,
+        # and is left out because neither of the two has changed.
         ring = sorted(changed.union(self._neighbours(changed)), key=_cached_key)
         owners = {name for name, next_ in _with_next(ring) if name in changed or next_ in changed}
         kept = [name for name in ring if name not in gone]

@@ -63,7 +63,8 @@ class NameNode(msgspec.Struct, frozen=True, array_like=True, gc=False):
         if not self.packed:
             return plain
         rrsets = (*plain, *_unpack(self.name, self.packed).values())
-        # Packed types are RRSIG or higher, so most names are in order already. HTTPS and CAA, for example, are higher still.
+        # Packed types are RRSIG or higher, so the RRsets of most names are in order already. But some plain
+        # types, such as HTTPS and CAA, are higher still.
         if plain and plain[-1].type > RRSIG:
             return tuple(sorted(rrsets, key=_rrset_type))
         return rrsets

@@ -75,7 +75,10 @@ CDNSKEY = 60
 GENERATED_TYPES = frozenset({RRSIG, NSEC, NSEC3})
 """The types that only a signer writes."""
 KEY_TYPES = frozenset({DNSKEY, CDS, CDNSKEY})
-"""RRsets at the apex that all keys sign. A client that adds a key can sign the zone, even after its access has ended."""
+"""The types of the RRsets at the apex that all keys sign.
+
+A client that adds a key to them can sign the zone, even after its access has ended.
+"""
 BESIDE_CNAME = GENERATED_TYPES | {CNAME, _KEY}
 """The types that a name with a CNAME may have (RFC 4035 section 2.5)."""
 SINGLE_TYPES = frozenset({CNAME, DNAME, SOA, ALIAS})
@@ -99,7 +102,11 @@ _RECORD_HEAD_BYTES = 12
 """Size of a record in a message without its data: a pointer to its name, type, class, TTL and length."""
 STRING_BYTES_MAX = 255
 NSEC3_ITERATIONS_MAX = 50
-"""BIND 9.20 has the same limit of iterations. Each negative response repeats them, and many resolvers do not verify more (RFC 9276 section 3.2)."""
+"""Maximum number of iterations of the NSEC3 hash, the same as in BIND 9.20.
+
+Each negative response repeats the iterations, and many resolvers do not verify records that have more of them
+(RFC 9276 section 3.2).
+"""
 NSEC3_SALT_BYTES_MAX = 32
 """With a salt of this length, an iteration still hashes a single block of SHA-1."""
 _TEXT_TYPES = frozenset({TXT, 56, 99, 258, 261, 262})
@@ -301,7 +308,8 @@ def charge_comparison(type_: int, rdatas: Collection[bytes]) -> None:
 def lowercase_names(type_: int, rdata: bytes) -> bytes:
     """Return the record data with its names in lower case: equal results are equal records (RFC 4343).
 
-    Only for comparing: records keep the case of their names. Automatic hints lose their addresses. Accepts invalid data.
+    Use the result only for comparisons, because stored records keep the case of their names. Automatic hints
+    lose their addresses in it. The data may be invalid.
     """
     if type_ not in _NAMES_IN_RDATA:
         return rdata
@@ -425,14 +433,17 @@ _NAME_FINDERS: dict[int, Callable[[bytes], tuple[int, int]]] = {
     55: _find_hip_servers,
     260: lambda rdata: (2, int(rdata[1:2] in (b"\3", b"\x83"))),
 }
-"""Functions that return the start and the number of names, where these depend on the record: NAPTR, IPSECKEY, HIP, AMTRELAY."""
+"""Functions that return where the names in an rdata start, and how many there are.
+
+They are for the types in which this depends on the record: NAPTR, IPSECKEY, HIP and AMTRELAY.
+"""
 
 
 def rrset_problem(rrset: RRset, *, is_stored: bool = False) -> str | None:
     """Return why the RRset cannot be stored, or None.
 
-    ``is_stored``: it comes from a snapshot or a backup. It may then have a ``comment_problem`` or a ``hashing_problem``,
-    which must not keep the other zones from loading. Queries ignore a record with the latter.
+    ``is_stored`` says that the RRset comes from a snapshot or a backup. It may then have a ``comment_problem`` or a
+    ``hashing_problem``, which must not keep the other zones from loading. Queries ignore a record with the latter.
 
     Does not use dnspython: nodes with different versions of it must agree.
     """

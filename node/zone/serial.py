@@ -27,8 +27,8 @@ def is_newer(serial: int, other: int) -> bool:
 def next_serial(serial: int, policy: Policy, at_ms: int, given: int | None = None) -> int:
     """Return the policy's serial if it is newer, else the next number.
 
-    ``at_ms`` is the entry's time, in milliseconds since 1970 UTC. ``given`` is the serial that came with the change, for
-    ``keep``.
+    ``at_ms`` is the entry's time, in milliseconds since 1970 UTC. ``given`` is the serial that came with the
+    change, which the policy ``keep`` uses.
     """
     preferred: int | None = None
     if policy == "unixtime":

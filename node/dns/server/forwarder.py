@@ -69,9 +69,10 @@ class Forwarder:
 
 
 async def query_udp(server: ListenAddress, query: bytes, is_response: Callable[[bytes], bool]) -> bytes | None:
-    """Send from a new random port and return the response; None if nothing listens there, or after too many wrong messages.
+    """Send a query from a new random port, and return the response.
 
-    The socket is connected, so it only receives from this server. Raises ``OSError``.
+    The result is None if nothing listens at the server's address, or if too many wrong messages arrive. The
+    socket is connected, so it only receives from this server. Raises ``OSError``.
     """
     loop = asyncio.get_running_loop()
     response: asyncio.Future[bytes | None] = loop.create_future()

@@ -1,8 +1,8 @@
 """NOTIFY to the name servers in a zone's NS records (RFC 1996 section 2.3).
 
-Any client that writes records chooses these addresses, and so does the primary of a secondary zone. So the egress policy
-applies, a zone has few targets, and the node sends at a limited rate from one socket for each source address. The zones
-take turns with one message each. A new change comes before the repetitions of any zone.
+Any client that writes records chooses these addresses, and so does the primary of a secondary zone. So the egress
+policy applies, a zone has few targets, and the node sends at a limited rate from one socket for each source
+address. The zones take turns with one message each. A new change comes before the repetitions of any zone.
 """
 
 import asyncio

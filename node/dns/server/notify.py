@@ -84,7 +84,10 @@ def _read_addresses(texts: tuple[str, ...]) -> dict[ListenAddress, None]:
 
 
 def configured_targets(state: State, name: Name, settings: NotifySettings) -> dict[ListenAddress, None]:
-    """Return ``also_notify`` and the secondaries of the zone's catalog. A zone that is unknown or not loaded has none."""
+    """Return the addresses in ``also_notify`` and the secondaries of the zone's catalog.
+
+    A zone that is unknown or not loaded has no targets.
+    """
     if name not in state.zones or not is_loaded(state, name):
         return {}
     catalog = state.catalogs[name].spec if name in state.catalogs else catalog_of(state, name)

@@ -394,7 +394,11 @@ def _force_hint(secondary: SecondaryState) -> str:
 def _plan_members(
     state: State, secondary: SecondaryState, changes: list[Change]
 ) -> tuple[list[tuple[Name, bytes]], str]:
-    """Return the members of a catalog that change, with their labels, and which are left out. Raises ``TransferFailed``."""
+    """Work out how the changes to a catalog affect its member zones.
+
+    Return the members that change, each with its label, and a text that says which members were left out.
+    Raises ``TransferFailed`` if the catalog is broken or deletes too many zones.
+    """
     zone = state.zones[secondary.spec.name]
     replacements = []
     for change in changes:

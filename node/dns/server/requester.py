@@ -26,8 +26,9 @@ _Source = tuple[int, str]
 def _choose_source(family: int, server: ListenAddress, listen: Sequence[ListenAddress]) -> str:
     """Return the address to send from; empty if the kernel may choose.
 
-    Secondaries accept NOTIFY only from their primaries (RFC 1996 section 3.10), so from an address that the node
-    listens on. The kernel may choose another: on a machine with 192.0.2.1 and a DNS address 192.0.2.53, it takes the first.
+    Secondaries accept NOTIFY only from their primaries (RFC 1996 section 3.10), so it must come from an address
+    that the node listens on. The kernel may choose another: on a machine with 192.0.2.1 and the DNS address
+    192.0.2.53, it takes the first.
     """
     is_local = ipaddress.ip_address(server.host).is_loopback
     usable = []

@@ -63,7 +63,10 @@ class SecondaryMonitor:
         )
 
     def find_ns_host(self, name: Name, secondary: str) -> Name | None:
-        """Return the host name of the NS record that makes ``ip:port`` a secondary of a zone; None if it is configured."""
+        """Return the host name of the NS record that makes a server a zone's secondary.
+
+        ``secondary`` has the form ``ip:port``. The result is None if that secondary is configured explicitly.
+        """
         state = self._state()
         target = read_address(secondary)
         if target in configured_targets(state, name, self._settings()):

@@ -229,7 +229,10 @@ class Slots:
         self._switch(bits)
 
     def find(self, key: bytes, hash_: int) -> tuple[int, int]:
-        """Return the index of the key's word and the offset of its block. For a missing key: where to insert it, and 0."""
+        """Return the index of the key's word and the offset of its block.
+
+        If the key is missing, the index says where to insert it, and the offset is 0.
+        """
         words = self._heap.words
         buffer = self._heap.buffer
         mask = (1 << self._bits) - 1

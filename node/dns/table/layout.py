@@ -36,9 +36,9 @@ the question. Referrals have such templates, too. ``respond`` answers whatever i
 
 These are all words that processes share. Each is aligned, and is loaded and stored in one piece.
 
-**Stored with release, loaded with acquire**, in Python through ``node.util.shared_words``. A process that sees the value
-also sees what is named on the right. The only writer of a word may load it plainly, and so may a process that only
-looks for a change::
+**Stored with release, loaded with acquire**, in Python through ``node.util.shared_words``. A process that sees
+the value also sees what is named on the right. The only writer of a word may load it plainly, and so may a
+process that only looks for a change::
 
     word                           writer     what comes before it
     WORD_SLOTS                     main       the whole array
@@ -103,7 +103,10 @@ NEVER = 0
 WORD_HASH_MODULUS, WORD_HASH_MULTIPLIER = 10, 11
 """The secret numbers of ``Slots.hash``."""
 WORD_BEHIND = 12
-"""Until when workers do not answer from the table because the node is behind, in milliseconds of the monotonic clock."""
+"""The time until which workers do not use the table because the node is behind.
+
+It is in milliseconds of the monotonic clock.
+"""
 
 READERS_MAX = 64
 READER_WORDS = 8
@@ -198,7 +201,10 @@ word is the offset of the chain's root, or 0 while names of the zone change.
 PACKED_HEAD = struct.Struct("<HB")
 """Size of the records in a response, with pointers as owners, and their number."""
 PACKED_RECORD = struct.Struct("!HBIH")
-"""Type, number of omitted bytes, TTL, size of the whole rdata. The rdata follows, an RRSIG's without the zone's name."""
+"""A record's type, number of omitted bytes, TTL, and size of the whole rdata.
+
+The rdata follows. In that of an RRSIG, the name of the zone is omitted.
+"""
 SIGNER_AT = 18
 """Offset of the signer's name, which is that of the zone, in the rdata of an RRSIG (RFC 4034 section 3.1)."""
 
@@ -220,7 +226,10 @@ becomes 1 1, and byte 1 becomes 1 2. So keys sort as bytes.
 SIGNATURE_HEAD = struct.Struct("<H")
 """Size of the rdata of an SOA's RRSIG, which follows."""
 SIGNATURE_AFTER_SERIAL = 32
-"""Offset of the rdata of the SOA's RRSIG in an answer, from the SOA's serial: five numbers, a pointer, and the fixed fields."""
+"""Distance in an answer from the SOA's serial to the rdata of the SOA's RRSIG.
+
+It spans the five numbers of the SOA, the pointer that is the RRSIG's owner, and the RRSIG's fixed fields.
+"""
 
 CONSTANTS = struct.Struct("<HHBB")
 """Maximum UDP payload, flags of REFUSED, size of the OPT record, size of REFUSED's OPT record."""

@@ -14,7 +14,10 @@ _RRSIG = 46
 def pack_records(
     type_: int, ttl: int, rdatas: tuple[bytes, ...], signatures: tuple[bytes, ...], apex: bytes
 ) -> bytes:
-    """Pack records of one owner and type, and those of the RRSIG records that cover this type; empty if there are none."""
+    """Pack the records of one owner and type, with their signatures.
+
+    Of ``signatures``, only those that cover this type are packed. The result is empty if there is nothing to pack.
+    """
     packed = b""
     size = 0
     count = 0

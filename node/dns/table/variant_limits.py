@@ -57,7 +57,10 @@ class _Target:
 
 
 class VariantLimits:
-    """Counts the variants of one table. Call ``begin_name``, then ``charge`` for each piece of work, then ``end_name``."""
+    """Counts the variants of one table.
+
+    For each name, call ``begin_name``, then ``charge`` for each piece of work, and finally ``end_name``.
+    """
 
     def __init__(self) -> None:
         self.steps_left = CHANGE_STEPS_MAX

@@ -1,12 +1,12 @@
 """When the workers stop answering from their table.
 
-The main process keeps moving the table's time of expiry ahead while it is in contact with a leader. So the table expires
-by itself if that process stops or hangs. Workers then pass all queries to the main process, which says why it does not
-answer. If it is silent, they send SERVFAIL themselves.
+The main process keeps moving the table's time of expiry ahead while it is in contact with a leader. So the
+table expires by itself if that process stops or hangs. Workers then pass all queries to the main process, which
+says why it does not answer. If it is silent, they send SERVFAIL themselves.
 
-Without ``serve_stale_for``, the table expires only while the node is behind. The main process says so for a few seconds
-at a time: if it dies, and the majority is lost later, the workers must answer again. Workers that have lost their main process
-learn it from the leader: see ``Notices``.
+Without ``serve_stale_for``, the table expires only while the node is behind. The main process says so for a few
+seconds at a time: if it dies, and the majority is lost later, the workers must answer again. Workers that have
+lost their main process learn it from the leader: see ``Notices``.
 """
 
 import time
@@ -48,7 +48,11 @@ class Notices:
         self._words = words
 
     def note(self, main_heard_at: float) -> None:
-        """Take a notice, unless the table's main process runs: it knows better, and nobody can silence it with a copy."""
+        """Record a notice, unless the main process that maintains the table is running.
+
+        That process knows better whether the node is behind. This also keeps anybody from silencing a running
+        node with a copy of the notice.
+        """
         now = time.monotonic()
         if now - main_heard_at > MAIN_SILENT_S:
             self._words[_FROM_MS] = int(1000 * (main_heard_at + BEHIND_S))

@@ -125,7 +125,10 @@ def read_text(message: bytes) -> str:
 
 
 class Directory:
-    """The runtime directory, opened once: socket paths are limited to 108 bytes, one below ``/proc/self/fd`` is short."""
+    """The runtime directory, which is opened once and then used by its descriptor.
+
+    The path of a socket is limited to 108 bytes. A path below ``/proc/self/fd`` is always short enough.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path

@@ -335,7 +335,11 @@ class UdpWorker:
 
 
 def _format_traceback(error: Exception) -> str:
-    """Let the interpreter format it: the module ``traceback`` takes memory, and the sandbox may forbid a late import."""
+    """Return the traceback of an error, formatted by the interpreter itself.
+
+    This avoids the module ``traceback``: importing it at the start takes memory, and the sandbox may forbid
+    importing it later.
+    """
     with contextlib.redirect_stderr(io.StringIO()) as output:
         sys.__excepthook__(type(error), error, error.__traceback__)
     return output.getvalue()

@@ -148,7 +148,10 @@ class Keyring:
     """Encrypts and decrypts the private keys of zones with the secrets of this node's configuration."""
 
     def __init__(self, *secrets: bytes) -> None:
-        """The first secret encrypts new keys; without one this node cannot sign. Raises ``ValueError`` for a short one."""
+        """Use these secrets, of which the first encrypts new keys.
+
+        Without any secret, this node cannot sign. Raises ``ValueError`` if a secret is too short.
+        """
         for secret in secrets:
             if len(secret) < SECRET_BYTES_MIN:
                 raise ValueError(f"it has {len(secret)} bytes, and at least {SECRET_BYTES_MIN} are needed")

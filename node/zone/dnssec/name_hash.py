@@ -7,7 +7,11 @@ _SPLITS = tuple(
     (sum((1 << half) - 1 << place + half for place in range(0, 256, half * 16 // 5)), (1 << half * 3 // 5) - 1)
     for half in (80, 40, 20, 10, 5)
 )
-"""Each step moves the upper halves of all groups of bits, until every byte has 5 bits. ``base64`` takes three times as long."""
+"""The steps that spread the bits of a hash for base 32.
+
+Each step moves the upper halves of all groups of bits, until every byte has 5 bits. The module ``base64`` takes
+three times as long.
+"""
 
 
 def _hash(name: bytes, iterations: int, salt: bytes) -> bytes:

@@ -10,7 +10,8 @@ A change is signed in the same version of the zone, in four steps (``Signer._sig
 3. Plan the signatures of each name. A valid signature of an unchanged RRset stays.
 4. Compute all new signatures, and put them into the tree.
 
-The code reads RRSIG records by offset (RFC 4034 section 3.1). Numbers are big-endian, so their bytes compare as they do:
+The code reads RRSIG records by offset (RFC 4034 section 3.1). Numbers are big-endian, so comparing their bytes
+gives the same result as comparing their values. The offsets are:
 
     0:2 covered type    2 algorithm    3 labels    4:8 TTL    8:12 end    12:16 begin    16:18 key tag    18: signer
 """
@@ -237,10 +238,11 @@ class Signer:
         expired: tuple[LeaseKey, ...] = (),
         renewed: Collection[Name] = (),
     ) -> Zone:
-        """Return the next version of the zone, signed, or the same object if nothing changes. May raise ``TooManyNames``.
+        """Return the next version of the zone, signed.
 
-        Like ``node.zone.zone.with_changes``. At the names ``renewed`` it also adds missing signatures, and replaces those
-        that end soon.
+        This works like ``node.zone.zone.with_changes``, and returns the same object if nothing changes.
+        At the names in ``renewed``, it also adds missing signatures and replaces those that expire
+        soon. May raise ``TooManyNames``.
         """
         editor = TreeEditor(zone.name, zone.nodes)
         put_all(editor, replacements, index)
@@ -367,7 +369,10 @@ class Signer:
         return bool(new.children) and self._hides(old, name) != self._hides(new, name)
 
     def _names_below(self, nodes: Nodes, cuts: tuple[Name, ...]) -> list[Name]:
-        """Return the names at and below the cuts. A node does not list its children, so this searches the whole zone."""
+        """Return the names at and below the cuts.
+
+        A node does not list its children, so this searches the whole zone.
+        """
         self._count(len(nodes) // (_SEARCHED_PER_NAME * self.name_weight))
         charge(len(nodes) * (8 + len(cuts)) // 64)
         # endswith() is much faster than is_within(), but may match in the middle of a label.
@@ -572,7 +577,8 @@ class Signer:
 def _complete(pending: Collection[_Pending]) -> list[RRset]:
     """Return the RRSIG records of each name.
 
-    All signatures are made in one loop: the tables of the curve and other work push each other out of the processor's caches.
+    All signatures are made in one loop. If signing alternated with other work, the tables of the curve and the
+    data of that work would push each other out of the processor's caches.
     """
     unsigned = chain.from_iterable([new for _, _, new in pending])
     signatures = iter([head + sign(data) for head, sign, data in unsigned])

@@ -25,7 +25,8 @@ CAA = 257
 
 _LINE = re.compile(
     r"(?P<owner>@|[A-Za-z0-9_*-][A-Za-z0-9_*.-]*)?[ \t]++(?:(?P<ttl>[0-9]{1,9})[ \t]++)?(?:[Ii][Nn][ \t]++)?"
-    r"(?P<type>[A-Za-z]{1,5})[ \t]++(?P<data>(?:[^;\"\\()\x00-\x08\x0a-\x1f\x7f-\U0010ffff]++|\"[^\"\\\x00-\x1f\x7f-\U0010ffff]*+\")++)"
+    r"(?P<type>[A-Za-z]{1,5})[ \t]++"
+    r"(?P<data>(?:[^;\"\\()\x00-\x08\x0a-\x1f\x7f-\U0010ffff]++|\"[^\"\\\x00-\x1f\x7f-\U0010ffff]*+\")++)"
     r"(?P<comment>;.*)?"
 )
 _NAME = re.compile(r"[A-Za-z0-9_*-]+(?:\.[A-Za-z0-9_*-]+)*\.?")

@@ -6,9 +6,9 @@ A key contains the labels of a name in reversed order, then the type in upper ca
     /helix/org/example/www/A      its A RRset: a value if it has one record, else a directory of records
     /helix/org/example/www/A/web1 one record in that directory, called a member
 
-An SRV RRset is one value, a JSON list, however many records it has. An RRset whose records were written as members stays
-a directory even with one record. Zones do not appear in the tree. Special characters in labels are escaped as in zone
-files (``a\.b``).
+An SRV RRset is one value, a JSON list, however many records it has. An RRset whose records were written as
+members stays a directory even with one record. Zones do not appear in the tree. Special characters in labels
+are escaped as in zone files (``a\.b``).
 """
 
 import json

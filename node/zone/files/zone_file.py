@@ -565,7 +565,10 @@ class _ZoneFileParser:
         if group.ttl != ttl:
             if type_ != RRSIG:
                 lower = min(group.ttl, ttl)
-                text = f"the ttl {ttl} differs from {group.ttl} at {group.place}: all get {lower} (RFC 2181 section 5.2)"
+                text = (
+                    f"the ttl {ttl} differs from {group.ttl} at {group.place}: "
+                    f"all get {lower} (RFC 2181 section 5.2)"
+                )
                 kind = self._ttl_problem(group, ttl)
                 self._add_warning(kind, text, name, type_)
                 if kind is ProblemKind.MIXED_TTLS:
@@ -578,7 +581,8 @@ class _ZoneFileParser:
             return ProblemKind.MIXED_TTLS
         if self.dialect is Dialect.KNOT:  # it keeps the last TTL
             return ProblemKind.MIXED_TTLS if ttl < group.ttl else ProblemKind.LOWERED_TTL
-        # BIND keeps the first TTL among consecutive records of an owner. If the owner returns later, the later TTL wins.
+        # BIND keeps the first TTL among consecutive records of an owner. If the owner returns later, the later
+        # TTL wins.
         start = self.block_start
         is_consecutive = group.place.file == start.file and group.place.line >= start.line
         return ProblemKind.MIXED_TTLS if is_consecutive and ttl > group.ttl else ProblemKind.LOWERED_TTL

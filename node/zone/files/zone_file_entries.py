@@ -104,7 +104,11 @@ class TooManyIncludes(ValueError):
 
 
 class IncludeLimit:
-    """Limits repeated includes. A limit of the depth is not enough: 8 files that include the next 30 times make 30**7."""
+    """Limits repeated includes.
+
+    Limiting the depth is not enough: if each of 8 files includes the next one 30 times, the last file is
+    read 30**7 times.
+    """
 
     def __init__(self) -> None:
         self._sizes: dict[str, int] = {}

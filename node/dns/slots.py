@@ -19,8 +19,10 @@ _GOLDEN = 0x9E3779B97F4A7C15
 """2 ** 64 divided by the golden ratio: the highest bits of its multiples are evenly spread."""
 _NETWORK_BYTES = {4: 3, 16: 7}
 """A /24 or a /56 counts as one client, by the size of the address."""
-_ROUNDS, _ROUNDS_PER_QUOTA = 64, 8
-"""The number of rounds in ``_assign``, and how many of them an endpoint needs to draw its quota of slots."""
+_ROUNDS = 64
+"""The number of rounds in ``_assign``."""
+_ROUNDS_PER_QUOTA = 8
+"""The number of rounds that an endpoint needs to draw its quota of slots."""
 
 Weights = tuple[tuple[str, int], ...]
 """Endpoints, each with its weight."""

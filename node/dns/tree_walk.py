@@ -82,7 +82,9 @@ def locate(zone: Zone, name: Name, type_: int) -> NameLocation:
     for ancestor in path:
         child_node = zone.node(ancestor)
         if child_node is not None and child_node.visible_children and not child_node.plain:
-            encloser, node = ancestor, child_node  # an empty non-terminal, as most names above a deep one are
+            # This is an empty non-terminal, as most names above a deep one are.
+            encloser = ancestor
+            node = child_node
             continue
         if child_node is None or not child_node.is_visible or is_nsec3_only(child_node):
             return _locate_missing(zone, name, encloser)

@@ -37,8 +37,10 @@ _IDLE_FLUSH_INTERVAL_S = 10.0
 _FLUSH_LATE_S = 30.0
 _CATCH_UP_S_MAX = 3_600
 """Only this much of a pause is made up for. The rest is a gap in the charts."""
-_IDLE_MS, _DNSTAP_MS = 1500, 50
-"""The longest sleep without and with dnstap."""
+_IDLE_MS = 1500
+"""The longest sleep without dnstap."""
+_DNSTAP_MS = 50
+"""The longest sleep with dnstap."""
 _CLOSING_S = 0.3
 _SWITCH_INTERVAL_S = 0.0005
 """Seconds that dnstap waits for the interpreter lock after each system call during a flush.

@@ -32,17 +32,27 @@ WORD_PAUSED = 0
 WORD_DNSTAP_INTERVAL = 1
 """Every Nth query goes to dnstap; 0 for none."""
 
-LINE_ANSWERS, LINE_ZONES = 0, 1
-"""Indexes of two words of a line: its number of responses, and its number of zones with a row of counts."""
-_LINE_ANSWERS_SEEN, _LINE_SAMPLES, _LINE_DNSTAP = 2, 3, 6
-"""The collector's copy of ``LINE_ANSWERS``, and the first of three words of each ring."""
+LINE_ANSWERS = 0
+"""Index of the word with a line's number of responses."""
+LINE_ZONES = 1
+"""Index of the word with a line's number of zones that have a row of counts."""
+_LINE_ANSWERS_SEEN = 2
+"""Index of the collector's copy of ``LINE_ANSWERS``."""
+_LINE_SAMPLES = 3
+"""Index of the first of the three words of the ring of samples."""
+_LINE_DNSTAP = 6
+"""Index of the first of the three words of the ring for dnstap."""
 _FIRST_LINE_WORD = 16
 _LINE_WORDS = 16
 
 ZONES_MAX = 1 << 16
 """Rows of counts in a line. The first is for names in no zone, and for zones beyond this number."""
-_ROW_WORDS, _SEEN_WORD, _NAME_WORD = 48, 40, 8
-"""A row has the counts by rcode, the size of the zone's name and that name, and the counts that the collector saw."""
+_ROW_WORDS = 48
+"""Size of a row, which begins with the counts by rcode."""
+_SEEN_WORD = 40
+"""Where a row has the counts that the collector saw."""
+_NAME_WORD = 8
+"""Where a row has the size of the zone's name, followed by that name."""
 _DELTA_MAX = 2**32
 
 SAMPLES_PER_S = 200

@@ -24,8 +24,9 @@ MARK = b"\x00"
 _ADDRESSES_START = len(MARK) + 4
 HINTS_MAX = 16
 """Maximum number of addresses in an automatic hint."""
-RECORDS_MAX, RRSET_BYTES_MAX = 8, 4_096
-"""Limits of an RRset with automatic hints, which each failover of a target rewrites and signs."""
+# Limits of an RRset with automatic hints, which each failover of a target rewrites and signs.
+RECORDS_MAX = 8
+RRSET_BYTES_MAX = 4_096
 
 _MANDATORY = 0
 ADDRESS_TYPES = {4: 1, 6: 28}

@@ -169,7 +169,8 @@ class StackSearch:
         stack = self._stack
         width = len(address)
         value = int.from_bytes(address)
-        number, closest = 0, 1 << 8 * width  # the bits in which the closest address outside the range differs
+        number = 0
+        closest = 1 << 8 * width  # the bits in which the closest address outside the range differs
         for starts, numbers, samples in self._parts[width]:
             # Search the samples, then the 17 addresses from one sample to the next.
             first = (bisect_right(samples, address, 1) - 1) * _STEP

@@ -260,7 +260,8 @@ def split_trees(nodes: Nodes) -> "tuple[Map[Name, NameNode], Nsec3Tree]":
 
 def differing_names(old: Nodes, new: Nodes, pause: Callable[[], None] = lambda: None) -> Collection[Name]:
     """Return the names whose nodes differ, and perhaps some more. This is fast for versions that share most nodes."""
-    (old_main, old_nsec3), (new_main, new_nsec3) = split_trees(old), split_trees(new)
+    old_main, old_nsec3 = split_trees(old)
+    new_main, new_nsec3 = split_trees(new)
     return dict.fromkeys(
         chain(
             (name for name, node in with_pauses(new_main.items(), pause) if old_main.get(name) is not node),

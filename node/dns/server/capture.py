@@ -42,8 +42,10 @@ _STOP_S = 3.0
 _HUNG_S = _UNANSWERED_PINGS_MAX * _PING_INTERVAL_S
 _QUIET_S = 60.0
 """The collector pauses after this time without a query of a client: its process ends, which frees 8 MB."""
-_PAUSE_S_MAX, _PAUSE_ANSWERS_MAX = 300.0, 2000
-"""A paused collector runs briefly after this time or this many test queries, to save and expire figures."""
+_PAUSE_S_MAX = 300.0
+"""A paused collector runs briefly after this time, to save and expire figures."""
+_PAUSE_ANSWERS_MAX = 2000
+"""A paused collector also runs briefly after this many test queries."""
 _POLL_S = 0.01
 _REPLY_BYTES_MAX = 4096
 _ERRORS = {

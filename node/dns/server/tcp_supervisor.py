@@ -37,8 +37,10 @@ from node.util.timers import next_period
 logger = structlog.get_logger()
 
 _PING_INTERVAL_S = 0.5
-_UNANSWERED_PINGS_LATE, _UNANSWERED_PINGS_MAX = 4, 6
-"""The worker is reported at the first of these numbers of unanswered pings, and replaced at the second."""
+_UNANSWERED_PINGS_LATE = 4
+"""The worker is reported after this many unanswered pings."""
+_UNANSWERED_PINGS_MAX = 6
+"""The worker is replaced after this many unanswered pings."""
 _STARTING_PINGS = 24
 """This number of additional pings may stay unanswered at first: starting takes long on a busy machine."""
 _CERTIFICATE_CHECK_S = 5.0

@@ -100,8 +100,10 @@ WORD_CLASSES = 8
 WORD_EXPIRY = 9
 """When workers stop answering from the table, in milliseconds of the monotonic clock; or ``NEVER``."""
 NEVER = 0
-WORD_HASH_MODULUS, WORD_HASH_MULTIPLIER = 10, 11
-"""The secret numbers of ``Slots.hash``."""
+WORD_HASH_MODULUS = 10
+"""The secret modulus of ``Slots.hash``."""
+WORD_HASH_MULTIPLIER = 11
+"""The secret multiplier of ``Slots.hash``."""
 WORD_BEHIND = 12
 """The time until which workers do not use the table because the node is behind.
 
@@ -174,8 +176,10 @@ ANSWER_HAS_SIGNATURES = 4
 """Clients that want DNSSEC records also get signatures: the packed records between the zero and the body."""
 ANSWER_SOA_SIGNED = 2
 """After the SOA comes its RRSIG, whose rdata readers replace with the current one."""
-ANSWER_HAS_SLOTS, ANSWER_STICKY = 64, 128
-"""The answer has a variant for each endpoint, and whether the client's network chooses one; see ``node.dns.slots``."""
+ANSWER_HAS_SLOTS = 64
+"""The answer has a variant for each endpoint; see ``node.dns.slots``."""
+ANSWER_STICKY = 128
+"""The client's network chooses the variant of an answer with slots."""
 SLOTS_OFFSET = struct.Struct("<I")
 """All that follows the head of an answer with slots: the distance from its start to the slots, at the end of the node.
 

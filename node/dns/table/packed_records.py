@@ -6,8 +6,10 @@ from node.dns.table.layout import PACKED_HEAD, PACKED_RECORD, SIGNER_AT
 
 _FIXED = struct.Struct("!HHIH")
 _RECORD_BYTES = 2 + _FIXED.size
-_RECORDS_MAX, _BYTES_MAX = 255, 65_535
-"""The limits of the fields in ``PACKED_HEAD``. Records that reach them do not fit into a datagram anyway."""
+# The limits of the fields in ``PACKED_HEAD``. Records that reach them do not fit into a datagram anyway.
+_RECORDS_MAX = 255
+_BYTES_MAX = 65_535
+
 _RRSIG = 46
 
 

@@ -163,7 +163,8 @@ class SocketBatch:
         self._head = memoryview(head)
         self._words = words
         self._initial_headers = bytes(self._head[: BATCH * 64])
-        self._received_at, self._replies_at = base + received, base + replies
+        self._received_at = base + received
+        self._replies_at = base + replies
         self._names_start = names
         self._controls_start = controls
 

@@ -319,7 +319,8 @@ def _networks(networks: Sequence[Network]) -> "ctypes.Array[_Network]":
     for row, network in zip(rows, networks, strict=True):
         packed = network.network_address.packed
         row.address[: len(packed)] = list(packed)
-        row.length, row.bits = len(packed), network.prefixlen
+        row.length = len(packed)
+        row.bits = network.prefixlen
     return rows
 
 

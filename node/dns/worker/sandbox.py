@@ -24,8 +24,11 @@ _PR_SET_NO_NEW_PRIVS = 38
 _SECCOMP_MODE_FILTER = 2
 CAPABILITY_VERSION_3 = 0x2008_0522
 
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
-"""The system calls of landlock(7), on all machines."""
+# The system calls of landlock(7) have these numbers on all machines.
+_CREATE_RULESET = 444
+_ADD_RULE = 445
+_RESTRICT_SELF = 446
+
 _ASK_VERSION = 1
 _PATH_BENEATH = 1
 _READ_FILE = 1 << 2

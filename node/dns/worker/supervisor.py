@@ -53,8 +53,10 @@ _ENDING_S = 0.05
 """A process closes its connection a moment before it has ended."""
 _PING_INTERVAL_S = 0.4
 """The first check after this time sends a ping, which makes two pings a second."""
-_LATE_S, _HUNG_S = 2.0, 3.0
-"""A silent worker is reported after the first of these times, and replaced after the second."""
+_LATE_S = 2.0
+"""A worker is reported after it has been silent for this time."""
+_HUNG_S = 3.0
+"""A worker is replaced after it has been silent for this time."""
 _CLEARING_INTERVAL_S = 60.0
 _REPORTS_MAX = 50
 """Maximum number of messages for the log. A sound worker sends one about its sandbox, two in an upgrade,

@@ -42,8 +42,10 @@ from node.zone.name import Name, to_text
 
 ALGORITHMS: Final = {"p256": P256, "ed25519": ED25519}
 """The algorithms that a zone can be given; the others only come with imported keys."""
-KSK_FLAGS, ZSK_FLAGS = 257, 256
-"""Flags of a DNSKEY with and without the bit SEP, which marks a key for the DS (RFC 4034 section 2.1.1)."""
+KSK_FLAGS = 257
+"""Flags of a DNSKEY with the bit SEP, which marks a key for the DS (RFC 4034 section 2.1.1)."""
+ZSK_FLAGS = 256
+"""Flags of a DNSKEY without the bit SEP."""
 SECRET_BYTES_MIN: Final = 32
 _ID_BYTES: Final = 8
 _AUTHENTICATOR_BYTES: Final = 16

@@ -215,8 +215,9 @@ class Driver:
             advice = f"To let it join again, {rejoin_advice(self._settings.node, is_replica=is_replica)}."
             if self._settings.tls:
                 advice += (
-                    f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`. In a cluster from "
-                    "`qdns init`, or without the key of the CA, use a token from `qdns node join-token` instead of all this."
+                    f" Before that start, give it a new key: `qdns cert renew {self._settings.node}`. "
+                    "In a cluster from `qdns init`, or without the key of the CA, "
+                    "use a token from `qdns node join-token` instead of all this."
                 )
             raise RaftError(
                 f"{self._settings.node} was removed from the cluster. {advice}",

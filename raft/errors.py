@@ -84,8 +84,8 @@ def rejoin_advice(node: str, *, is_replica: bool = False) -> str:
     """Return how a node that is no longer a member becomes one again."""
     role_option = " --replica" if is_replica else ""
     return (
-        f"run `qdns node create {node} --raft HOST:PORT{role_option}` on a node of the cluster, then `qdns node set-aside` "
-        f"on the stopped {node}, and start it"
+        f"run `qdns node create {node} --raft HOST:PORT{role_option}` on a node of the cluster, "
+        f"then `qdns node set-aside` on the stopped {node}, and start it"
     )
 
 
@@ -162,7 +162,8 @@ _REASONS: Final[dict[RefusalCode, str]] = {
     "or correct the clock",
     "not-yet-valid": "has a certificate that is not valid yet; synchronize the clocks of both machines with NTP",
     "revoked": "has a revoked certificate; issue it a new one if it may join again",
-    "secret": "has a different shared secret, none, or certificates instead; give every node the same [cluster] settings",
+    "secret": "has a different shared secret, none, or certificates instead; "
+    "give every node the same [cluster] settings",
     "superseded": "was replaced by a newer process under the same name; stop one of the two",
     "bad-frame": "sent an invalid message",
     "timeout": "did not authenticate in time",

@@ -71,7 +71,10 @@ class NodeIdentity:
 
 
 class _FastNode(Node):  # type: ignore[misc]  # the library has no types
-    """The same ID and hash, but read in C. Nodes are the keys of most dictionaries, which each tick uses dozens of times."""
+    """A ``Node`` with the same ID and hash, which are read in C for speed.
+
+    Nodes are the keys of most dictionaries, and each tick uses those dozens of times.
+    """
 
     id = property(attrgetter("name"))
     __hash__: Any = property(attrgetter("name.__hash__"))

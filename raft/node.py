@@ -26,7 +26,10 @@ from raft.status import RaftStatus
 logger = structlog.get_logger()
 
 PROPOSED_BYTES_MAX = 32 * 1024 * 1024
-"""Total size of commands in flight through this node. Below a connection's send limit, as all of them may go to a new leader at once."""
+"""Maximum total size of the commands in flight through this node.
+
+It is below the send limit of a connection, because all of them may go to a new leader at once.
+"""
 SAVING_S_MAX = 60.0
 """Further seconds that a stopping node may take to write lost files: memory may have the only copy of the data."""
 

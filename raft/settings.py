@@ -11,7 +11,10 @@ from raft.identity import is_loopback
 from raft.secret import SECRET_BYTES_MIN, SECRET_COMMAND, find_weakness
 
 PROGRAM_TAG = "program"
-"""The key in ``RaftSettings.tags`` that identifies the rules of the state machine. Automatic repairs need equal values."""
+"""The key in ``RaftSettings.tags`` that identifies the rules of the state machine.
+
+Automatic repairs require the nodes to have the same value.
+"""
 WITNESS_TAG = "witness"
 """The key in ``RaftSettings.tags`` of a node that takes part in the log, but serves no clients."""
 

@@ -148,7 +148,10 @@ class StateComparison:
         return False
 
     def _witnesses(self) -> set[str]:
-        """Return the other voters whose digests can arrive: they are connected, have not halted, and need no snapshot themselves."""
+        """Return the other voters whose digests can arrive.
+
+        These are the voters that are connected, have not halted, and do not need a snapshot themselves.
+        """
         engine = self._core.engine
         members = self._core.members
         return {

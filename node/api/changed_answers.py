@@ -128,7 +128,8 @@ def _add_unknown_addresses(answers: _Answers, publisher: Publisher) -> None:
 def _weighted_answers(service_state: ServiceState, ttl: int) -> _Answers:
     """Return the answers that can lack published addresses.
 
-    Example: A and B have weight 0, so both are published. But A also belongs to a host name with a weight, and gets all queries.
+    Example: A and B have weight 0, so both are published. But A also belongs to a host name with a weight,
+    and gets all queries.
     """
     if service_state.service.selection == "all" or not any(iter_shared_addresses(service_state)):
         return {}

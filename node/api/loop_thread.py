@@ -16,7 +16,10 @@ T = TypeVar("T")
 
 
 class LoopThread:
-    """An event loop in a new thread. Use this object in the main loop. Raises ``RuntimeError`` at a limit of threads."""
+    """An event loop in a new thread.
+
+    Use this object in the main loop. Creating it raises ``RuntimeError`` if no more threads can be started.
+    """
 
     def __init__(self) -> None:
         self._loop = EventLoop()

@@ -1,7 +1,8 @@
 """Warnings about working names that a new zone, delegation or DNAME takes out of DNS.
 
-Each of these is a *cut*: the zone above keeps its records there, but no longer answers with them. A name is lost if it
-resolved before the write and does not afterwards. Names that the write deletes are not listed: the client asked for that.
+Each of these is a *cut*: the zone above keeps its records there, but no longer answers with them. A name is
+lost if it resolved before the write and does not afterwards. Names that the write deletes are not listed: the
+client asked for that.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -1,7 +1,7 @@
 """Zone names in canonical order, kept sorted.
 
-Zones store names in a hash map. Their order (RFC 4034 section 6.1) is calculated once and then updated with each change,
-so that a page of a list is fast.
+Zones store names in a hash map. Their order (RFC 4034 section 6.1) is calculated once and then updated with
+each change, so that a page of a list is fast.
 """
 
 import threading

@@ -353,7 +353,10 @@ class _Slot:
 
 
 class RecordIndexes:
-    """Keeps the indexes of the zones that were listed last. Use it in threads: the first use of a zone reads all of it."""
+    """Keeps the indexes of the most recently listed zones.
+
+    Use it in worker threads, because the first use of a zone reads all of its records.
+    """
 
     def __init__(self) -> None:
         self._slots: OrderedDict[Name, _Slot] = OrderedDict()

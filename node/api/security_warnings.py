@@ -41,7 +41,8 @@ def _iter_internal_zone_warnings(context: ApiContext, events: list[Event]) -> It
     if internal and (addresses := _find_public_addresses(context)):
         yield (
             f"{format_some(internal)}: the name is internal, but the nodes answer at public addresses "
-            f"({format_some(addresses)}); to keep the records private, remove those from [dns] listen, or use a firewall"
+            f"({format_some(addresses)}); to keep the records private, "
+            "remove those from [dns] listen, or use a firewall"
         )
 
 
@@ -90,7 +91,8 @@ def _iter_name_server_warnings(
 
     if exposed:
         yield (
-            f"{client} may change name servers ({format_some(sorted(servers))}), and so redirect zones beyond its rights: "
+            f"{client} may change name servers ({format_some(sorted(servers))}), "
+            "and so redirect zones beyond its rights: "
             f"{format_some(sorted(exposed))}; limit it to other names or types, "
             "or give those zones other name servers with qdns zone set --ns"
         )

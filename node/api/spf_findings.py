@@ -88,7 +88,8 @@ class _SpfCheck:
                 failing := [address for address in host.left_out if not is_matched(address)]
             ):
                 text = (
-                    f"mail from {format_some(failing)} can fail SPF: {mechanism.term} leads to {format_name(host.name)}, "
+                    f"mail from {format_some(failing)} can fail SPF: "
+                    f"{mechanism.term} leads to {format_name(host.name)}, "
                     "whose answers leave out working servers; list them with ip4: or ip6:"
                 )
                 yield Finding("warning", rrset.name, TXT, text)

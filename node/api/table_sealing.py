@@ -26,7 +26,10 @@ from node.zone.dnssec.keys import CannotDecrypt, Keyring
 
 _ADDRESS_CHARACTERS_MAX = 200
 """A long list of recipients must not push the filters out of the description of a receiver."""
-_KEYRING_HINT = 'generate a secret with openssl rand -hex 32, then set on all nodes: [encryption] secret = "file:secrets/encryption"'
+_KEYRING_HINT = (
+    "generate a secret with openssl rand -hex 32, "
+    'then set on all nodes: [encryption] secret = "file:secrets/encryption"'
+)
 _SECRET_FAULTS = {
     "tsig": ("/secret", "the secret is not base64"),
     "webhook": ("/url", "this is not an http or https URL"),
@@ -62,7 +65,8 @@ def change_table(keyring: Keyring, sealed: SealedTable, changes: Mapping[str, An
     present = msgspec.json.decode(plaintext)
     changed_keys = {key for key, value in changes.items() if value != present.get(key)}
 
-    # A client cannot read the secrets. So it must not be able to send them elsewhere, or make a secret URL a visible one.
+    # A client cannot read the secrets. So it must not be able to send them elsewhere, or make a
+    # secret URL a visible one.
     for key in sorted(changed_keys & {"name", "type"}):
         raise invalid_body([(f"/{key}", "cannot be changed")])
     if "password" in present and "password" not in changes and changed_keys & {"server", "tls", "user"}:

@@ -95,7 +95,10 @@ async def read_own_report(context: ApiContext, question: TrafficQuestion) -> Rep
 
 
 def _find_new_zones(state: State, question: TrafficQuestion) -> dict[str, int]:
-    """Return ``TrafficQuestion.created_s``. It is only for limited clients: a former zone may have been another client's."""
+    """Return the creation times of new zones, for ``TrafficQuestion.created_s``.
+
+    Only limited clients need them, because an earlier zone of the same name may have belonged to another client.
+    """
     if not isinstance(state, ZoneView):
         return {}
     created_s = {format_name(zone): zone_lifetime(state, zone).created_ms // 1000 for zone in state.zones}

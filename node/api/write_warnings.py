@@ -163,9 +163,10 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
 
 
 def iter_lost_override_warnings(before: State, after: State, steps: Sequence[Command]) -> Iterator[str]:
-    """Warn if a plan deletes a service with a drained or forced endpoint, and another of its services has that endpoint.
+    """Warn if a plan loses the override of a drained or forced endpoint.
 
-    That is how a service is renamed, and the server would be back in DNS while somebody works on it.
+    This happens if the plan deletes the endpoint's service, and another service in the plan has the same
+    endpoint. That is how a service is renamed, and the server would be back in DNS while somebody works on it.
     """
     without_override = {
         key: stored.service.fqdn
@@ -234,7 +235,10 @@ def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides
             override = overrides.get(health.host)
             is_wanted = isinstance(command, SetOverrides) and override is not None and override.kind == "up"
             if override is not None and not is_wanted and EndpointKey(fqdn, address) in named:
-                yield f"{format_name(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, as its host name {health.host} is"
+                yield (
+                    f"{format_name(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, "
+                    f"as its host name {health.host} is"
+                )
 
 
 def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:
@@ -276,7 +280,10 @@ def _would_fail_open(stored: ServiceState, keys: set[str]) -> bool:
 def iter_wildcard_warnings(
     state: State, command: Command, index: int, has_secondaries: HasSecondaries
 ) -> Iterator[str]:
-    """Yield a warning for each service or ALIAS of an applied command that other servers answer badly while it is empty."""
+    """Warn about names that other servers answer badly while they have no addresses.
+
+    There is a warning for each such service or ALIAS of the command, which must have been applied already.
+    """
     steps = command.steps if isinstance(command, BatchCommand) else (command,)
     written = {zone_and_name for step in steps for zone_and_name in _iter_publishers_and_wildcards(state, step)}
     if not written:

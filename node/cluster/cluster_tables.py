@@ -1,7 +1,8 @@
 """Decrypts the notification receivers, TSIG keys and tokens of push targets that the cluster holds.
 
-Receivers and keys are tables as in cluster.toml, encrypted together with their secrets. An entry in the file of a node
-has priority over one of the cluster with the same name. ``node.daemon.table_follower`` gives the results to the components.
+Receivers and keys are tables as in cluster.toml, encrypted together with their secrets. An entry in the
+file of a node has priority over one of the cluster with the same name. ``node.daemon.table_follower`` gives
+the results to the components.
 """
 
 from collections.abc import Container, Mapping
@@ -124,7 +125,10 @@ def token_key(target: Target) -> tuple[str, str, str]:
 
 
 def purpose_of_token(target: Target) -> bytes:
-    """Return what a token is encrypted for. It includes the URL, so a changed target cannot send the token elsewhere."""
+    """Return the purpose for which the token of a push target is encrypted.
+
+    The purpose includes the URL, so that nobody can send the token elsewhere by changing the target.
+    """
     return purpose("push", " ".join(token_key(target)))
 
 

@@ -319,7 +319,8 @@ class DelegationChecks:
 
         is_in_use = not view.error and not view.glue.keys().isdisjoint(own)
         if not is_in_use:
-            # The servers of another provider are not our problem, but our own should work before the registrar names them.
+            # The servers of another provider are not our problem, but our own should work before the
+            # registrar names them.
             servers = {server for server in own if own_addresses(state, server)}
         by_server = {server: view.addresses(state, server) for server in servers}
         current = set(chain.from_iterable(filter(None, by_server.values())))

@@ -118,7 +118,10 @@ class Freshness:
             return "a majority of the nodes works without this one, so its data may be outdated"
         if not self.is_expired():
             return ""
-        return f"no contact with a leader for {format_seconds(round(self._contact.age_s()))}, which is longer than serve_stale_for"
+        return (
+            f"no contact with a leader for {format_seconds(round(self._contact.age_s()))}, "
+            "which is longer than serve_stale_for"
+        )
 
     def not_ready_reason(self) -> str:
         """Return why queries get SERVFAIL, and what to do; an empty text if they are answered from the data."""
@@ -149,7 +152,10 @@ class Freshness:
             why = "has halted"
         current_at = datetime.fromtimestamp(time.time() - self._contact.age_s(), UTC)
         since = current_at.strftime("%Y-%m-%d %H:%M:%S UTC")
-        return f"{status.node} {why}: its verdicts have been frozen since {since}, so an endpoint shown as up may be down"
+        return (
+            f"{status.node} {why}: its verdicts have been frozen since {since}, "
+            "so an endpoint shown as up may be down"
+        )
 
     def update(self) -> None:
         """Follow the contact with a leader, and log the start and end of an expiry; call it several times a second."""

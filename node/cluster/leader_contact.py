@@ -26,7 +26,11 @@ DOWNTIME_S_MAX = 365 * 86_400.0
 
 
 class Delay(NamedTuple):
-    """A server got the log entries after ``after_index``, up to ``last_index``, only at ``at_ms`` (ms since 1970 UTC)."""
+    """A range of log entries that reached a server late.
+
+    The server got the entries after ``after_index``, up to ``last_index``, only at ``at_ms`` (in
+    milliseconds since 1970 UTC).
+    """
 
     after_index: int
     last_index: int

@@ -1,6 +1,7 @@
 """Periodic work of the leader: seeding, votes of silent nodes, schedules, abandoned imports.
 
-The leader decides by the cluster's time and writes the decision to the log as a command. Doing a task twice is harmless.
+The leader decides by the cluster's time and writes the decision to the log as a command. Doing a
+task twice is harmless.
 """
 
 import time

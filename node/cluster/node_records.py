@@ -1,6 +1,7 @@
 """Background work for the cluster's name servers.
 
-Their address records follow a node that was replaced or has moved, and those of a customer's zone cease to be the default.
+Their address records follow a node that was replaced or has moved. Name servers in a customer's zone stop being
+the default for new zones.
 """
 
 import ipaddress
@@ -85,8 +86,8 @@ async def follow_nodes(
 async def mark_first_zone(cluster: Cluster, has_tenant: Callable[[Name], bool]) -> None:
     """Record in the log if a limited client can change the name servers of the first zone.
 
-    Otherwise a customer could point them at a server of its own, and they would be the default again when its token expires.
-    Every node does this, as each knows only the keys and tokens of its own configuration file.
+    Otherwise a customer could point them at a server of its own, and they would be the default again when its
+    token expires. Every node does this, as each knows only the keys and tokens of its own configuration file.
     """
     state = cluster.state
     first = first_zone(state)

@@ -111,7 +111,8 @@ class PeerDirectory:
     def urls_to_ask(self, replicas: Collection[str] = ()) -> dict[str, str]:
         """Return the API URLs of the other voters and learners, and of these replicas.
 
-        Without a shared secret, tokens travel over Raft connections. Replicas have none with each other, so they cannot ask.
+        Without a shared secret, tokens travel over Raft connections. Replicas have no such connections with
+        each other, so one replica then cannot ask another.
         """
         all_replicas = self.cluster.status().replica_names
         has_tokens = self.node not in all_replicas or self.shared_token is not None

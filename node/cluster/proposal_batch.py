@@ -1,7 +1,8 @@
 """Passes proposals to the Raft thread in batches (group commit).
 
-The Raft thread starts to work as soon as it gets a proposal. Each start costs a write to disk and a message to each
-follower, and both threads lose their caches. With 16 clients that send updates, batches nearly halve the processor time.
+The Raft thread starts to work as soon as it gets a proposal. Each start costs a write to disk and a message
+to each follower, and both threads lose their caches. With 16 clients that send updates, batches nearly
+halve the processor time.
 """
 
 import asyncio
@@ -17,7 +18,10 @@ An update needs this many turns to get from its socket to its proposal.
 
 
 class ProposalBatch:
-    """Gathers proposals while the turns of the event loop bring more. It uses no timer, so a single one hardly waits."""
+    """Gathers proposals for as long as the turns of the event loop bring more.
+
+    It uses no timer, so a single proposal hardly has to wait.
+    """
 
     def __init__(self, quiet_turns: int = QUIET_TURNS, target: asyncio.AbstractEventLoop | None = None) -> None:
         """With ``target``, the calls of a batch run in one turn of that event loop, whose thread is woken only once."""

@@ -1,8 +1,8 @@
 """Retry one write until its outcome is known.
 
-Every write has a request ID: the client's random name and a running number. All retries carry the same one, and the
-State applies the first that is committed (``node.state.apply.deduplication``). So a write may be retried although the outcome
-of the previous try is unknown.
+Every write has a request ID: the client's random name and a running number. All retries carry the same one, and
+the State applies the first that is committed (``node.state.apply.deduplication``). So a write may be retried
+although the outcome of the previous try is unknown.
 
 ``NotCommitted`` means that no try can be committed any more. ``Unknown`` means that one still may: once the outcome of
 one try is unknown, the result is never ``NotCommitted``, whatever later tries return.

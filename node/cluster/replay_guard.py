@@ -48,7 +48,10 @@ _POLL_S = 0.1
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
-    """The digest that a program had at a log index. Every version reads it, so its fields stay, and new ones have defaults."""
+    """The digest that a program had at a log index.
+
+    Every version must be able to read it, so keep the existing fields, and give new ones a default.
+    """
 
     program: str
     index: int
@@ -201,7 +204,10 @@ def _find_doubt(check: DataCheck, last_index: int) -> str:
         return "the version that ran last has left no result for the latest changes"
     if check.compared_changes < (CHANGES_MIN if check.snapshot_index else 1):
         changes = pluralize(check.compared_changes, "change")
-        return f"it could apply only {changes} again; earlier changes cannot be replayed, because the snapshot holds only their result"
+        return (
+            f"it could apply only {changes} again; earlier changes cannot be replayed, "
+            "because the snapshot holds only their result"
+        )
     return ""
 
 

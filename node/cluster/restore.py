@@ -114,7 +114,8 @@ def _require_cluster(path: Path, origin: str, cluster: str, of: str | None) -> N
         raise CannotRestore(f"the backup {path} is from the cluster {origin}, not {of}.")
     if of is None and origin != cluster:
         raise CannotRestore(
-            f"the backup {path} is from the cluster {origin}, but this is {cluster}. To restore it anyway, add --cluster {origin}"
+            f"the backup {path} is from the cluster {origin}, but this is {cluster}. "
+            f"To restore it anyway, add --cluster {origin}"
         )
 
 
@@ -138,8 +139,9 @@ def claim_data_dir(data_dir: Path, backup: BackupFile) -> None:
             )
         elif RESTORE_MARK not in present:
             raise CannotRestore(
-                f"the data directory {data_dir} contains {present[0]}, but a backup can only be restored into an empty cluster. Start "
-                f"with qdns run to go on with this data. {_START_OVER}"
+                f"the data directory {data_dir} contains {present[0]}, "
+                "but a backup can only be restored into an empty cluster. "
+                f"Start with qdns run to go on with this data. {_START_OVER}"
             )
     except (OSError, UnicodeDecodeError) as error:
         raise CannotRestore(f"the data directory {data_dir} cannot be used: {error}.") from None

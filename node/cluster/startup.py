@@ -74,8 +74,8 @@ def _describe_restore_wait(state: State, replica: RaftStatus, own: NodeTags) -> 
         if backup_format:
             return f"the backup of {state.restoring.source} is being restored, {progress}"
         return (
-            f"the restore of the backup of {state.restoring.source} has stopped, {progress}: no connected node has the file; "
-            "start the node that had it with qdns restore again"
+            f"the restore of the backup of {state.restoring.source} has stopped, {progress}: "
+            "no connected node has the file; start the node that had it with qdns restore again"
         )
 
     deciding = others if replica.node in replica.replica_names else {replica.node: own} | others
@@ -100,7 +100,8 @@ def describe_empty_majority(status: RaftStatus) -> str:
         # Voters that list a replica with data would never create the cluster for the backup.
         recovery = (
             f"run qdns backup create FILE --data DIR on the replica {holders[0]}, remove the replicas from the "
-            '[[nodes]] of the voters, and restore that backup, as described under "Restore from a replica" in docs/reference/backups.md'
+            "[[nodes]] of the voters, and restore that backup, "
+            'as described under "Restore from a replica" in docs/reference/backups.md'
         )
         if candidates:
             recovery = f"start {', '.join(candidates)}; only if no voter has data, {recovery}"
@@ -112,7 +113,8 @@ def describe_empty_majority(status: RaftStatus) -> str:
             "it says how to choose the one that continues"
         )
     return (
-        f"{', '.join(empty)} lost {'its' if len(empty) == 1 else 'their'} data, and the other voters are not a majority; "
+        f"{', '.join(empty)} lost {'its' if len(empty) == 1 else 'their'} data, "
+        "and the other voters are not a majority; "
         f"keep the data of {', '.join(holders)}. If a data directory is just not mounted, mount it and restart its "
         f"node. Otherwise {recovery}"
     )

@@ -1,9 +1,9 @@
 """Limits the work of limited clients that is in the log at once, because health votes wait behind it.
 
-The size of a write does not tell its cost: an update of 300 bytes can change 10,000 records. So a small write is first
-proposed as a *quick* entry, which the nodes postpone if it takes more than ``CHECKPOINT_STEPS``. Several of those can be
-in the log at once. A postponed write is proposed again as a *long* entry. A client has one of those at a time in the
-whole cluster (``node.state.apply.long_entries``), and must rest after it.
+The size of a write does not tell its cost: an update of 300 bytes can change 10,000 records. So a small write
+is first proposed as a *quick* entry, which the nodes postpone if it takes more than ``CHECKPOINT_STEPS``.
+Several of those can be in the log at once. A postponed write is proposed again as a *long* entry. A client has
+one of those at a time in the whole cluster (``node.state.apply.long_entries``), and must rest after it.
 """
 
 import asyncio
@@ -97,7 +97,10 @@ class ClientWriteQueue:
 
 
 class _Slot:
-    """Holds a semaphore during a block. Raises ``QueueTimeout`` if it is not free by ``until_s``, on the loop's clock."""
+    """Holds a semaphore for the duration of a block.
+
+    Raises ``QueueTimeout`` if the semaphore is not free by ``until_s``, a time on the event loop's clock.
+    """
 
     def __init__(self, semaphore: asyncio.Semaphore, until_s: float) -> None:
         self._semaphore = semaphore

@@ -73,12 +73,18 @@ REMOVED_RECORDS_MAX = 10_000
 DELETED_ZONES_MAX = 20_000
 """Limit of deleted zones in ``State.zone_lifetimes``."""
 COMPARED_RRSETS_MAX = 100_000
-"""An import into a larger zone is not compared with what was there: no heartbeats are sent while an entry is applied."""
+"""The largest zone, in RRsets, whose contents are compared with an import.
+
+Comparing a larger one would take too long, as no heartbeats are sent while an entry is applied.
+"""
 _ALWAYS_SEARCHED_NAMES_MAX = 100_000
 """A zone with more names is searched for removed records only if the budget lasts."""
 
 CHANGED_NAMES_MAX = 500
-"""Names of signed zones that one entry may change. Signing them takes up to 0.2 s, and no heartbeats are sent meanwhile."""
+"""Maximum number of names in signed zones that one entry may change.
+
+Signing them takes up to 0.2 s, and no heartbeats are sent during that time.
+"""
 
 REPEATED_EVENTS_MAX = 100
 _RECORD_EVENTS = frozenset({"zone.changed", "lease.granted", "lease.expired", "class.records_changed"})
@@ -124,7 +130,10 @@ class Draft:
         self.grown_zones: set[Name] = set()
         """Zones whose ``State.usage`` grew; known after the command."""
         self.added_endpoints: Counter[Name] = Counter()
-        """By zone, how much new services and the addresses of host names have added to the endpoints in ``State.usage`` so far."""
+        """For each zone, the number of endpoints added to ``State.usage`` so far.
+
+        They come from new services and from the addresses of host names.
+        """
         self.defined_publishers: dict[Name, None] = {}
         """Services and ALIAS records that this entry created or changed, if any has host names."""
         self.stale_publishers: set[Name] = set()
@@ -414,7 +423,8 @@ class Draft:
     ) -> None:
         """Remember removed records for the push targets that may still have them; see ``RemovedRecord``.
 
-        ``records`` is None if it is too much work to find them. ``only_all``: only for targets that get every record of a zone.
+        ``records`` is None if it is too much work to find them. With ``only_all``, they are remembered only for
+        the targets that get every record of a zone.
         """
         targets = self.state.targets
         if not targets:
@@ -508,8 +518,9 @@ class Draft:
     ) -> None:
         """Put the next version of a zone, if anything differs; see ``next_version`` for ``renewed``.
 
-        ``keep_serial`` uses the given serial if it is newer, whatever the zone's policy. A signed zone can only be replaced
-        as a whole (``is_whole``) by a version from its signer. Any other change refuses the entry.
+        With ``keep_serial``, the given serial is used if it is newer, whatever the zone's policy. A zone that
+        is signed elsewhere can only be replaced as a whole (``is_whole``), by a version from its signer. Any
+        other change to such a zone refuses the entry.
         """
         next_serial = self.next_serial(zone, serial, keep=keep_serial)
         replacements = with_hints(self.state, zone, replacements)
@@ -554,7 +565,8 @@ class Draft:
     ) -> Zone:
         """Return the next version of a zone, signed if the cluster signs it; the same object if nothing differs.
 
-        Refuses the entry if it would sign too many names. At the names ``renewed`` missing and old signatures are replaced, too.
+        Refuses the entry if it would sign too many names. At the names in ``renewed``, missing signatures are
+        added and old ones are replaced, too.
         """
         signer = self.signer(zone.name)
         if signer is None:
@@ -567,7 +579,10 @@ class Draft:
         try:
             after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
         except TooManyNames:
-            detail = f"{to_text(zone.name)} is signed: change at most {CHANGED_NAMES_MAX // signer.name_weight} names at once"
+            detail = (
+                f"{to_text(zone.name)} is signed: "
+                f"change at most {CHANGED_NAMES_MAX // signer.name_weight} names at once"
+            )
             hint = (
                 "make the change in parts, or use qdns zone import, which replaces the whole zone with a file; "
                 "delete the names below an NS or DNAME before you add or remove it"
@@ -626,7 +641,10 @@ class Draft:
         self.update(imports=imports.delete(id_) if staged is None else imports.set(id_, staged))
 
     def end_imports(self, zone: Name) -> None:
-        """Forget the imports of a zone that is deleted or promoted. Its serial would not show that their copies are stale."""
+        """Forget the imports of a zone that is deleted or promoted.
+
+        Their copies of the zone are now stale, but the zone's serial would not show that.
+        """
         imports = charge_for_loop(self.state.imports)
         for id_ in sorted(id_ for id_, staged in imports.items() if staged.zone.name == zone):
             self.put_import(id_, None)
@@ -697,7 +715,8 @@ class Draft:
         return self.refused(
             "conflict",
             detail,
-            f"to sign it here: qdns dnssec import {text} KEYFILE...; or sign the new version there, then: qdns zone import {text} FILE",
+            f"to sign it here: qdns dnssec import {text} KEYFILE...; "
+            f"or sign the new version there, then: qdns zone import {text} FILE",
         )
 
     def _event_fields(self) -> dict[str, Any]:

@@ -1,8 +1,9 @@
 """The cluster's time: what the wall clocks of a majority of the voters say.
 
-Every ``pong`` has the sender's wall clock, so a node reads the clock of each connected node once a second. Raft itself
-needs no wall clock. The agreed time is for the contents of entries, and for the dates of certificates. Nodes that refuse
-each other for these dates still exchange their clocks, so a node with a wrong one learns the time without a connection.
+Every ``pong`` has the sender's wall clock, so a node reads the clock of each connected node once a second. Raft
+itself needs no wall clock. The agreed time is for the contents of entries, and for the dates of certificates.
+Nodes that refuse each other for these dates still exchange their clocks, so a node with a wrong one learns the
+time without a connection.
 
 A wall clock is stored as its *origin*: the time that it showed when this node's monotonic clock was zero. So a
 jump of this node's wall clock changes no other reading, and the agreed time never follows it, not even until

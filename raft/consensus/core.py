@@ -43,7 +43,10 @@ APPLYING_S_MAX = 0.02
 """Maximum time in one tick for applying entries."""
 _PING_S = 1.0
 _HANDLED_WHILE_HALTED = frozenset({"ping", "pong", "members", "halted", "propose", "change", "read_index"})
-"""These messages need no disk. The last three come from nodes that still take this one for the leader, and are refused."""
+"""The messages that a halted node still handles, because they need no disk.
+
+The last three come from nodes that still take this one for the leader, and are refused.
+"""
 
 
 class Host(Protocol):

@@ -240,7 +240,10 @@ class Election:
             self.start()
 
     def start(self, *, transfer: bool = False) -> None:
-        """Let PySyncObj become a candidate now. In a leadership transfer, followers vote although they hear the leader."""
+        """Let PySyncObj become a candidate now.
+
+        In a leadership transfer (``transfer``), followers vote even though they still hear from the leader.
+        """
         self._skips_pre_vote = True
         self._is_transfer = transfer
         self._engine.election_deadline_s = -inf

@@ -123,7 +123,10 @@ class EntryReceiver:
     # --- conflicts ---------------------------------------------------------------------------------
 
     def keep_committed_entries(self, index: int) -> None:
-        """Guard: PySyncObj deletes even committed entries. Raises ``BrokenLog`` if those from this index on include one."""
+        """Guard: PySyncObj deletes even committed entries.
+
+        Raises ``BrokenLog`` if any entry from this index on is committed.
+        """
         if index <= self._engine.commit_index:
             raise BrokenLog(
                 self._engine.own.id, f"the leader contradicts entry {index}, which is committed here"

@@ -167,7 +167,11 @@ class EntrySender:
         return None if self.snapshot_sender is None else self.snapshot_sender.next_chunk(node)
 
     def _limit_inflight(self, node: Node, message: Message) -> None:
-        """Guard: PySyncObj sends all that a follower lacks at once, and heartbeats without pause if a snapshot waits."""
+        """Guard: PySyncObj does not limit how much it sends to a follower.
+
+        It sends all the entries that the follower lacks at once. While a snapshot is waiting, it also sends
+        heartbeats without a pause.
+        """
         entries = message.get("entries")
         if entries and self._has_window(node):
             self._blocked.discard(node)

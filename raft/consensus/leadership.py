@@ -78,10 +78,12 @@ class Leadership:
         )
 
     def stalled_s(self) -> float:
-        """Return for how long this leader has been unable to commit; 0 for a short wait. Call it several times a second.
+        """Return for how long this leader has been unable to commit; 0 for a short wait.
 
-        A follower that replies keeps the leader in office, even if it is far behind. With the third node down, no
-        write succeeds until that follower has caught up.
+        Call this several times a second.
+
+        A follower that replies keeps the leader in office, even if it is far behind. With the third node down,
+        no write succeeds until that follower has caught up.
         """
         engine = self._engine
         members = self._members

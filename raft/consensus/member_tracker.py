@@ -107,10 +107,12 @@ class MemberTracker:
         return self.log.index_at(self._engine.commit_index)
 
     def _other_members(self) -> dict[str, RaftMember]:
-        """Return the other members by name: the current ones, those learned from peers, and those whose removal is not committed.
+        """Return the other members by name.
 
-        Such a removal may never be committed, and a leader elected without it must reach this node. If two
-        entries have the same name, the newer one counts: after an outage, a node may have outdated
+        These are the current members, those learned from peers, and those whose removal is not committed yet.
+        Such a removal may never be committed, and a leader elected without it must reach this node.
+
+        If two entries have the same name, the newer one counts: after an outage, a node may have outdated
         addresses, even of the current leader. A leader uses only its own log.
         """
         learned_index, learned = self._learned
@@ -214,11 +216,17 @@ class MemberTracker:
         return (len(self.voters) + self.is_voter) // 2 + 1
 
     def may_be_voter(self, node: Node) -> bool:
-        """Return whether the node may lead or ask for votes: it may have become a voter without this log saying so yet."""
+        """Return whether the node may lead or ask for votes.
+
+        This includes learners, because one may have become a voter before our own log says so.
+        """
         return node in self.voters or (node in self.learners and getattr(node, "role", "voter") == "voter")
 
     def first_membership(self) -> Membership:
-        """Return the members of a new cluster: the configured ones, with data directories and keys of the connected voters."""
+        """Return the members of a new cluster.
+
+        They are the configured members, with the data directory IDs and keys of this node and the connected voters.
+        """
         seen = {
             str(node.id): (self._transport.data_dir_id_of(node), self._transport.key_id_of(node))
             for node in self.voters & self.connected

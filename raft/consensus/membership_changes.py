@@ -65,7 +65,8 @@ class MembershipChanges:
         """Transfer leadership; the next leader makes the change."""
         if not self._core.leadership.transfer():
             raise RefusedChange(
-                f"the leader can only {kind} itself after a leadership transfer, and no voter is connected and up to date; try again"
+                f"the leader can only {kind} itself after a leadership transfer, "
+                "and no voter is connected and up to date; try again"
             )
 
     def _require_securable(self, changed: Membership) -> None:

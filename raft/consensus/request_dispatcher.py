@@ -87,7 +87,11 @@ class RequestDispatcher:
         self._reads: deque[_Read] = deque()
         self._forwarded: dict[int, _Request] = {}
         self._number = int.from_bytes(os.urandom(6), "big")
-        """Number of the latest request to a leader. It starts at random, so that a late reply to the node's previous process matches none of this one's requests."""
+        """The number of the latest request to a leader.
+
+        It starts at a random value, so that a late reply to the node's previous process matches no request
+        of the present one.
+        """
 
     @property
     def has_waiting(self) -> bool:

@@ -30,7 +30,10 @@ SLOW_SYNC_S: Final = 0.05
 SYNC_S_MAX: Final = 2.0
 """Upper limit for a measured write to disk, so that a leader whose disk hangs is still replaced."""
 _SYNCS_IN_A_ROW: Final = 4
-"""Number of writes to disk in an election: the candidate's term, the voter's term and vote, and one that was in progress."""
+"""The number of consecutive writes to disk in an election.
+
+They are the candidate's term, the voter's term, its vote, and one write that was already in progress.
+"""
 _MEASUREMENTS: Final = 15
 
 

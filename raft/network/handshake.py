@@ -1,13 +1,15 @@
 """The hellos with which two nodes introduce themselves, after TLS has authenticated both.
 
-There are three frames: the dialler's hello, the acceptor's hello, and the dialler's consent. Each side checks the other's
-hello before it goes on, so neither uses a connection that the other one refuses here.
+There are three frames: the dialler's hello, the acceptor's hello, and the dialler's consent. Each side checks
+the other's hello before it goes on, so neither uses a connection that the other one refuses here.
 
-A side that refuses the dates of a member's certificate sends its clock, ``0x04 | milliseconds u64``, in place of its hello.
-It gets the other's clock in return, and only then refuses. Either clock may be wrong; see ``raft.consensus.clocks``.
+A side that refuses the dates of a member's certificate sends its clock, ``0x04 | milliseconds u64``, in place
+of its hello. It gets the other's clock in return, and only then refuses. Either clock may be wrong; see
+``raft.consensus.clocks``.
 
-A hello is ``0x01 | "raftlog" | oldest format u8 | newest format u8 | msgpack``. Two nodes talk if their ranges of formats
-overlap. The bytes before the msgpack and the form of a refusal never change, so any two versions can tell why they do not.
+A hello is ``0x01 | "raftlog" | oldest format u8 | newest format u8 | msgpack``. Two nodes talk if their ranges
+of formats overlap. The bytes before the msgpack and the form of a refusal never change, so any two versions can
+tell why they do not.
 """
 
 import time

@@ -120,7 +120,8 @@ class Peer:
     async def keep(self) -> None:
         """Dial whenever there is no connection; runs until cancelled.
 
-        The host name is looked up even if the peer has dialled first, so that its addresses are known at the next start.
+        The host name is looked up even if the peer has dialled first, so that its addresses are
+        known at the next start.
         """
         wait_s = 0.0 if self.decides else _YIELD_S
         retry_s = RETRY_MIN_S

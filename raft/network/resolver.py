@@ -59,7 +59,11 @@ class PeerResolver:
         self._path = None if data_dir is None else data_dir / ADDRESSES_FILE
         self._answers = {} if self._path is None else _read_answers(self._path)
         self._running: WeakValueDictionary[str, asyncio.Future[str]] = WeakValueDictionary()
-        """The result is the error of the lookup, empty for none. A thread that dies for lack of memory leaves no entry."""
+        """The lookups in progress.
+
+        The result of each is its error, or an empty text if it succeeded. The references are weak, so a thread
+        that dies for lack of memory leaves no entry behind.
+        """
         self._saving: asyncio.Task[None] | None = None
         self._is_saved = True
         self._has_save_failed = False

@@ -159,7 +159,8 @@ class FileCredentials:
         if named != own:
             raise RaftError(
                 f"The certificate {files.certificate} belongs to the {named.role} {named.node!r} of cluster "
-                f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: give this node its own certificate.",
+                f"{named.cluster!r}, and this is the {own.role} {own.node!r} of {own.cluster!r}: "
+                "give this node its own certificate.",
                 exit_code=EXIT_WRONG_SETUP,
             )
         return certificate
@@ -280,8 +281,8 @@ def _no_password() -> bytes:
 
 def _bad_revoked(path: Path, what: str) -> RaftError:
     return RaftError(
-        f"The list of revoked certificates {path} {what}: write one fingerprint per line, as openssl x509 -noout -fingerprint -sha256 "
-        "prints it after the equals sign.",
+        f"The list of revoked certificates {path} {what}: write one fingerprint per line, "
+        "as openssl x509 -noout -fingerprint -sha256 prints it after the equals sign.",
         exit_code=EXIT_WRONG_SETUP,
     )
 
@@ -289,7 +290,8 @@ def _bad_revoked(path: Path, what: str) -> RaftError:
 def _unusable(what: str, error: Exception) -> RaftError:
     detail = error.strerror if isinstance(error, OSError) and error.strerror else error
     return RaftError(
-        f"The node cannot use {what}: {detail}. Correct the path or its permissions, or create the file again with qdns init.",
+        f"The node cannot use {what}: {detail}. "
+        "Correct the path or its permissions, or create the file again with qdns init.",
         exit_code=EXIT_WRONG_SETUP,
     )
 
@@ -325,7 +327,10 @@ class TlsReloader:
         self.warn_of_expiry()
 
     def look(self) -> bool:
-        """Reload the files once they have changed and are stable for one call; return whether the new ones are in use."""
+        """Reload the files if they changed, and return whether the new ones are in use.
+
+        Changed files are loaded only once they have stayed the same from one call to the next.
+        """
         stamps = _stamps(self._files)
         # Certificate and key are replaced one after the other. In between they do not match.
         is_still = stamps == self._seen

@@ -97,7 +97,8 @@ class SecureTransport(Transport):  # type: ignore[misc]  # the library has no ty
     def _start_dialling(self) -> None:
         """Dial once the machine has this node's address.
 
-        A clone of the machine never gets it. It has the same keys and data, and would vote in the place of the original.
+        A clone of the machine never gets that address. It must not dial, because it has the same keys and data,
+        and would vote in place of the original.
         """
         if not self._is_dialling and is_assigned(self._settings.bind):
             self._is_dialling = True

@@ -29,7 +29,10 @@ TRAILING_ENTRIES = 2_000
 TRAILING_BYTES = 16 * 1024 * 1024
 """Maximum size of the entries before the snapshot's end that stay in the log for slow followers."""
 SENDING_BYTES = 64 * 1024 * 1024
-"""Maximum size of the entries that stay in the log for a follower that catches up, or receives the snapshot before them."""
+"""Maximum size of the entries that stay in the log for a follower that needs them.
+
+Such a follower is catching up, or is receiving the snapshot that precedes these entries.
+"""
 SENDING_SNAPSHOTS = 2
 """``SENDING_BYTES`` is increased by this multiple of the snapshot's size.
 
@@ -115,7 +118,10 @@ class Compaction:
     # --- start ---------------------------------------------------------------------------------
 
     def load(self) -> None:
-        """Restore the newest snapshot, and check that no entry is missing between it and the log. Raises ``RaftError``."""
+        """Restore the newest snapshot. Raises ``RaftError``.
+
+        This also checks that no entry is missing between the snapshot and the log.
+        """
         snapshot = self._store.read() if self._store is not None else None
         if snapshot is None:
             self._check_joins(1)
@@ -304,7 +310,11 @@ class Compaction:
         return min([position, *self._positions_of_followers(position)])
 
     def _positions_of_followers(self, end: int) -> Iterator[int]:
-        """Yield where connected followers go on in the log, now or after their snapshot, if that is not too far before ``end``."""
+        """Yield the log positions from which the connected followers will continue.
+
+        A follower that is receiving a snapshot continues after that snapshot. Positions that are too far before
+        ``end`` are left out.
+        """
         engine = self._engine
         followers = self._halts.working_peers
         indexes = []
@@ -435,7 +445,10 @@ class Compaction:
         return True
 
     def prepare_received(self, then: "Callable[[tuple[SnapshotMeta, Any] | Exception], None]") -> None:
-        """Decode the received snapshot in the worker. ``then`` also gets errors: a failed repair must not end the node."""
+        """Decode the received snapshot in the worker, and pass the result to ``then``.
+
+        A ``RaftError`` is passed to ``then``, too, because a failed repair must not end the node.
+        """
 
         def read() -> "tuple[SnapshotMeta, Any] | Exception":
             try:

@@ -56,7 +56,10 @@ class Disk(Protocol):
         """Create the directory and its missing parents."""
 
     def lock(self, path: Path) -> Callable[[], None]:
-        """Lock the file against other processes; return the unlock function. Raises ``BlockingIOError`` if it is locked."""
+        """Lock the file against other processes, and return a function that unlocks it.
+
+        Raises ``BlockingIOError`` if the file is already locked.
+        """
 
     def size(self, path: Path) -> int | None:
         """Return the size in bytes, None if there is no file."""

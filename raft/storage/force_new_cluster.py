@@ -31,7 +31,10 @@ class RecoveredLog:
 
     last_index: int
     last_term: int
-    """Term of the last entry. Of two logs, the one with the higher last term is newer, even if it is shorter (Raft, 5.4.1)."""
+    """The term of the last entry.
+
+    Of two logs, the one with the higher last term is newer, even if it is shorter (Raft §5.4.1).
+    """
     term: int
     lost: tuple[str, ...]
     """The other voters, which will be removed."""
@@ -81,7 +84,10 @@ def force_new_cluster(settings: RaftSettings) -> RecoveredLog:
 
 
 def _removed_keys_of_others(settings: RaftSettings, membership: Membership) -> tuple[NodeKey, ...]:
-    """Return the removed keys without that of this node. If it was removed, new members would refuse their only voter."""
+    """Return the removed keys, except for the key of this node.
+
+    If this node's key stayed on the list, new members would refuse their only voter.
+    """
     if settings.tls is None:
         return membership.removed_keys
     own = FileCredentials(settings.tls, NodeIdentity(settings.cluster, settings.node, settings.role))

@@ -56,10 +56,16 @@ _BUFFERED_BYTES_MAX: Final = 16 * 1024 * 1024
 _COPY_BYTES: Final = 4 * 1024 * 1024
 _HEADER_READ_BYTES: Final = 8192
 _CHECK_S: Final = 0.05
-"""Minimum time between two syncs that check whether the file still has its name. Each check gives up the interpreter lock."""
+"""Minimum time between two syncs that check whether the file still has its name.
+
+Not every sync checks this, because each check gives up the interpreter lock.
+"""
 _MEASURED_SYNCS: Final = 5
 _MEASURE_AGAIN_S: Final = 2.0
-"""Seconds without a write after which a slow disk gets an empty batch. Otherwise an idle node would call it slow forever."""
+"""Seconds without a write after which a slow disk is measured with an empty batch.
+
+Otherwise an idle node would consider its disk slow forever.
+"""
 
 
 @dataclass(slots=True)
@@ -427,8 +433,8 @@ class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
         if self._disk.size(self._volume_mark) is not None:
             raise RaftError(
                 f"{self._path.parent} has only a copy, which {node} wrote when the volume changed under it. Mount "
-                f"the former volume. You may use the copy instead only if {node} has not run on the former volume since. To do so, "
-                f"delete the file {self._volume_mark}.",
+                f"the former volume. You may use the copy instead only if {node} "
+                f"has not run on the former volume since. To do so, delete the file {self._volume_mark}.",
                 exit_code=EXIT_TRY_AGAIN,
             )
         size = self._disk.size(self._path)

@@ -31,7 +31,11 @@ class SalvagedLog:
 
 @contextmanager
 def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
-    """Read a folder without changing it; ``cluster`` counts if the journal has no name. Raises ``RaftError`` and ``OSError``."""
+    """Read what is left of the log in a folder, without changing the folder.
+
+    ``cluster`` is used as the cluster's name if the journal does not provide one. Raises
+    ``RaftError`` and ``OSError``.
+    """
     losses: list[str] = []
     node = ""
     entries = list[Entry]()

@@ -49,7 +49,10 @@ from node.util.text import format_seconds
 from raft.proposal import Committed
 
 LOCAL_READER = Identity("local", ("read",), is_from_log=True)
-"""A client on this machine may only read until this node has caught up: the log may hold a token that it has not seen."""
+"""The identity of a client on this machine until this node has caught up.
+
+It may only read, because the log may hold a token that this node has not seen yet.
+"""
 COOKIE = "qdns_token"
 """Cookie with the session of a dashboard user; it permits reading and the dashboard's forms."""
 LEADER_CONTACT_S_MAX = 0.25

@@ -122,7 +122,8 @@ def _key_scopes(command: Command, signed: Container[Name]) -> Iterator[Need]:
 
     Only administrators may add keys, because the holder of a key can still sign after their token is revoked.
 
-    Others may import them with a whole zone that is signed elsewhere. If the cluster signs it meanwhile, the import is refused.
+    Other clients may import keys as part of a whole zone that is signed elsewhere. If the cluster starts to
+    sign that zone in the meantime, the import is refused.
     """
     if isinstance(command, BatchCommand):
         for step in command.steps:

@@ -1,6 +1,7 @@
 """Health checks that limited clients write: clients without the scope ``admin``.
 
-The log records who defined a check, and each node decides just before a probe. The refusal here only tells the client early.
+The log records who defined a check, and each node decides just before a probe whether it is permitted. Refusing
+the check here only serves to tell the client early.
 """
 
 from collections.abc import Iterator
@@ -75,7 +76,10 @@ def _read_given_rights(context: ApiContext, command: Command, state: State) -> A
 
 
 def has_privileged_probe(context: ApiContext, command: Command, state: State) -> bool:
-    """Return whether a command defines a probe that may send a node's secrets, or that limited clients may not define."""
+    """Return whether a command defines a privileged probe.
+
+    A probe is privileged if it may send a node's secrets, or if limited clients are not allowed to define it.
+    """
     return any(
         _may_send_secrets(service.check) or _refusal(context, service.check, endpoint) is not None
         for service, endpoint in _iter_new_probes(command, state)

@@ -1,9 +1,9 @@
 """A session alone cannot give access that outlives it: the person must confirm such a request.
 
-The confirmation is what the session began with: the token, or the password with a code of its second factor, if it has
-one. It comes with the request and counts only for that one, so there is no time in which a stolen session has more rights.
-Users of an identity provider log in there again.
-Their browser then gets a second cookie for a few minutes, which is useless without the session.
+The confirmation is what the session began with: the token, or the password with a code of its second factor, if
+it has one. It comes with the request and counts only for that one, so there is no time in which a stolen
+session has more rights. Users of an identity provider log in there again. Their browser then gets a second
+cookie for a few minutes, which is useless without the session.
 
 The dispatcher calls ``confirm`` before the handler if a secret came with the request, and ``require_confirmation`` for
 each command. Handlers that give access without a command, such as the download of a backup, call it themselves. Clients

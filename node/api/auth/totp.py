@@ -1,8 +1,8 @@
 """The second factor of a password: codes of an authenticator app (TOTP, RFC 6238).
 
-The node that gets a code compares it, and then proposes ``TryTotpCode``, whether it is right or wrong. The client learns
-the result only after the commit. So all nodes share one count of wrong codes, a code works once in the whole cluster, and
-a node without a quorum cannot be used for guessing.
+The node that gets a code compares it, and then proposes ``TryTotpCode``, whether it is right or wrong. The
+client learns the result only after the commit. So all nodes share one count of wrong codes, a code works once
+in the whole cluster, and a node without a quorum cannot be used for guessing.
 """
 
 import hmac

@@ -1,7 +1,8 @@
 """The greatest lengths of the values in a request.
 
-They are checked before any value is parsed, because no thread runs during a long call into C, such as a regular
-expression. Parsers that are slow even below these lengths have lower limits: those of names, passwords and ``$GENERATE``.
+They are checked before any value is parsed, because no thread runs during a long call into C, such as a
+regular expression. Parsers that are slow even below these lengths have lower limits: those of names,
+passwords and ``$GENERATE``.
 """
 
 from node.api.http.http_types import Request

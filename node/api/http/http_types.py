@@ -1,7 +1,8 @@
 """The request that a handler gets, and the replies that it can return.
 
-Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines may run in a worker thread, and may be started twice. A write returns a
-``Proposal``, which ``node.api.dispatch`` proposes: so a batch can use the handlers of single writes.
+Handlers are functions of ``(ApiContext, Request)``. Those that are not coroutines may run in a worker thread,
+and may be started twice. The handler of a write only returns a ``Proposal``, which ``node.api.dispatch`` then
+proposes. This lets a batch reuse the handlers of single writes.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -50,7 +51,10 @@ class Identity:
     name: str
     scopes: tuple[str, ...]
     is_from_log: bool = False
-    """Whether the identity relies on the State, which may be outdated: on a stored token, or on there being no tokens."""
+    """Whether the identity relies on the State, which may be outdated.
+
+    It does if it comes from a stored token, or from the fact that no tokens exist.
+    """
     user: str = ""
     """The user who logged in; empty for tokens, also for those of users."""
     is_session: bool = False
@@ -315,7 +319,11 @@ class Download:
 
 @dataclass(frozen=True, slots=True)
 class Compute:
-    """Work for a thread. A coroutine returns it for its work on rows, and any handler for work with a pool of its own."""
+    """Work that a handler passes on to a thread.
+
+    A coroutine returns this to process rows outside the event loop. Any handler returns it for work that has a
+    worker pool of its own.
+    """
 
     work: "Callable[[], Response | Proposal]"
     kind: Literal["past", "metrics", "passwords", "oidc"] | None = None

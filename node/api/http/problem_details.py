@@ -145,7 +145,10 @@ class Unconfirmed(Problem):
     def __init__(self, method: ConfirmationMethod, *, error: str = "") -> None:
         hint = f"send the {method} in the header Qdns-Confirmation, or use a token in place of the session"
         if method == "password and code":
-            hint = "send the headers Qdns-Confirmation and Qdns-Confirmation-Code, or use a token in place of the session"
+            hint = (
+                "send the headers Qdns-Confirmation and Qdns-Confirmation-Code, "
+                "or use a token in place of the session"
+            )
         if method == "oidc":
             detail = "this action needs confirmation; log in at the identity provider again"
             hint = "open /login/oidc?confirm, or use a token in place of the session"

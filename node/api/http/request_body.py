@@ -36,7 +36,10 @@ def read_model(model: type[Model], request: Request) -> Model:
 
 
 def read_object(request: Request) -> dict[str, Any]:
-    """Return the body as a JSON object, for a handler that adds keys before it calls ``read_data``. Raises ``Problem``."""
+    """Return the body as a JSON object. Raises ``Problem``.
+
+    This is for handlers that add keys to the body before they call ``read_data``.
+    """
     return read_data(dict[str, Any], _read_json(request.body))
 
 

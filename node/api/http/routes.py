@@ -2,8 +2,9 @@
 
 A path is matched segment by segment before anything is decoded, so that a name may hold a slash.
 
-Idempotency-Key follows draft-ietf-httpapi-idempotency-key-header. A key belongs to the token that sent it and is part of
-the log entry, so all nodes know the result of the first attempt. A different request with a used key gets status 422.
+Idempotency-Key follows draft-ietf-httpapi-idempotency-key-header. A key belongs to the token that sent it
+and is part of the log entry, so all nodes know the result of the first attempt. A different request with a
+used key gets status 422.
 """
 
 import hashlib
@@ -76,8 +77,8 @@ ALLOW_EMPTY = Parameter(
 class Route(Operation):
     """Decorator that makes a function the handler of one method on one path. Its docstring is the summary in OpenAPI.
 
-    ``{name}`` is a segment, a final ``{name...}`` the raw rest of the path. A coroutine runs in the API's event loop, so its
-    body is short, and it makes no log entry of its own.
+    In the path, ``{name}`` matches one segment, and a final ``{name...}`` matches the raw rest. A handler that is a
+    coroutine runs in the API's event loop, so its request body is short, and it makes no log entry of its own.
     """
 
     def __call__(self, handler: H) -> H:

@@ -123,7 +123,10 @@ class ApiSettings:
     bodies_bytes_max: int = 320 * 1024 * 1024
     """The limit for all long bodies that are held at one time. It fits the longest zone file and some more."""
     connections_max: int = 1024
-    """The limit for TCP, and separately for the Unix socket. It is more than streams and waiting requests use together."""
+    """The limit for TCP connections, and separately for those of the Unix socket.
+
+    It is higher than the number that streams and waiting requests can use together.
+    """
     connections_per_address_max: int = 512
     """The limit for unauthenticated connections from one address."""
     streams_max: int = 200

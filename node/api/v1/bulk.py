@@ -1,7 +1,7 @@
 """/v1/plan, /v1/apply, /v1/batch, /v1/backup.
 
-The handlers of single writes plan the operations of a batch, each on the State after the operations before it. So a batch
-can create a zone and fill it.
+The handlers of single writes plan the operations of a batch, each on the State after the operations before it.
+So a batch can create a zone and fill it.
 """
 
 from collections import Counter

@@ -1,7 +1,7 @@
 """/v1/join: how a machine with a join token becomes a node.
 
-These routes need no API token. ``GET`` shows only the certificate of the CA, which the machine compares with the hash in
-its join token before it sends that token. A token that this node does not accept costs no log entry.
+These routes need no API token. ``GET`` shows only the certificate of the CA, which the machine compares with the
+hash in its join token before it sends that token. A token that this node does not accept costs no log entry.
 """
 
 import base64
@@ -273,13 +273,17 @@ def _require_compatible(context: ApiContext, config: Config, body: JoinBody, mem
     if not body.oldest_format <= format_ <= body.newest_format:
         raise Problem(
             "conflict",
-            f"the cluster has format {format_}, and the new machine's version works with formats {body.oldest_format} to {body.newest_format}",
+            f"the cluster has format {format_}, and the new machine's version "
+            f"works with formats {body.oldest_format} to {body.newest_format}",
             f"install version {context.version} on it, which {context.node} runs",
         )
     offset_s = (body.now_ms - context.cluster.now_ms()) / 1000
     if abs(offset_s) > CLOCK_OFFSET_S_MAX:
         direction = "ahead of" if offset_s > 0 else "behind"
-        detail = f"the clock of the new machine is {format_seconds(round(abs(offset_s)))} {direction} that of the cluster"
+        detail = (
+            f"the clock of the new machine is {format_seconds(round(abs(offset_s)))} "
+            f"{direction} that of the cluster"
+        )
         raise Problem("conflict", detail, "synchronize the clocks with NTP")
     if is_loopback(host_of(member.raft)) != is_loopback(host_of(config.node.raft)):
         detail = f"{member.raft} and {config.node.raft} cannot be in one cluster, as only one is on loopback"

@@ -149,8 +149,9 @@ def add_routes(
 ) -> KindRoutes:
     """Add the routes in ``verbs``. ``put`` needs a ``Spec`` with the key ``name``.
 
-    ``indexes`` is for a kind that also has objects outside its table, such as those in the file of a node. It returns all
-    keys in the order of the list, each with the log index of its last change, or 0 if it is not in the log.
+    ``indexes`` is for a kind that also has objects outside its table, such as those in the file of a
+    node. It returns all keys in the order of the list, each with the log index of its last change, or 0
+    if it is not in the log.
 
     Only the list can be open to clients that are limited to zones; see ``Operation.accepts_zone_scopes``.
     """

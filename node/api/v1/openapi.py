@@ -37,7 +37,8 @@ _KEY: Schema = {
     "name": "Idempotency-Key",
     "in": "header",
     "schema": {"type": "string", "minLength": 1, "maxLength": KEY_CHARACTERS_MAX + 2},
-    "description": "makes retries safe: a request repeated with the same key, on any node, returns the first response and changes nothing",
+    "description": "makes retries safe: a request repeated with the same key, on any node, "
+    "returns the first response and changes nothing",
 }
 _TEXT_PATHS = ("/", "/healthz", "/readyz", "/health", "/metrics")
 _BINARY_PATHS = ("/v1/backup",)
@@ -132,7 +133,10 @@ def describe(version: str) -> Schema:
 
 
 def _spec_schemas(spec: type[Spec]) -> dict[str, Schema]:
-    """Return the schemas of a body that is a ``Spec``. Their names end in ``Spec``, as responses have the plain ones."""
+    """Return the schemas of a body that is a ``Spec``.
+
+    Their names end in ``Spec``, because the schemas of responses already use the names without that suffix.
+    """
     schemas = json_schemas(spec, f"{_REFERENCE}Spec")
     own = schemas[spec.__name__]
     own["required"] = [

@@ -97,7 +97,8 @@ class OverridesBody(DrainBody, kw_only=True):
         Meta(
             min_length=1,
             max_length=ENDPOINTS_MAX,
-            description="patterns of service/address, service/name, service/network, service/tag:TAG or service/site:SITE, "
+            description="patterns of service/address, service/name, service/network, "
+            "service/tag:TAG or service/site:SITE, "
             "or only an address or network, for all services",
             examples=[["www.example.org/192.0.2.*", "*/tag:rack7"]],
         ),
@@ -135,7 +136,10 @@ def find_endpoints(state: State, patterns: list[str]) -> tuple[EndpointKey, ...]
         if not matching:
             raise Problem("not_found", f"no endpoint matches {pattern}", "qdns endpoint list")
         if len(endpoints) > ENDPOINTS_MAX:
-            detail = f"{pattern} matches {len(endpoints) - before} endpoints, at most {ENDPOINTS_MAX} can change at once"
+            detail = (
+                f"{pattern} matches {len(endpoints) - before} endpoints, "
+                f"at most {ENDPOINTS_MAX} can change at once"
+            )
             raise Problem("invalid", detail)
     return tuple(endpoints)
 
@@ -218,8 +222,8 @@ def _matching_keys(stored: ServiceState, pattern: str) -> Iterator[str]:
 def without_covered(state: State, keys: Sequence[EndpointKey]) -> list[EndpointKey]:
     """Leave out the addresses of host names that follow another of these endpoints.
 
-    Else ``*/192.0.2.1`` would drain a server in a pool and in each service that uses the pool, and it would stay drained
-    there when the operator undrains it in the pool.
+    Otherwise ``*/192.0.2.1`` would drain a server both in a pool and in each service that uses the pool. It
+    would then stay drained in those services when the operator undrains it in the pool.
     """
     named = set(keys)
     covered = set()
@@ -390,7 +394,8 @@ def put_failover(context: ApiContext, request: Request) -> Proposal:
     if still_drained := [key for key in unchosen if key in drained]:
         labels = endpoint_labels(still_drained, endpoint_names([stored]))
         request.warnings.append(
-            f"still drained: {format_some(labels)}; when a drain ends, the failover does not keep its endpoint out of DNS"
+            f"still drained: {format_some(labels)}; "
+            "when a drain ends, the failover does not keep its endpoint out of DNS"
         )
 
     if not others:

@@ -242,7 +242,8 @@ def get_rrset(context: ApiContext, request: Request) -> Response:
 def put_rrset(context: ApiContext, request: Request) -> Proposal:
     """Replace an RRset. Its disabled records stay, unless they are among the new records.
 
-    An ALIAS to a service of the zone replaces the A and AAAA records of its name if the service publishes all their addresses.
+    An ALIAS to a service of the zone replaces the A and AAAA records of its name if the service publishes
+    all their addresses.
     """
     zone, name, type_ = _write_target(context, request)
     body = read_model(RRsetBody, request)

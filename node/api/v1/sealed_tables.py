@@ -1,7 +1,7 @@
 """The handlers that receivers and TSIG keys share.
 
-The usual handlers for writes do not fit: the State has these tables only in encrypted form, and a table in the file of this
-node cannot be changed through the API.
+The usual handlers for writes do not fit: the State has these tables only in encrypted form, and a table in the
+file of this node cannot be changed through the API.
 """
 
 from collections.abc import Iterable

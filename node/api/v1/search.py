@@ -63,7 +63,11 @@ from node.zone.zone import Zone, sort_names
 _READABLE_TYPES = frozenset({NS, CNAME, SOA, PTR, MX, TXT, SRV, DNAME, CAA})
 """Types whose names and strings can be found in the wire format."""
 _ADDRESS = re.compile(r"(?<![0-9a-f])[0-9a-f]*[.:][0-9a-f.:]+(?:/[0-9]{1,3})?")
-"""Finds what may be an address or network. A match begins only where digits begin: else a long record would take minutes, while no other thread runs."""
+"""Finds text that may be an address or a network.
+
+A match can begin only at the start of a run of digits. Otherwise searching a long record would take minutes,
+during which no other thread could run.
+"""
 T = TypeVar("T")
 
 
@@ -88,7 +92,10 @@ class SearchQuery:
         self._longest = try_encode_labels(longest).lower()
         self._longest_spellings = search_spellings(longest)
         self._part = max(self._longest.encode().split(b"."), key=len)
-        """The longest label of that word. Dots cannot be searched: the wire format has lengths (RFC 1035 section 3.1)."""
+        """The longest label of that word.
+
+        We cannot search for dots, because the wire format has length bytes in their place (RFC 1035 section 3.1).
+        """
         is_address_part = _ADDRESS.fullmatch(self._longest) is not None
         self._ignored_types = GENERATED_TYPES if is_address_part else GENERATED_TYPES | {A, AAAA}
 

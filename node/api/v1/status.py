@@ -172,7 +172,8 @@ async def compute_with_status(
 ) -> Compute:
     """Call ``show`` with a context, the status document, and the answers of the other nodes on these paths.
 
-    Of the replicas, only those in ``replicas`` are asked, and only for their status. The document is built and shown in a thread.
+    Of the replicas, only those in ``replicas`` are asked, and only for their status. The document is built
+    and shown in a thread.
     """
     answers, *path_answers = await asyncio.gather(
         context.peers.ask(replicas=replicas), *map(context.peers.ask, paths)

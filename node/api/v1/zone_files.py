@@ -254,7 +254,10 @@ def start_counting(context: ApiContext, identity: Identity) -> GeneratedRecords:
 
 
 def try_import(plan: ImportPlan, request: Request, context: ApiContext) -> ImportPlan:
-    """Run an import on a copy of the State, or add a finding if it is too large. Raises ``Problem`` as the import would."""
+    """Run an import on a copy of the State, or add a finding if it is too large to try.
+
+    Raises the ``Problem`` that the real import would raise.
+    """
     if len(plan.differences) > TRIED_CHANGES_MAX:
         return plan.as_untried()
     if plan.differences or plan.create:

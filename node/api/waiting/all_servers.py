@@ -53,8 +53,9 @@ async def confirm(
 ) -> Confirmation:
     """Wait until all servers have what this node has applied, in these zones and those that follow them.
 
-    None means all zones that the client may read. The ``services`` must have given up their replaced endpoints.
-    It returns after about ``WAIT_S`` or a shorter ``wait_s``, and earlier if no unconfirmed server can catch up by itself.
+    If ``zones`` is None, the wait covers all zones that the client may read. The ``services`` must have given
+    up their replaced endpoints. The wait ends after about ``WAIT_S``, or after ``wait_s`` if that is shorter.
+    It ends earlier if no unconfirmed server can catch up by itself.
     """
     ends_s = time.monotonic() + min(wait_s, WAIT_S)
     view = context.state()

@@ -80,7 +80,10 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
 
 
 def find_dns_addresses(context: NodeContext, peers: Mapping[str, PeerStatus]) -> dict[str, list[ListenAddress]]:
-    """Return for each node the DNS addresses at which no other node answers: as it announced them, else from the file."""
+    """Return for each node the DNS addresses at which no other node answers.
+
+    The addresses are those that the node announced. If it announced none, they come from the configuration file.
+    """
     nodes = context.file.config.nodes if context.file.config else ()
     listeners = {node.name: (node.raft, node.dns) for node in nodes}
     for name, peer in peers.items():

@@ -53,8 +53,10 @@ BLOCK_LINES = 256
 INDEXES_MAX = 64
 CHARACTERS_MAX = 50_000_000
 """Beyond this much text in all indexes, the oldest are dropped. 100,000 usual records have 4 million characters."""
-PREPARED_RECORDS_MIN, PREPARED_RECORDS_MAX = 5_000, 250_000
-"""``prepare`` indexes zones with at least the minimum number of records, until their total reaches the maximum."""
+PREPARED_RECORDS_MIN = 5_000
+"""``prepare`` indexes only zones with at least this many records."""
+PREPARED_RECORDS_MAX = 250_000
+"""Maximum total number of records in the zones that ``prepare`` indexes."""
 WORDS_MAX = 4
 """Maximum number of words in a filter. In a longer filter, the remaining text counts as the last word."""
 _ENDS_WITH_NAME = frozenset({ALIAS, CNAME, DNAME, MX, NS, PTR, SRV})
@@ -240,7 +242,9 @@ def _changed_names(index: _Index, source: _Source) -> set[Name] | None:
 
 
 def _update(index: _Index, source: _Source, names: set[Name]) -> tuple[list[_Block], Counter[int]]:
-    blocks, type_counts = list(index.blocks), index.type_counts.copy()  # other threads may read the old ones
+    # Work on copies, because other threads may still read the old index.
+    blocks = list(index.blocks)
+    type_counts = index.type_counts.copy()
     for name in until_cancelled(names):
         key = natural_key(name)
         new_lines = source.lines_at(name)

@@ -56,7 +56,8 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
     except BadHeader as error:
         losses.append(f"the journal cannot be used: {error}")
     else:
-        cluster, node = header.cluster, header.node
+        cluster = header.cluster
+        node = header.node
         try:
             for _ in scan(data, begin, header.salt):
                 pass
@@ -66,7 +67,8 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
             losses.append(f"the journal is damaged {damage}")
             data = data[: damage.offset]
         journal = replay(folder / "journal", data, begin, header.salt)
-        entries, commit_index = journal.entries, max(commit_index, journal.commit)
+        entries = journal.entries
+        commit_index = max(commit_index, journal.commit)
 
     with ExitStack() as files:
         index = 0
@@ -77,7 +79,9 @@ def open_salvaged_log(folder: Path, cluster: str) -> Iterator[SalvagedLog]:
                 disk = OpenFileDisk(files.enter_context(path.open("rb")).fileno())
                 snapshot = SnapshotStore(path, cluster, disk).read()
                 assert snapshot is not None
-                index, term, pieces = snapshot[0].last_index, snapshot[0].last_term, snapshot[1]
+                index = snapshot[0].last_index
+                term = snapshot[0].last_term
+                pieces = snapshot[1]
             except RaftError:
                 pass  # a journal that was never cut has everything
         if pieces is None and not (entries and entries[0][1] == 1):

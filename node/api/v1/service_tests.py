@@ -96,7 +96,8 @@ async def run_trial(context: ApiContext, request: Request, trial: Trial) -> Serv
     actor = request.identity.name
     fqdn = format_name(trial.service.fqdn)
     if request.identity.is_limited:
-        client, now_s = actor.partition("/")[0], time.monotonic()  # a user and all own tokens count as one
+        client = actor.partition("/")[0]  # a user and all their tokens count as one
+        now_s = time.monotonic()
         if wait_s := context.trial_counts.wait_s(client, now_s, TESTS_PER_MINUTE):
             detail = f"you can run {TESTS_PER_MINUTE} tests a minute; try again in {format_seconds(wait_s)}"
             raise Problem("too_many_writes", detail, headers={"Retry-After": str(wait_s)})

@@ -203,7 +203,8 @@ async def put_file(context: ApiContext, request: Request) -> Response:
     async with import_slot(context, request):
         for attempt in range(ATTEMPTS_MAX):
             state = context.state()
-            generated, servers = start_counting(context, request.identity), context.default_name_servers(apex)
+            generated = start_counting(context, request.identity)
+            servers = context.default_name_servers(apex)
             with translate_import_refusal():
                 plan = await run_step(request, plan_file, state, apex, request.body, generated, servers)
             if if_serial is not None and plan.base_serial != int(if_serial):

@@ -75,7 +75,11 @@ class RaftNode:
             thread.join(SAVING_S_MAX)
 
     def propose(self, command: bytes, timeout_s: float = 5.0) -> RaftFuture:
-        """Append a command to the log. The future gets its outcome within the timeout."""
+        """Start to append a command to the log, and return at once.
+
+        The future gets its outcome within the timeout; failures are outcomes, too. Its callbacks usually run in
+        the Raft thread, so they must not block.
+        """
         future = RaftFuture()
         if len(command) > self._settings.proposal_bytes_max:
             limit = self._settings.proposal_bytes_max
@@ -87,7 +91,11 @@ class RaftNode:
         return future
 
     def read_index(self, timeout_s: float = 5.0) -> RaftFuture:
-        """Wait until this node has applied everything that was committed anywhere before this call."""
+        """Start a linearizable read, and return at once.
+
+        The future becomes ``Committed`` when this node has applied everything that was committed
+        anywhere before this call.
+        """
         future = RaftFuture()
         self._submit(future, 0, lambda driver: driver.dispatcher.read_index(future, timeout_s))
         return future
@@ -109,6 +117,7 @@ class RaftNode:
         self._call(lambda driver: driver.compaction.compact_through(index))
 
     def status(self) -> RaftStatus:
+        """Return the status that the Raft thread published last, which may lag by two ticks."""
         driver = self._driver
         return driver.status if driver is not None else _before_start(self._settings)
 

@@ -19,7 +19,9 @@ _CALL_S_MAX = 60.0
 
 
 class MainLoop:
-    """Create it in the thread of ``loop``. Without a loop, as for an API that has no thread, calls are direct.
+    """Lets other threads run work in the main event loop.
+
+    Create it in the thread of ``loop``. Without a loop, as for an API that has no thread, calls are direct.
 
     Probes wait while the main loop works. So pass only work that is short whatever the client has sent.
     """
@@ -32,7 +34,10 @@ class MainLoop:
         """By the event loop of the caller."""
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Return the result of a coroutine that runs in the main loop. Cancelling the caller cancels it, too."""
+        """Return the result of a coroutine that runs in the main loop. Cancelling the caller cancels it, too.
+
+        Await this in the event loop of any thread. It raises whatever the coroutine raises.
+        """
         if self._loop is None or threading.get_ident() == self._thread_id:
             return await work
         callers_loop = asyncio.get_running_loop()

@@ -56,7 +56,8 @@ NOT_DEDUPLICATED = (
 """The commands that need no request ID: applying them twice is harmless, and their proposers repeat them as needed."""
 
 QUEUE_FULL = NotCommitted("busy", "too many earlier writes are still waiting")
-_FINAL = ("too-large", "stopped", "read-only")
+_FINAL_REASONS = ("too-large", "stopped", "read-only")
+"""The reasons for ``NotCommitted`` that another try on this node would not change."""
 
 
 @dataclass(slots=True)
@@ -72,10 +73,10 @@ class RetryPolicy:
         """Return the outcome of the write, or None to retry. ``elapsed_s`` is since the first try."""
         self.tries += 1
         if isinstance(outcome, Committed):
-            return self._of_committed(outcome, elapsed_s)
+            return self._outcome_after_commit(outcome, elapsed_s)
         if isinstance(outcome, Unknown):
             self.unknown = outcome
-        if self._is_over(outcome, elapsed_s):
+        if self._should_give_up(outcome, elapsed_s):
             return self.give_up(outcome)
         return None
 
@@ -92,7 +93,7 @@ class RetryPolicy:
         """Seconds before the next try."""
         return min(RETRY_MIN_S * 2.0 ** min(self.tries - 1, 10), RETRY_MAX_S)
 
-    def _of_committed(self, outcome: Committed, elapsed_s: float) -> Outcome | None:
+    def _outcome_after_commit(self, outcome: Committed, elapsed_s: float) -> Outcome | None:
         """Return the outcome with the index of the first committed try, unless the request ID was too old."""
         result = outcome.result
         if not isinstance(result, Accepted | Refused):
@@ -106,12 +107,12 @@ class RetryPolicy:
             )
         return self.give_up(outcome) if self._has_no_time(elapsed_s) else None
 
-    def _is_over(self, outcome: NotCommitted | Unknown, elapsed_s: float) -> bool:
+    def _should_give_up(self, outcome: NotCommitted | Unknown, elapsed_s: float) -> bool:
         if self._has_no_time(elapsed_s):
             return True
         if isinstance(outcome, Unknown):
             return False
-        if outcome.reason in _FINAL:
+        if outcome.reason in _FINAL_REASONS:
             return True
         if self.unknown is not None:
             return False  # only a further try can tell what became of the earlier one
@@ -130,7 +131,10 @@ class _Write:
 
 
 class Proposer:
-    """One process as a client of the log."""
+    """Gives the writes of this process their request IDs, and retries them.
+
+    Use it in the main event loop.
+    """
 
     def __init__(
         self,
@@ -179,7 +183,8 @@ class Proposer:
         started_s = _now_s()
         remaining_s = policy.timeout_s
         while True:
-            # ``since`` must stay as it was once a try may be in the log, or its forgotten result would go unnoticed.
+            # ``since`` promises that no try is in the log up to that index, so it must not advance once one may be.
+            # Otherwise a State that has forgotten the result of that try would apply the write a second time.
             if policy.unknown is None:
                 write.request_id = msgspec.structs.replace(write.request_id, since=self._applied_index())
             data = encode(msgspec.structs.replace(entry, request_id=write.request_id))

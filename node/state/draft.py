@@ -106,7 +106,14 @@ _Record = tuple[Name, int, bytes]
 
 
 class Draft:
-    """The State that an entry leads to, with its events."""
+    """The State that an entry leads to, with its events.
+
+    ``base`` is the State before the entry, and ``state`` has the changes so far. Only the thread that applies
+    the entry uses its draft.
+
+    A method that "refuses the entry" returns normally. It stores the refusal, and ``finish`` then
+    discards all changes.
+    """
 
     def __init__(self, base: State, index: int, entry: Entry, keyring: Keyring) -> None:
         self.base = base
@@ -144,7 +151,9 @@ class Draft:
         """The steps of a batch that caused events, each paired with its events."""
         self._events: list[Event] = []
         self._names: dict[tuple[Name, Name], None] = {}
+        """The changed names, as pairs of zone and name."""
         self._digests: list[tuple[Name, int]] = []
+        """Pairs of a zone and the amount by which a change has altered its digest."""
         self._services: dict[Name, None] = {}
         self._aliases: dict[Name, None] = {}
         self._leases: dict[LeaseKey, None] = {}
@@ -153,6 +162,7 @@ class Draft:
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
         self._hint_targets: dict[tuple[Name, Name], None] = {}
         self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
+        """How many more names in signed zones this entry may change."""
         self._refusal: Refused | None = None
         """A refusal that arose deep inside a change. ``finish`` returns it even if the command reports success."""
 
@@ -268,7 +278,9 @@ class Draft:
             self.mark_service(fqdn)
 
     def put_zone(self, zone: Zone, touched: Collection[Name] | None = None) -> None:
-        """Put a zone version in which only RRsets at the names ``touched`` may differ, None for any.
+        """Store a version of a zone, and update what depends on its records.
+
+        ``touched`` has the names at which it may differ from the previous version; None means any name.
 
         Refuses the entry if the zone is read-only and has a service or ALIAS, whose addresses could not change.
         """
@@ -531,14 +543,14 @@ class Draft:
         if is_signed_elsewhere(self.state, zone) and not is_whole:
             self._refusal = self.refuse_read_only(zone.name)
         self.put_zone(after, {replacement.name for replacement in replacements})
-        latest = after.history[-1] if after.history else None
-        touched = replacements if latest is None else (*latest.removed, *latest.added)
+        delta = after.history[-1] if after.history else None
+        touched = replacements if delta is None else (*delta.removed, *delta.added)
         for change in touched:  # without history, all names may have changed
             self._names[(zone.name, change.name)] = None
-        if latest is not None:
+        if delta is not None:
             self._digests.append((zone.name, after.digest - zone.digest))
         if renewed:
-            return  # thousands of such changes would push out all other events
+            return  # no event for renewed signatures: thousands of them would push out all other events
         text = to_text(zone.name)
         self.add_event("zone.changed", text, zone=text, serial=str(after.serial))
 
@@ -699,7 +711,7 @@ class Draft:
         return Accepted(self.index, self.state is not self.base, serial)
 
     def refused(self, code: Any, detail: str, hint: str = "") -> Refused:
-        """Return that the command was refused."""
+        """Return a refusal, which takes effect only if the caller returns it as its result."""
         return Refused(self.index, code, detail, hint)
 
     def refuse_read_only(self, zone: Name) -> Refused:

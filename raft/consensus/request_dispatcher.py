@@ -138,7 +138,11 @@ class RequestDispatcher:
         at_deadline: Outcome,
         at_end: Outcome,
     ) -> None:
-        """Set the deadline, then start the request or let it wait for a leader."""
+        """Set the deadline, then start the request or let it wait for a leader.
+
+        ``command`` is None for a read. The future gets the outcome ``at_deadline`` if the timeout passes first,
+        and ``at_end`` if the node stops first.
+        """
         if self.is_stopping:
             future.set_result(_STOPPING)
             return
@@ -164,7 +168,10 @@ class RequestDispatcher:
         self._wake()
 
     def _start(self, request: _Request) -> bool:
-        """Start the request if there is a leader; return whether it was started."""
+        """Start the request if there is a leader; return False if it has to wait.
+
+        True does not mean success: the request may have been refused at once, through its future.
+        """
         core = self.core
         if now_s() < request.not_before_s:
             return False
@@ -219,10 +226,10 @@ class RequestDispatcher:
     def _forward(self, leader: Node, request: _Request) -> None:
         self._number += 1
         number = self._number
-        kind = _request_message(request.command)
+        message = _request_message(request.command)
         self._forwarded[number] = request
         request.future.add_done_callback(lambda _: self._forwarded.pop(number, None))
-        if not self.core.outbox.send(leader, {**kind, "number": number}):
+        if not self.core.outbox.send(leader, {**message, "number": number}):
             self._drop_forwarded(number)  # the connection broke, and part of the message may have been sent
 
     def on_disconnected(self, node: Node) -> None:
@@ -333,6 +340,7 @@ class RequestDispatcher:
         elif index is None:  # the other node has appended nothing, so another try cannot write twice
             self._retry_later(request, _refusal_in(message, request))
         elif term != 0 and index <= self.core.engine.applied_index:
+            # The reply came too late: this node has applied that index already, and has not kept the result.
             request.future.set_result(Unknown("this node received no confirmation of the change"))
         else:
             self._wait_at(index, term, request.future)

@@ -39,7 +39,10 @@ _RECORDS = "records:write"
 
 
 def require_allowed(identity: Identity, command: Command, state: State) -> None:
-    """Refuse a command that the identity's scopes are not enough for. Raises ``Problem``."""
+    """Refuse a command that the identity's scopes are not enough for. Raises ``Problem``.
+
+    This only reads its arguments, so any thread may call it.
+    """
     if isinstance(command, AddUserToken) and command.user != identity.user:
         raise Problem("forbidden", f"only {command.user} can log in or create tokens as {command.user}")
     if identity.user and _is_own(identity.user, command):
@@ -90,7 +93,7 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
     if isinstance(command, ChangeZone):
         return _record_scopes(command)
     if isinstance(command, DeleteZone) and command.zone in state.secondary_zones:
-        return (Need("cluster:admin"),)  # to create it again would promote it
+        return (Need("cluster:admin"),)  # deleting it and creating it again would make us its primary
     if isinstance(command, SetZoneMetadata) and command.zone in state.secondary_zones:
         return (Need("cluster:admin"),)
     if command.scope is None:

@@ -24,10 +24,14 @@ def propose_write(
     *,
     index: int | None = None,
 ) -> Proposal:
-    """Propose a command with the request's condition, and answer with its log index. Raises ``Problem``.
+    """Return the ``Proposal`` for a command, with the request's condition added.
 
-    ``show`` returns the object as it is in a State, None if it does not exist. If the condition fails, the response
-    contains it as ``present``. With ``index``, the object's present index, ``show`` is called only for that response.
+    Nothing is written until the handler returns the proposal to the dispatcher. The response then has the log
+    index of the write. Raises ``Problem``.
+
+    ``show`` returns the object as it is in a State, None if it does not exist. If the condition (such as
+    ``If-Match``) fails, the response contains the object as ``present``. With ``index``, the object's present
+    index, ``show`` is called only for that response.
     """
 
     def present_index() -> int:

@@ -251,13 +251,13 @@ def put_rrset(context: ApiContext, request: Request) -> Proposal:
     rrset = make_rrset(name, type_, ttl, names.read_rdatas(type_, body.rdatas, zone, "/rdatas"))
     rrset = _replacement(_find_rrset(context.state(), zone, name, type_), rrset, body)
     lease = () if body.lease_s is None else (LeaseRequest(LeaseKey(zone, name, type_), body.lease_s),)
-    is_asked = read_flag(request, "replace")
-    is_replacing = is_asked or _loses_no_address(context.state(), zone, rrset)
+    asks_to_replace = read_flag(request, "replace")
+    is_replacing = asks_to_replace or _loses_no_address(context.state(), zone, rrset)
     rivals = _find_rivals(context.state(), zone, rrset) if is_replacing else []
     deletion = delete_replaced(request, zone, rivals)
     # With ``replace``, the client wants the other records gone, also one that was added meanwhile.
-    as_seen = () if is_asked else deletion.prerequisites
-    command = ChangeZone(zone, (PutRRset(rrset), *deletion.changes), as_seen, leases=lease)
+    prerequisites = () if asks_to_replace else deletion.prerequisites
+    command = ChangeZone(zone, (PutRRset(rrset), *deletion.changes), prerequisites, leases=lease)
     proposal = _propose(context, request, command, name, type_)
     if not rivals:
         return proposal
@@ -277,7 +277,8 @@ def _replacement(present: RRset | None, given: RRset, body: RRsetBody) -> RRset:
         enabled, disabled = split_records(rrset)
         rrset = with_records(rrset, enabled, disabled + kept)
     rrset = with_comments_of(rrset, present and without_deletion(present))
-    # The comment of a marked RRset explains the mark, which ends here.
+    # If the RRset was marked as deleted, its comment explains that. This write removes the mark, so the comment
+    # is dropped even if the client sends it back.
     if body.comment is None or (present and present.is_marked_deleted and body.comment == present.comments):
         return rrset
     return with_comments(rrset, dict.fromkeys(record_comments(given), body.comment))
@@ -288,7 +289,10 @@ _RIVALS = {A: (CNAME, ALIAS), AAAA: (CNAME, ALIAS), CNAME: (A, AAAA, ALIAS), ALI
 
 
 def _find_rivals(state: State, zone: Name, rrset: RRset) -> list[RRset]:
-    """Return the RRsets that exclude this one. Raises ``Problem``."""
+    """Return the RRsets that cannot share a name with this one. Raises ``Problem``.
+
+    For a CNAME, for example, these are the A, AAAA and ALIAS records of its name.
+    """
     if rrset.type not in _RIVALS:
         raise Problem(
             "invalid", f"only A, AAAA, CNAME and ALIAS replace each other, not {type_to_text(rrset.type)}"
@@ -360,7 +364,7 @@ def read_patch(
 
 
 def _propose(context: ApiContext, request: Request, command: ChangeZone, name: Name, type_: int) -> Proposal:
-    """Propose a change of one RRset."""
+    """Return the ``Proposal`` for a change of one RRset."""
     proposal = propose_write(
         context, request, command, lambda state: present_row(context, state, command.zone, name, type_)
     )

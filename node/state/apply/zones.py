@@ -1,4 +1,8 @@
-"""Apply changes of zones and RRsets."""
+"""Apply changes of zones and RRsets.
+
+A record change starts at ``change_zone``. It merges the changes into an ``Overlay``, validates that, and passes
+the result to ``Draft.change_zone``, which builds the next version of the zone.
+"""
 
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -59,7 +63,7 @@ from node.zone.rrset import (
 from node.zone.serial import is_newer
 from node.zone.zone import Replacement, Zone, new_zone, serial_of, soa_with_serial
 
-_MANAGED = (A, AAAA)
+_ADDRESS_TYPES = (A, AAAA)
 _HIDING_TYPES = (NS, DNAME)
 _STRUCTURAL_TYPES = frozenset({*_HIDING_TYPES, DS, NSEC3})
 """The types that need further checks. Most changes have none of them."""
@@ -75,11 +79,15 @@ _SIGNING_TYPES = frozenset({RRSIG, NSEC, NSEC3, NSEC3PARAM})
 Overlay = dict[tuple[Name, int], RRset | None]
 """The changed RRsets of a zone by name and type; None deletes one."""
 Changes = dict[Name, dict[int, RRset | None]]
-"""An overlay by name and type."""
+"""The contents of an ``Overlay``, grouped first by name and then by type."""
 
 
 def names_problem(draft: Draft, zone: Zone, overlay: Overlay) -> Refused | None:
-    """Refuse a CNAME beside other data, and changes of a service's RRsets."""
+    """Refuse changed RRsets that are valid alone, but conflict with other data.
+
+    Examples are a CNAME beside other records, a change of a service's RRsets, a DS without NS records, and a
+    delegation that would hide a service.
+    """
     services = draft.state.services
     for name, changes in _conflict_candidates(zone, overlay, services).items():
         node = zone.node(name) or NO_NODE
@@ -176,7 +184,7 @@ def _managed_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RR
     if service_state is None or service_state.service.zone != zone.name:
         return None  # a service of the zone below has no say about glue
     for type_, rrset in changes.items():
-        if type_ in (*_MANAGED, CNAME, ALIAS) and rrset != zone.get(name, type_):
+        if type_ in (*_ADDRESS_TYPES, CNAME, ALIAS) and rrset != zone.get(name, type_):
             text = to_text(name)
             return draft.refused(
                 "conflict",
@@ -196,7 +204,7 @@ def _alias_problem(draft: Draft, zone: Zone, name: Name, changes: dict[int, RRse
     if alias is None or alias.disabled or zone.name in draft.state.secondary_zones:
         return None
     text = to_text(name)
-    for type_ in _MANAGED:
+    for type_ in _ADDRESS_TYPES:
         present = zone.get(name, type_)
         if changes.get(type_, None if name in zone.aliases else present) is not None:
             hint = "let the new record replace the other one: qdns record set --replace"
@@ -214,7 +222,7 @@ def _settle_alias_addresses(zone: Zone, overlay: Overlay) -> None:
     """
     for name in [name for name, type_ in overlay if type_ == ALIAS and name in zone.aliases]:
         alias = overlay[name, ALIAS]
-        for type_ in _MANAGED:
+        for type_ in _ADDRESS_TYPES:
             if alias is None or alias.disabled:
                 overlay.setdefault((name, type_), None)
             elif overlay.get((name, type_)) is None:
@@ -406,19 +414,24 @@ def change_zone(draft: Draft, command: ChangeZone) -> Result:
     if command.serial is None:
         # An ordinary change may raise the serial through the SOA (RFC 2136 section 3.6).
         soa = overlay.get((zone.name, SOA))
-        asked = None if soa is None or serial_of(soa) == zone.serial else serial_of(soa)
-        draft.change_zone(zone, replacements, serial=asked, keep_serial=asked is not None)
+        requested_serial = None if soa is None or serial_of(soa) == zone.serial else serial_of(soa)
+        draft.change_zone(zone, replacements, serial=requested_serial, keep_serial=requested_serial is not None)
     else:
         # An import of a zone that is signed elsewhere keeps its serial, as the signature of the SOA covers it.
         signatures = overlay.get((zone.name, RRSIG), zone.get(zone.name, RRSIG))
-        is_foreign = signatures is not None and zone.name not in draft.state.signing
-        draft.change_zone(zone, replacements, serial=command.serial, keep_serial=is_foreign, is_whole=True)
+        is_signed_elsewhere = signatures is not None and zone.name not in draft.state.signing
+        draft.change_zone(
+            zone, replacements, serial=command.serial, keep_serial=is_signed_elsewhere, is_whole=True
+        )
     error = leases.update_leases(draft, zone, overlay, command)
     return error or draft.accepted(draft.state.zones[command.zone].serial)
 
 
 def apply_changes(draft: Draft, zone: Zone, command: ChangeZone) -> Overlay | Refused:
-    """Return the changed RRsets of a zone after validation, or the refusal."""
+    """Validate a command, and return the RRsets that it would change, or the refusal.
+
+    The draft is not changed: the caller stores the result.
+    """
     error = _changes_problem(draft, zone, command)
     overlay = error or _merge_changes(draft, zone, command.changes)
     if isinstance(overlay, Refused):
@@ -570,18 +583,18 @@ def _changes_problem(draft: Draft, zone: Zone, command: ChangeZone) -> Refused |
         return draft.refused("invalid", f"one entry can hold at most {CHANGES_MAX} changes")
 
     if command.if_index is not None and (command.changes or command.leases):
+        # The condition is about the first RRset of the command. Its index is that of the last change at its name.
         name, type_ = _target(command.changes[0] if command.changes else command.leases[0].key)
         node = zone.node(name)
         present = node is not None and (node.rrsets if type_ == ANY else node.get(type_))
-        error = check_index(
-            draft, "record", command.if_index, node.index if node is not None and present else 0
-        )
+        present_index = node.index if node is not None and present else 0
+        error = check_index(draft, "record", command.if_index, present_index)
         if error:
             return error
 
     if command.if_serial is not None and command.if_serial != zone.serial:
         return serial_problem(draft, zone, command.if_serial)
-    if command.serial is None:
+    if command.serial is None:  # only the import of a whole zone has a serial, and may bring signatures
         error = signing_problem(draft, zone.name, command.changes)
         if error:
             return error
@@ -609,9 +622,12 @@ def _target(change: Change | LeaseKey) -> tuple[Name, int]:
 
 
 def prerequisite_problem(zone: Zone, prerequisite: Prerequisite) -> str | None:
-    """Return why the zone does not meet the prerequisite, or None (RFC 2136 section 2.4)."""
+    """Return why the zone does not meet the prerequisite, or None (RFC 2136 section 2.4).
+
+    Any thread may call this. It charges the current budget, if there is one, and so can raise ``OverBudget``.
+    """
     if prerequisite.kind in ("directory-exists", "directory-absent"):
-        return None
+        return None  # ``leases.unmet_directory`` checks these
     node = zone.node(prerequisite.name)
     charge(3 + node_steps(node or NO_NODE))
     if prerequisite.kind in ("name-exists", "name-absent"):
@@ -718,7 +734,7 @@ class _ChangeMerger:
         if edit is None:
             if key not in self._overlay:
                 # Addresses that replace an ALIAS are not added to those that it has written.
-                is_of_alias = given.type in _MANAGED and given.name in self._zone.aliases
+                is_of_alias = given.type in _ADDRESS_TYPES and given.name in self._zone.aliases
                 self._overlay[key] = None if is_of_alias else self._zone.get(*key)
             if self._overlay[key] is None and not given.comments:
                 self._overlay[key] = given if is_added else None

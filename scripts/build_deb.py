@@ -27,7 +27,11 @@ LIBRARIES = f"{HOME}/lib/python3/site-packages"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 """The versions of Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 26.04."""
 COMPILED_PYTHON = "3.14"
-"""Each compiled library must have a wheel for each Python. Only immutables has none for this one, so it is compiled here."""
+"""The version of Python for which this script compiles a library itself.
+
+Each compiled library must have a wheel for each version of Python. Only immutables has none for this version,
+so it is compiled here.
+"""
 GLIBC = "2.34"
 """The libraries may need this version of the C library, but no later one."""
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}

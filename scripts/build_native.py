@@ -1,7 +1,8 @@
 """Build the compiled reader of answers, where there is a C compiler: ``python scripts/build_native.py``.
 
-The library goes beside its source. It is optional: without a compiler, or on a machine that it is not for, nothing
-is built and nothing fails. ``hatch_build.py`` calls this for every wheel, ``make native`` and the tests for the checkout.
+The library goes beside its source. It is optional: without a compiler, or on a machine that it is not for,
+nothing is built and nothing fails. ``hatch_build.py`` calls this for every wheel, ``make native`` and the
+tests for the checkout.
 """
 
 import argparse

@@ -1,7 +1,7 @@
 """Build the documentation site in build/site: python -m scripts.build_site.
 
-This script fills build/docs with docs/, the pages at the top of the repository and the generated pages, and then runs MkDocs.
-It uses no hooks of MkDocs, so that Zensical can build the same folder (see mkdocs.yml).
+This script fills build/docs with docs/, the pages at the top of the repository and the generated pages, and
+then runs MkDocs. It uses no hooks of MkDocs, so that Zensical can build the same folder (see mkdocs.yml).
 """
 
 import re

@@ -1,6 +1,7 @@
-"""Record the journals, snapshots and a backup of this version in ``tests/releases``: ``python -m scripts.freeze_release``.
+"""Record the journals, snapshots and a backup of this version in ``tests/releases``.
 
-All later versions must read and apply them alike; see "Files of releases" in CONTRIBUTING.md.
+Run it as ``python -m scripts.freeze_release``. All later versions must read and apply these files alike; see
+"Files of releases" in CONTRIBUTING.md.
 """
 
 import argparse

@@ -1,8 +1,9 @@
 """Measure how many changed rules the recorded files of the newest release reveal: ``python -m scripts.mutate_rules``.
 
-It picks comparisons and sums at random from the code that applies entries, and changes one at a time: ``<`` and ``<=``
-swap, as do ``>`` and ``>=``, and ``+`` and ``-``; other comparisons are negated. That code is all functions that a
-recorded entry enters, and those that they name, also indirectly. A mutation that cannot change any effect counts as missed.
+It picks comparisons and sums at random from the code that applies entries, and changes one at a time: ``<`` and
+``<=`` swap, as do ``>`` and ``>=``, and ``+`` and ``-``; other comparisons are negated. That code is all
+functions that a recorded entry enters, and those that they name, also indirectly. A mutation that cannot change
+any effect counts as missed.
 """
 
 import argparse

@@ -1,4 +1,7 @@
-"""Render the ``console`` blocks of the site, so that their copy button copies the commands without prompts and output."""
+"""Render the ``console`` blocks of the site.
+
+The copy button of such a block copies only the commands, without prompts and output.
+"""
 
 import re
 from html import escape

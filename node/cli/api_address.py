@@ -1,7 +1,7 @@
 """Find the API, the token and the configuration.
 
-This module reads only addresses from the configuration, without validation: importing ``node.config`` takes longer than a
-whole ``qdns status``.
+This module reads only addresses from the configuration, without validation: importing ``node.config`` takes
+longer than a whole ``qdns status``.
 """
 
 import os
@@ -206,7 +206,10 @@ def _config_urls(path: Path, environ: Mapping[str, str]) -> tuple[str, ...]:
 
 
 def own_node(flag: str | None, config: Path | None, environ: Mapping[str, str]) -> OwnNode | None:
-    """Return the node that the configuration names as this machine's, unless the user chose URLs. Raises ``Failure``."""
+    """Return the node that the configuration names as this machine's.
+
+    Returns None if the user chose URLs with ``--api`` or ``QDNS_API``. Raises ``Failure``.
+    """
     if flag is not None or environ.get("QDNS_API"):
         return None
     return configured_node(config, environ)

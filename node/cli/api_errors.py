@@ -1,8 +1,8 @@
 """Turn API errors into messages, and retry writes.
 
-All attempts of a write have the same ``Idempotency-Key``, so the cluster applies it once. If an attempt got no response,
-its outcome is unknown until a node returns the result from the log. A node without a leader cannot, so the next one is
-tried.
+All attempts of a write have the same ``Idempotency-Key``, so the cluster applies it once. If an attempt got no
+response, its outcome is unknown until a node returns the result from the log. A node without a leader cannot,
+so the next one is tried.
 """
 
 import secrets

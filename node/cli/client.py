@@ -3,8 +3,8 @@
 It tries the nodes in order. Each write has an idempotency key and is sent again if its outcome is unknown
 (``node.cli.api_errors``); if it stays unknown, the exit code is 9.
 
-It does not use ``node.util.http_client``: it streams events and backups without a limit, reaches Unix sockets, and must know
-whether a failed write was sent.
+It does not use ``node.util.http_client``: it streams events and backups without a limit, reaches Unix sockets,
+and must know whether a failed write was sent.
 """
 
 import json

@@ -1,6 +1,7 @@
 """Exceptions with exit codes.
 
-All error messages have the same form: the error, indented details, and a hint with the next command. ``main`` prints them.
+All error messages have the same form: the error, indented details, and a hint with the next command.
+``main`` prints them.
 """
 
 from collections.abc import Collection, Iterable

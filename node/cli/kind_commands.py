@@ -44,9 +44,10 @@ def command_group(
 ) -> Group:
     """Return the group with the commands in ``verbs``.
 
-    The title of the first column stands for the name in usage lines. ``about`` is the help of the group, and ``notes`` has
-    a second paragraph for the help of some commands. ``example`` is a name, followed by options for ``create`` and ``set``.
-    ``write`` prints an object for ``show``. It and the columns get a struct of ``shape``; without that, a dictionary.
+    The title of the first column stands for the name in usage lines. ``about`` is the help of the group, and
+    ``notes`` has a second paragraph for the help of some commands. ``example`` is a name, followed by options
+    for ``create`` and ``set``. ``write`` prints an object for ``show``. It and the columns get a struct of
+    ``shape``; without that, a dictionary.
     """
     _, group_name, _ = kind.list_command.split()
     group = Group(group_name, help=about, example=kind.list_command)
@@ -152,7 +153,10 @@ def create(session: Session, kind: Kind[Any], name: str, body: Json, *, hint: st
 
 
 def patch(session: Session, kind: Kind[Any], name: str, keys: Json) -> None:
-    """Change some keys of an object with secrets, which only the node can merge, and print the result. Raises ``Failure``."""
+    """Change some keys of an object that has secrets, and print the result.
+
+    Only the node knows the secrets, so it has to merge the changes into the object. Raises ``Failure``.
+    """
     reply = session.client.write("PATCH", object_path(kind, name), require_changes(keys))
     report(session.out, "changed", f"{kind.noun} {name}", reply)
 

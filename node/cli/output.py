@@ -193,7 +193,10 @@ class Printer:
         sys.stdout.flush()
 
     def document(self, value: object) -> None:
-        """Write a value as one JSON document, or on one line for ``jsonl``. Structs are written as the node sent them."""
+        """Write a value as one JSON document.
+
+        In the format ``jsonl``, the document takes a single line. Structs are written as the node sent them.
+        """
         indent = None if self.format == "jsonl" else 2
         text = json.dumps(value, indent=indent, ensure_ascii=False, default=_struct_as_sent)
         self.write(_UNSAFE_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", text))

@@ -198,7 +198,10 @@ class Session:
         return click.confirm(question, err=True)
 
     def confirm(self, action: str, name: str) -> None:
-        """Ask for the name before a destructive action; without a terminal ``--yes`` is required. Raises ``Failure``."""
+        """Make the user type the name of an object before a destructive action.
+
+        Without a terminal, ``--yes`` is required. Raises ``Failure`` if the action is not confirmed.
+        """
         if self.settings.yes or self.settings.dry_run:
             return
         if not sys.stdin.isatty():

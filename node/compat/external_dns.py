@@ -1,9 +1,10 @@
 """The webhook provider of Kubernetes' external-dns, version 1.
 
-external-dns sends all changes in one request and repeats it until it succeeds. So ``adjust_rrsets`` takes out beforehand what
-would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets.
+external-dns sends all changes in one request and repeats it until it succeeds. So ``adjust_rrsets`` takes out
+beforehand what would be refused: one wrong Ingress must not block the others. Its "endpoints" are RRsets.
 
-The protocol has no warnings, and external-dns shows only the status of an error. So ``_report`` tells the operator what is left out.
+The protocol has no warnings, and external-dns shows only the status of an error. So ``_report`` tells the
+operator what is left out.
 """
 
 from collections import defaultdict
@@ -203,7 +204,11 @@ def _report(apex: Name, problems: list[str]) -> None:
 
 @_route("POST", "/records", accepts_zone_scopes=True)
 def change_rrsets(context: ApiContext, request: Request) -> Proposal | Response:
-    """Apply all changes or none. Names outside of writable zones are ignored: ownership records of an apex can be there."""
+    """Apply either all changes or none of them.
+
+    Names outside the writable zones are ignored, because external-dns may put the ownership records
+    of a zone's apex there.
+    """
     state = context.state()
     body = read_model(WebhookChanges, request)
     changes: dict[Name, list[_Change]] = defaultdict(list)

@@ -60,7 +60,11 @@ class AcmeRenewer:
         cluster: Cluster,
         confirm: Callable[[set[Name]], Awaitable[ServerProgress]],
     ) -> None:
-        """``own`` is the certificate of ``[api] tls``. ``confirm`` asks all servers whether they have these zones' changes."""
+        """Set up the renewal of the certificate for the names in ``table``.
+
+        ``own`` is the certificate that is configured in ``[api] tls``. ``confirm`` asks all servers whether
+        they have the changes of the given zones.
+        """
         self._table = table
         self._names = sorted({name.lower().removesuffix(".") for name in table.names})
         self._store = AcmeStore(data_dir, table.directory, self._names)

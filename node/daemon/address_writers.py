@@ -13,7 +13,11 @@ from node.zone.name import Name
 
 
 class AddressWriters:
-    """Tracks the rights of tokens, users, roles of single sign-on, TSIG keys and primaries. When in doubt, a name counts as writable."""
+    """Tracks the names whose addresses a limited client can write.
+
+    It considers the rights of tokens, users, single sign-on roles, TSIG keys and primaries. When in doubt, it
+    counts a name as writable.
+    """
 
     def __init__(
         self, cluster: Cluster, file: FileSettings, grants: Callable[[], Mapping[Name, tuple[Grant, ...]]]

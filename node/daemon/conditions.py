@@ -1,7 +1,8 @@
-"""Reports the conditions that a node waits out: a missing address, little disk space, and certificates that are not valid now.
+"""Reports the conditions that a node waits out.
 
-The node starts in spite of them, and answers DNS from its disk. Its sockets are bound already, and it keeps dialling the
-other nodes, so it needs no restart when they pass.
+These are a missing address, low disk space, and certificates that are not valid at the moment. The node starts
+in spite of them, and answers DNS from its disk. Its sockets are bound already, and it keeps dialling the other
+nodes, so it needs no restart when the conditions pass.
 """
 
 import contextlib
@@ -52,7 +53,11 @@ async def watch_conditions(node: Node, status: Callable[[], RaftStatus]) -> None
 def find_conditions(
     addresses: Sequence[str], certificate: CertificateStatus | None, now_s: float
 ) -> Iterator[Fault]:
-    """``now_s`` is the Unix time by which the node checks certificates. The status itself reports an expired certificate."""
+    """Yield the faults of the node's addresses, its certificate and the CA.
+
+    ``now_s`` is the Unix time against which the node checks certificates. If the node's own certificate has
+    expired, no fault is yielded for it, because the status already reports that.
+    """
     if missing := [address for address in addresses if not is_assigned(address)]:
         text = (
             f"its machine does not have the address {', '.join(missing)}; "

@@ -1,6 +1,7 @@
 """Looks for the problems of ``qdns status`` without being asked, and passes them to metrics, log and receivers.
 
-A new problem needs no change here: add it to ``node.monitoring.cluster_problems``, or report it to ``node.util.faults``.
+A new problem needs no change here: add it to ``node.monitoring.cluster_problems``, or report it to
+``node.util.faults``.
 """
 
 import asyncio

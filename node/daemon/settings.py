@@ -103,7 +103,8 @@ class NodeSettings:
     def tags(self) -> NodeTags:
         """Data that Raft connections carry to the other nodes."""
         restore_format = 0 if self.restore is None else self.restore.header.state_format
-        # With a secret, every node derives the same token. With certificates, each one gets its own from ``peer_tokens``.
+        # With a secret, every node derives the same token.
+        # With certificates, each node gets its own token from ``peer_tokens``.
         token = self.node_token if self.raft.secret is None and self.raft.tls is None else None
         node = self.config.node
         is_local = is_loopback(host_of(node.raft))

@@ -26,7 +26,10 @@ def refuse_unfinished_restore(config: Config) -> None:
 
 
 def refuse_second_cluster(config: Config) -> None:
-    """Raise ``StartError`` if the first node has lost its data: it would create an empty cluster beside the real one."""
+    """Raise ``StartError`` if the first node has lost its data.
+
+    If that node started, it would create an empty cluster beside the real one.
+    """
     mark = created_mark(config)
     if mark is not None and mark.exists() and not (config.data_dir / "journal").exists():
         raise StartError(

@@ -78,7 +78,10 @@ class SystemdNotifier:
                 sent = line
 
     async def watch(self, find_problem: Callable[[], Awaitable[str]]) -> None:
-        """Notify the watchdog until cancelled. While there is a problem it is not notified, so systemd restarts the node."""
+        """Notify systemd's watchdog regularly until the task is cancelled.
+
+        No notification is sent while ``find_problem`` reports a problem, so systemd restarts the node if it lasts.
+        """
         while self._watchdog_s and self._address:
             problem = await find_problem()
             if problem:

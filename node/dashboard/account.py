@@ -92,7 +92,8 @@ def _pending_purpose(context: ApiContext, request: Request) -> bytes:
 def post_account(context: ApiContext, request: Request) -> Reply:
     """Change the client's password or second factor, or end all sessions.
 
-    No limit that a stolen session can use up may prevent a new password or a log-out. Both end the client's session, and log-ins are limited.
+    This form does not count towards the quota, because a stolen session could use that up and so prevent a new
+    password or a log-out. Both of these end the client's session, and log-ins have a limit of their own.
     """
     match request.form.get("action"):
         case "password":

@@ -27,7 +27,11 @@ class DrainOffer(NamedTuple):
 
     address: str
     remaining: list[EndpointKey]
-    """Where it is neither drained nor forced down. A drain would replace the latter, and return the server at its end."""
+    """The server's endpoints that are neither drained nor forced down.
+
+    An endpoint that is forced down is left out because a drain would replace that override, and the server
+    would return to DNS when the drain ends.
+    """
     permitted: tuple[EndpointKey, ...]
     """Where the client may change that."""
 
@@ -37,7 +41,11 @@ class DrainOffer(NamedTuple):
 
 
 class UndrainOffer(NamedTuple):
-    """Endpoints with a drain of their own. That of a host name is left out: it also holds the name's other addresses."""
+    """The endpoints that have a drain of their own.
+
+    An address that is drained only through its host name is left out, because that drain also applies to the
+    other addresses of the name.
+    """
 
     drained: list[EndpointKey]
     permitted: tuple[EndpointKey, ...]
@@ -103,7 +111,11 @@ def _may_drain(state: State, identity: Identity, key: EndpointKey) -> bool:
 def propose_drain_everywhere(
     state: State, request: Request, stored: ServiceState, address: str, next_path: str
 ) -> Proposal:
-    """Extend a drain to the other services, with the same end. Their own drains stay as they are. Raises ``Problem``."""
+    """Extend a drain to the server's other services, with the same end time.
+
+    Drains that those services already have stay as they are. Raises ``Problem`` if the endpoint is no longer
+    drained, or if there is no other service in which the client can drain it.
+    """
     offer = find_drain_offer(state, request.identity, stored, address)
     label = endpoint_names([stored]).get(address, address)
     if offer is None:

@@ -103,7 +103,10 @@ def form(
 
 
 def redirect_after(proposal: Proposal, path: str, message: str = "") -> Proposal:
-    """Send the browser to ``path`` after the commit. That page shows ``message``, such as "TXT record added.", and Undo."""
+    """Send the browser to ``path`` after the proposal is committed.
+
+    That page shows ``message``, such as "TXT record added.", and offers to undo the change.
+    """
     return replace(
         proposal,
         answer=lambda _state, accepted: redirect_with_message(path, accepted.index, message),

@@ -1,7 +1,7 @@
 """Log in at an OpenID Connect provider: authorization code flow with PKCE.
 
-The browser keeps the state, nonce and code verifier in a cookie for a few minutes. Metadata and keys of the provider are
-read for each log-in, so new keys are known at once.
+The browser keeps the state, nonce and code verifier in a cookie for a few minutes. Metadata and keys of the
+provider are read for each log-in, so new keys are known at once.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,10 @@ COOKIE = "qdns_oidc"
 LIMITS = Limits(deadline_s=10.0, body_bytes=1024 * 1024, silence_s=5.0)
 CLOCK_SKEW_S = 60
 REQUESTS_MAX = 60
-"""Maximum number of requests from one address in a minute. A log-in takes two, and a whole office may share the address."""
+"""Maximum number of requests from one address in a minute.
+
+A log-in takes two requests, and a whole office may share the address.
+"""
 _COOKIE_FLAGS = f"Path={PATH}; HttpOnly; SameSite=Lax"
 """SameSite must be Lax, because the browser comes back from the provider's site."""
 _ALGORITHMS = [

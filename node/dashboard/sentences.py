@@ -52,9 +52,10 @@ class ActivityLine:
 
 
 def activity_lines(state: State, events: Iterable[Event], *, service: str = "") -> Iterator[ActivityLine]:
-    """Yield one line for each change or failure in the events, which are newest first. Votes and other routine get none.
+    """Yield one line for each change or failure in the events.
 
-    If these are only the events of a ``service``, requests about other objects are shown by their effect on it.
+    ``events`` must be ordered newest first. Votes and other routine events get no line. If these are only the
+    events of a ``service``, requests about other objects are shown by their effect on it.
     """
     for _, group in groupby(islice(events, EVENTS_READ_MAX), attrgetter("index")):
         yield from entry_lines(state, list(group), service=service)
@@ -109,7 +110,8 @@ def _find_causes(events: Sequence[Event]) -> list[Event]:
     told.sort(key=attrgetter("number"), reverse=True)
     if not told or told[-1].kind != "verdict.changed":
         return told[-1:]
-    # A node sends its votes in batches, so one entry can decide on many endpoints. The first check of a new one is routine.
+    # A node sends its votes in batches, so one entry can decide on many endpoints.
+    # The first check of a new endpoint is routine.
     return [
         event
         for event in told

@@ -175,12 +175,13 @@ def compare(
 ) -> int:
     """Compare DNS answers with another server.
 
-    Sends a query for each name and type of the zones to the other server and to a node of the cluster. Without ZONE, all
-    zones of the cluster are compared. If the other server allows zone transfers, names that only it has are found, too. Serials
-    may differ, but that of the cluster must not be older. A zone that the other server lacks is one difference. Exit code 12 if there are differences.
+    Sends a query for each name and type of the zones to the other server and to a node of the cluster. Without
+    ZONE, all zones of the cluster are compared. If the other server allows zone transfers, names that only it
+    has are found, too. Serials may differ, but that of the cluster must not be older. A zone that the other
+    server lacks is one difference. Exit code 12 if there are differences.
 
-    A weighted service is queried 2,000 times, and the shares of its answers are compared. The TTL of a service with ttl_min
-    may vary down to that value.
+    A weighted service is queried 2,000 times, and the shares of its answers are compared. The TTL of a service
+    with ttl_min may vary down to that value.
     """
     address = read_address(server)
     if address is None:

@@ -1,6 +1,7 @@
-"""The recipe of docs/guides/anycast.md: seconds until the router drops a failed node's route. Needs root, ExaBGP and BIRD.
+"""Seconds until the router drops a failed node's route (docs/guides/anycast.md). Needs root, ExaBGP and BIRD.
 
-It also counts the withdrawals during a restart and during a flood, which should be none.
+The benchmark follows the recipe of that guide. It also counts the withdrawals during a restart and during a
+flood, which should be none.
 """
 
 import argparse

@@ -1,7 +1,7 @@
-"""Client classes: loading a map of the world, the cost of answers, and the regions beside gdnsd and Knot's geoip module.
+"""Client classes: loading a world map, the cost of answers, and the regions beside gdnsd and Knot's geoip module.
 
-All servers get the same database and the same random client subnets. gdnsd reads only the layout of GeoIP2, so a database
-of ip-location-db is first converted into a file beside it.
+All servers get the same database and the same random client subnets. gdnsd reads only the layout of GeoIP2, so
+a database of ip-location-db is first converted into a file beside it.
 """
 
 import argparse

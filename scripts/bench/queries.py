@@ -71,7 +71,10 @@ class Shape:
     types: int = 0
     """Number of further types at the end of the chain."""
     target_labels: int = 0
-    """Number of labels that each target has for itself, so that they cannot be compressed; limited by the name's length."""
+    """Number of labels that each target shares with no other target.
+
+    Such labels cannot be compressed. The maximum length of a name limits their number.
+    """
 
 
 CHOICES: dict[str, tuple[int, ...]] = {

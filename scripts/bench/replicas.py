@@ -1,8 +1,8 @@
 """Replicas: what they cost the leader, how far they lag, and whether they slow down failover.
 
-Two clusters of real nodes run one after the other on loopback: three voters, and three voters with replicas. In both,
-one record changes at a fixed rate, and its address counts the changes. The lag of a change on a replica is the time from
-its request until that replica answers DNS queries with it, or with a later one.
+Two clusters of real nodes run one after the other on loopback: three voters, and three voters with replicas. In
+both, one record changes at a fixed rate, and its address counts the changes. The lag of a change on a replica
+is the time from its request until that replica answers DNS queries with it, or with a later one.
 """
 
 import argparse

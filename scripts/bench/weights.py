@@ -1,4 +1,7 @@
-"""Weighted and sticky answers, signed and not: their cost beside plain names and gdnsd's ``weighted``, and their shares."""
+"""Weighted and sticky answers, signed or not: their shares, and their cost beside plain names and gdnsd's weighted.
+
+``weighted`` is the plugin with which gdnsd chooses answers by weight.
+"""
 
 import argparse
 import os

@@ -39,7 +39,10 @@ Fetch = Callable[[Callable[[bytes], object]], object]
 
 
 def save(path: Path, fetch: Fetch) -> "tuple[BackupHeader, SnapshotSummary, int]":
-    """Save a verified backup; return its header, survey and size. Raises ``Failure`` and then leaves ``path`` unchanged."""
+    """Save a verified backup, and return its header, summary and size in bytes.
+
+    Raises ``Failure`` if that fails. A regular file at ``path`` then stays unchanged.
+    """
     if path.is_dir():
         raise usage(f"{path} is a directory", "qdns backup create FILE")
     if is_special(path):
@@ -146,8 +149,8 @@ def backup() -> None:
 def create_backup(session: Session, file: Path, node: str | None, stale: bool, data: Path | None) -> int:
     """Back up the cluster to a file.
 
-    FILE has mode 0600 and is replaced only after the new backup was verified; use - for standard output. The token needs
-    the scope admin. With --stale or --data, FILE must be new.
+    FILE has mode 0600 and is replaced only after the new backup was verified; use - for standard output. The
+    token needs the scope admin. With --stale or --data, FILE must be new.
 
     With --data, no node has to run. DIR is a data directory, or a copy in its set-aside folder. If files are
     damaged, the backup contains the changes up to the damage, and the exit code is 10. The last changes may

@@ -61,8 +61,8 @@ _REMOVED = "(removed)"
 def bugreport(session: Session, out: Path | None) -> None:
     """Collect diagnostics in a .tar.gz file.
 
-    Contains version, configuration, status, events, metrics and the output of qdns doctor. Secrets are removed, but names,
-    addresses and records are included: review the file before you send it.
+    Contains version, configuration, status, events, metrics and the output of qdns doctor. Secrets are removed,
+    but names, addresses and records are included: review the file before you send it.
     """
     path = out or Path(f"quorumdns-bugreport-{utc_now()[:19].replace(':', '')}.tar.gz")
     parts = [(name, _build_part(make, session)) for name, make in PARTS.items()]

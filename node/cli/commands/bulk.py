@@ -86,8 +86,8 @@ def set_ttl(
 def undo(session: Session, indexes: tuple[int, ...]) -> int:
     """Undo earlier changes.
 
-    Undoes changes of records, zones, services and most other objects. Revoked tokens and replaced keys are never restored.
-    Objects that have changed again since are skipped, and listed with the reason.
+    Undoes changes of records, zones, services and most other objects. Revoked tokens and replaced keys are
+    never restored. Objects that have changed again since are skipped, and listed with the reason.
 
     CHANGE is a number from qdns event audit. Without it, the command offers the last change of your user or token.
     """

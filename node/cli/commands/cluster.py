@@ -55,7 +55,8 @@ def up(session: Session, with_demo: bool, detach: bool) -> int:
     The zones and services in the configuration only fill an empty cluster. After you edit them, run qdns plan and
     qdns apply.
 
-    If all nodes are on this machine and the configuration names no [encryption] secret, one is created beside their data.
+    If all nodes are on this machine and the configuration names no [encryption] secret, one is
+    created beside their data.
     """
     nodes = _cluster(session)
     if with_demo and not nodes.is_whole:

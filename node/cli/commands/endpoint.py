@@ -237,7 +237,8 @@ def undrain(session: Session, places: tuple[str, ...]) -> None:
     The endpoints follow their health checks again. An undrained endpoint counts as new: while another one is up, it is
     published only after fresh probes have found it up.
 
-    With --wait, the command returns when the endpoints are up and in DNS, or up as standbys. Otherwise it exits with 13.
+    With --wait, the command returns when the endpoints are up and in DNS, or up as standbys.
+    Otherwise it exits with 13.
     """
     _override(session, places, "release", "undrained")
 

@@ -319,8 +319,8 @@ def init(
     Sets up the first node on this machine, starts it, and prints the commands with which two more machines join. The
     certificates renew themselves.
 
-    With --node, it only writes the files of all nodes, for you to copy. The key of the certificate authority (CA) then stays
-    offline, and you renew the certificates with qdns cert. Existing files are never overwritten.
+    With --node, it only writes the files of all nodes, for you to copy. The key of the certificate authority (CA)
+    then stays offline, and you renew the certificates with qdns cert. Existing files are never overwritten.
 
     If the command is interrupted, run it again.
     """

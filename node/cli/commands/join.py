@@ -361,7 +361,10 @@ def _require_inside(installation: Installation, path: Path) -> None:
 
 
 def _leftovers(files: dict[Path, NewFile], name: str) -> Iterator[Path]:
-    """Yield what an interrupted attempt has written. Other content stays: it may be the secret of an earlier cluster."""
+    """Yield the files that an interrupted attempt to join has written.
+
+    A file with other content must stay, because it may hold the secret of an earlier cluster.
+    """
     for path, file in files.items():
         is_own_key_or_certificate = path.stem == name and path.suffix in (".key", ".pem")
         if path.is_file() and (is_own_key_or_certificate or file.content == path.read_bytes()):

@@ -1,8 +1,8 @@
 """The command ``qdns node move``.
 
-It runs twice. The first run prints the steps on the machines, and leaves the node's address as it is: a mistyped address does
-no harm. The moved node dials the others, so it rejoins although they still have its old address. The second run sees
-that, and changes the name servers' addresses and the list of members.
+It runs twice. The first run prints the steps on the machines, and leaves the node's address as it is: a
+mistyped address does no harm. The moved node dials the others, so it rejoins although they still have its old
+address. The second run sees that, and changes the name servers' addresses and the list of members.
 """
 
 import ipaddress
@@ -93,9 +93,9 @@ class OperatorStep:
 def move_node(session: Session, name: str, address: str) -> int:
     """Move a node to another IP address.
 
-    Prints the steps for the machines, and exits with 12. With an offline CA, it also renews the API certificate if the key
-    is here. Run it again when the node has started at the new address. Then it changes the address in the list of members
-    and in the records of name servers, and prints the steps for the registrar.
+    Prints the steps for the machines, and exits with 12. With an offline CA, it also renews the API certificate
+    if the key is here. Run it again when the node has started at the new address. Then it changes the address
+    in the list of members and in the records of name servers, and prints the steps for the registrar.
     """
     new = _parse_address(address)
     status = session.client.read(ClusterStatus, "/v1/status")

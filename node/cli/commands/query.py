@@ -48,8 +48,8 @@ def send_query(
 ) -> Json:
     """Query a server (``ip:port``); return rcode, flags, records and time, or ``error``.
 
-    ``client`` is an IP address for EDNS Client Subnet; the row has ``scope`` if the server used it. Raises ``Failure`` for
-    an invalid name or type.
+    ``client`` is an IP address for EDNS Client Subnet; the row has ``scope`` if the server used it. Raises
+    ``Failure`` for an invalid name or type.
     """
     row = _empty_row(server)
     try:

@@ -180,8 +180,8 @@ def _no_constant(text: str) -> NoReturn:
 def edit(session: Session, fqdn: str) -> None:
     """Edit a service in your editor.
 
-    Opens VISUAL or EDITOR. The service is saved when you close the editor, unless it changed in the meantime. Invalid text
-    is opened again with the errors.
+    Opens VISUAL or EDITOR. The service is saved when you close the editor, unless it changed in the meantime.
+    Invalid text is opened again with the errors.
     """
     is_terminal = sys.stdin.isatty()
     editor = find_editor(session.environ, is_terminal=is_terminal)

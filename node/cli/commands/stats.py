@@ -102,7 +102,8 @@ def _warn_of_missing(missing: Iterable[MissingNode]) -> None:
 def follow(session: Session, name: str | None, zone: str | None, rcode: str | None) -> None:
     """Show queries as they arrive.
 
-    Starts with the last ten, and runs until you press Ctrl-C. A busy node shows a sample: "1 of 50" stands for 50 queries.
+    Starts with the last ten, and runs until you press Ctrl-C. A busy node shows a sample: "1 of 50"
+    stands for 50 queries.
     """
     out = session.out
     after = None

@@ -111,7 +111,11 @@ def _write(value: ClusterStatus, out: Printer, pids: Mapping[str, int], *, has_d
 
 
 def _find_local_nodes(session: Session) -> list["LocalNode"]:
-    """Return the nodes of the configuration that qdns has ever started here. A remote cluster needs no configuration."""
+    """Return the configured nodes that qdns has ever started on this machine.
+
+    The list is empty if the configuration cannot be loaded. That is not an error, because a remote cluster
+    can be used without one.
+    """
     from node.cli.machine import local_cluster
 
     try:

@@ -74,8 +74,8 @@ def import_zone(
 ) -> None:
     """Replace a zone with a zone file.
 
-    Shows the differences and asks for confirmation. Records that are not in the file are deleted, except those of services
-    and leases, and the NS and DS records that the cluster wrote for its other zones.
+    Shows the differences and asks for confirmation. Records that are not in the file are deleted, except those
+    of services and leases, and the NS and DS records that the cluster wrote for its other zones.
 
     A missing zone is created with the SOA and NS records of the file. $INCLUDE reads files in the directory of
     the zone file and below it. qdns import takes several zones.
@@ -179,8 +179,9 @@ def _with_includes(session: Session, path: Path, text: str, zone: str) -> str:
 def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
     """Write a zone file.
 
-    FILE is replaced in one step. Comments of RRsets are written after their records, and disabled RRsets as comments; an
-    import reads both back. Use --flatten for servers that do not know ALIAS records. Services become static records.
+    FILE is replaced in one step. Comments of RRsets are written after their records, and disabled RRsets as
+    comments; an import reads both back. Use --flatten for servers that do not know ALIAS records. Services
+    become static records.
     """
     details = session.client.read_optional(ZoneDetails, _path(zone))
     services = details.usage.get("services") if details else 0
@@ -210,9 +211,9 @@ def export_zone(session: Session, zone: str, file: Path, flatten: bool) -> None:
 def check_zone(session: Session, what: tuple[str, ...], zone: str | None) -> None:
     """Check zones or zone files for errors.
 
-    Without arguments all zones of the cluster are checked. Finds missing glue, misplaced CNAME records, targets without
-    addresses, names without a final dot, records hidden by a delegation, unusual SOA times and invalid signatures. Files
-    are checked without a node. Exit code 3: the file cannot be read; 10: there are errors.
+    Without arguments all zones of the cluster are checked. Finds missing glue, misplaced CNAME records, targets
+    without addresses, names without a final dot, records hidden by a delegation, unusual SOA times and invalid
+    signatures. Files are checked without a node. Exit code 3: the file cannot be read; 10: there are errors.
     """
     if zone is not None and not any(Path(name).exists() for name in what):
         raise usage("--zone names the zone of a file, but no file was given", f"qdns zone check {zone}")
@@ -406,14 +407,14 @@ def _given_settings(options: Json) -> Json:
 def create_zone(session: Session, name: str, sign: bool, **options: Any) -> None:
     """Create a zone with SOA and NS records.
 
-    Without --ns, the name servers of the first zone are the voters: the node ns1 becomes ns1.ZONE, with an address record.
-    Later zones get the same names, unless a limited client such as a customer may change them; see qdns settings set --help.
-    The command prints what to enter at the registrar.
+    Without --ns, the name servers of the first zone are the voters: the node ns1 becomes ns1.ZONE, with an
+    address record. Later zones get the same names, unless a limited client such as a customer may change them;
+    see qdns settings set --help. The command prints what to enter at the registrar.
 
     If working names of a zone above would stop resolving, the command lists them and asks for confirmation.
 
-    With --template, the new zone gets the records and settings of another zone. Names in that zone become names in the new one,
-    and {zone} in a record becomes the name of the new zone.
+    With --template, the new zone gets the records and settings of another zone. Names in that zone become names
+    in the new one, and {zone} in a record becomes the name of the new zone.
     """
     body = _given_settings(options)
     if sign:

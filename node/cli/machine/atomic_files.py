@@ -80,8 +80,9 @@ def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
 def as_folder_owner(path: Path, base: Path | None) -> Iterator[None]:
     """Let root work on a path with the rights of the user who owns a folder on the way from ``base``.
 
-    The user of a node owns ``tls``, and could make ``tls/new-ca.key`` a link to ``/etc/shadow``. With that user's rights,
-    the link gains nothing, and new files belong to the node. Nothing changes without ``base``, or for other users.
+    The user of a node owns ``tls``, and could make ``tls/new-ca.key`` a link to ``/etc/shadow``. With that
+    user's rights, the link gains nothing, and new files belong to the node. Nothing changes without
+    ``base``, or for other users.
     """
     owner = _first_foreign_folder(path, base) if base is not None and os.geteuid() == 0 else None
     if owner is None:

@@ -45,7 +45,8 @@ class ApiCertificates:
     ) -> CertificateFiles | None:
         """Create or renew an API certificate and key; replaced files go to ``old``.
 
-        Returns None without an API certificate of this CA, or without a known name. Raises ``Failure`` for an invalid name.
+        Returns None without an API certificate of this CA, or without a known name. Raises
+        ``Failure`` for an invalid name.
         """
         files = self.files(node)
         if files is None or not self._is_from_cluster(files):

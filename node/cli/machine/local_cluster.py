@@ -1,6 +1,7 @@
 """Run all nodes of a configuration as local processes.
 
-A pid file counts only while ``/proc/<pid>/cmdline`` has the command that was started, as the system can reuse the number.
+A pid file counts only while ``/proc/<pid>/cmdline`` has the command that was started, as the system
+can reuse the number.
 """
 
 import contextlib
@@ -369,7 +370,11 @@ class LocalCluster:
         timeout_s: float = START_TIMEOUT_S,
         is_interrupted: Callable[[], bool] = lambda: False,
     ) -> Ready:
-        """Wait until these nodes are ready and a leader is known. Raises ``Failure``, ``KeyboardInterrupt`` if ``is_interrupted``."""
+        """Wait until these nodes are ready and a leader is known.
+
+        Raises ``Failure`` if a node exits or the time runs out, and ``KeyboardInterrupt`` as soon as
+        ``is_interrupted`` returns true.
+        """
         begun_s = time.monotonic()
         waiting = list(members)
         api_token = self._token()

@@ -70,7 +70,11 @@ def empty_data_dir(data_dir: Path, reason: str) -> Path | None:
 def write_backup(
     folder: Path, config: "Config", environ: Mapping[str, str], write: Callable[[bytes], object]
 ) -> list[str]:
-    """Pass a backup of the data in a folder to ``write``; return why later changes may be missing. Raises ``Failure``."""
+    """Make a backup of the data in a folder, and pass its bytes to ``write``.
+
+    Returns the reasons why the latest changes may be missing from the backup. Raises ``Failure``, for example
+    if the folder has no data or cannot be read.
+    """
     from node.cluster.cluster import Machine
     from node.config.secret import SecretError
     from node.daemon.settings import read_keyring

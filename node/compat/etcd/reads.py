@@ -1,7 +1,7 @@
 """Reads and watches of the etcd API: shows a State as a tree of keys (see ``node.zone.files.helix``).
 
-etcd's indexes are our log indexes. The State keeps one index for each name, not for each RRset, so all keys of a name share
-their ``modifiedIndex``. A watch finds its changes in the histories of the zones.
+etcd's indexes are our log indexes. The State keeps one index for each name, not for each RRset, so all keys of
+a name share their ``modifiedIndex``. A watch finds its changes in the histories of the zones.
 
 An answer to a write describes that write and nothing that other clients did before the answer was made: a client
 that takes another one's ``modifiedIndex`` for its own would believe that it holds a lock.
@@ -300,7 +300,10 @@ def _in_zone(zone: Zone, key: EtcdKey, searched_index: int, recursive: bool) -> 
 
 
 def _in_delta(delta: Delta, key: EtcdKey, recursive: bool) -> Change | None:
-    """Return the first watched change in a delta. A replaced RRset is both removed and added, and is reported as "set"."""
+    """Return the first watched change in a delta.
+
+    The delta lists a replaced RRset as both removed and added. Such a change is reported as "set".
+    """
     if delta.expired:
         return _expired(delta, key, recursive)
     removed = {(rrset.name, rrset.type): rrset for rrset in delta.removed}

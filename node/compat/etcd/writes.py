@@ -1,11 +1,11 @@
 """Writes of the etcd API: PUT, POST and DELETE.
 
-A key with one value is a whole RRset, so etcd's conditions become prerequisites, which the log checks. A member is only a
-part of an RRset, and the log knows nothing of members. So its conditions are checked here, and the whole RRset is written
-on condition that its name has not changed since. If it has, the dispatcher runs the handler again.
+A key with one value is a whole RRset, so etcd's conditions become prerequisites, which the log checks. A member is
+only a part of an RRset, and the log knows nothing of members. So its conditions are checked here, and the whole
+RRset is written on condition that its name has not changed since. If it has, the dispatcher runs the handler again.
 
-In DNS a name exists while there are records at it or below it. A directory that a client created exists without them, and
-is deleted with everything in it when its lease expires.
+In DNS a name exists while there are records at it or below it. A directory that a client created exists without
+them, and is deleted with everything in it when its lease expires.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,10 @@ from node.zone.name import ROOT, Name, from_labels, is_within, iter_labels, to_t
 from node.zone.rrset import ALIAS, NS, SOA, comparable_rdatas, make_rrset, with_comments_of, with_records
 
 HELIXDNS_TTL = 5
-"""The DNS TTL of new RRsets in seconds; HelixDNS gives it to all responses. etcd's ``ttl`` is a lease, not a DNS TTL."""
+"""The DNS TTL of new RRsets, in seconds.
+
+HelixDNS gives this TTL to all responses. The ``ttl`` of etcd is the duration of a lease, not a DNS TTL.
+"""
 
 
 class KeyWrite:

@@ -1,7 +1,7 @@
 """Request bodies.
 
-An unknown field is an error, unless its value asks for nothing: Go clients send every field of their structs. Fields that
-only describe an object are accepted, as clients send back what they have read.
+An unknown field is an error, unless its value asks for nothing: Go clients send every field of their structs.
+Fields that only describe an object are accepted, as clients send back what they have read.
 """
 
 import re

@@ -1,6 +1,7 @@
 """Zones that Cloudflare exports.
 
-They look like zone files, but the TTL 1 means "automatic", comments have settings, and the name of the SOA record is wrong.
+They look like zone files, but the TTL 1 means "automatic", comments have settings, and the name of
+the SOA record is wrong.
 """
 
 from pathlib import Path

@@ -63,7 +63,11 @@ def translate_check(config: CheckConfig) -> HealthCheck | None:
 
 
 def _web_check(scheme: str, port: int, path: str) -> Table:
-    """Return a check by HTTP or HTTPS; port 0 is the usual one. Route 53 accepts any certificate and redirect, but not 429."""
+    """Return an HTTP or HTTPS check that behaves like that of Route 53.
+
+    Port 0 stands for the default port of the scheme. Route 53 accepts any certificate and counts a redirect as
+    a success, but it does not accept the status 429.
+    """
     url = f"{scheme}://{{}}{f':{port}' if port else ''}/{path.removeprefix('/')}"
     check: Table = {"url": url, "follow_redirects": False, "expect_status": ["200-399"]}
     return check | {"verify": False} if scheme == "https" else check

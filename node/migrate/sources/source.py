@@ -1,7 +1,8 @@
 """Zones as other servers have them.
 
-A reader yields each zone as the text of a zone file, and what it cannot read with the reason. It never raises for one zone.
-Each record or setting that the cluster would answer differently is a ``Loss``, which keeps its zone from being imported.
+A reader yields each zone as the text of a zone file, and what it cannot read with the reason. It never raises
+for one zone. Each record or setting that the cluster would answer differently is a ``Loss``, which keeps its
+zone from being imported.
 """
 
 import glob

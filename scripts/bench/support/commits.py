@@ -19,6 +19,9 @@ def export_commit(commit: str, tree: Path) -> None:
 
 
 def build_tree(tree: Path) -> None:
-    """Build the compiled reader and the bytecode. A node that compiles its modules starts later and keeps more memory."""
+    """Build the compiled reader and the bytecode.
+
+    A node that has to compile its own modules takes longer to start and keeps more memory.
+    """
     subprocess.run([sys.executable, "scripts/build_native.py"], cwd=tree, check=True, stdout=sys.stderr)
     subprocess.run([sys.executable, "-m", "compileall", "-q", "node", "raft"], cwd=tree, check=True)

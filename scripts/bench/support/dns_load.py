@@ -61,7 +61,12 @@ def write_zone(path: Path, names: int) -> None:
 
 
 def write_queries(path: Path, names: int, kind: str, count: int = 100_000) -> None:
-    """Write questions: ``mixed`` (85 % hits, the rest denials and aliases), ``spelled`` (in random case), ``flood``, ``half``."""
+    """Write a file with ``count`` queries of the given kind.
+
+    With ``mixed``, 85 % of the queries are hits, and the rest get negative responses or aliases. ``spelled`` is
+    the same mix in random case. ``flood`` asks for random names that do not exist, and ``half`` alternates
+    between ``mixed`` and ``flood``.
+    """
     chance = random.Random(7)
     rows = []
     for _ in range(count):
@@ -91,7 +96,10 @@ def has_dnsperf() -> bool:
 def saturate(
     port: int, queries: Path, seconds: float, *, opt: str, core: int, over: str = "udp", is_timed: bool = False
 ) -> Load:
-    """Send queries as fast as they are answered, over connections that stay open. Timing each one slows dnsperf down."""
+    """Send queries as fast as they are answered, over connections that stay open.
+
+    With ``is_timed``, dnsperf reports the time of each query, which slows it down.
+    """
     if not has_dnsperf():
         return closed_loop(port, queries, seconds, opt=opt)
     words = ["taskset", "-c", str(core), "dnsperf", "-s", "127.0.0.1", "-p", str(port), "-d", str(queries)]

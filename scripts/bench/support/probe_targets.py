@@ -1,6 +1,7 @@
-"""The endpoints of ``scripts.bench.probe``: one process that answers on every loopback address, as cheaply as Python can.
+"""The endpoints that ``scripts.bench.probe`` checks.
 
-``python probe_targets.py http PORT`` or ``... https PORT CERTIFICATE``.
+One process answers on every loopback address, as cheaply as Python can. Start it with
+``python probe_targets.py http PORT`` or ``python probe_targets.py https PORT CERTIFICATE``.
 """
 
 import asyncio

@@ -22,7 +22,8 @@ VISIT_PERIOD_S = 1 / 3
 WARM_UP_S = 2
 """Seconds from the start of one visitor to that of the next, and then to the row's event.
 
-So the caches expire at different times. With TTL 5, the first asks again just after a crash, and gets the dead address once more.
+The delay makes the visitors' caches expire at different times. With a TTL of 5, the first visitor asks again
+just after a crash, and gets the dead address once more.
 """
 
 

@@ -172,7 +172,8 @@ def main() -> int:
         broken = fuzz_respond(seeds, chosen.count, chance)
     growth = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before
     print(
-        f"{chosen.count} packets, seed {chosen.seed}, {time.monotonic() - started:.1f} s, {growth} KiB more memory, {broken} broken"
+        f"{chosen.count} packets, seed {chosen.seed}, {time.monotonic() - started:.1f} s, "
+        f"{growth} KiB more memory, {broken} broken"
     )
     is_grown = growth > MEMORY_GROWTH_KIB_MAX and chosen.reader is None  # a sanitizer keeps what is freed
     return int(broken > 0 or is_grown)

@@ -6,8 +6,10 @@ from pkgutil import resolve_name
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "limits.md"
 HEAD = """# Limits
 
-This page lists the maximum sizes and numbers that are built into quorumdns. No setting raises them, but you can give a zone or a
-token lower limits with [quotas](../guides/customers.md). The allowed range of each setting is in [Configuration](configuration.md),
+This page lists the maximum sizes and numbers that are built into quorumdns. \
+No setting raises them, but you can give a zone or a
+token lower limits with [quotas](../guides/customers.md). \
+The allowed range of each setting is in [Configuration](configuration.md),
 and [Performance](../performance.md) shows how much load a node can handle.
 
 An *RRset* is all records with the same name and type, for example the two MX records of `example.com`.
@@ -25,7 +27,9 @@ LIMITS = {
     },
     "Limits of changes and imports": {
         "state.model.command:ENTRY_BYTES_MAX": "Size of one change (large imports are split automatically)",
-        "state.model.command_base:TEXT_CHARACTERS_MAX": "Length of a text in the settings of a push target, catalog or similar object",
+        "state.model.command_base:TEXT_CHARACTERS_MAX": (
+            "Length of a text in the settings of a push target, catalog or similar object"
+        ),
         "state.model.command_base:LIST_ITEMS_MAX": "Items of a list in these settings",
         "state.draft:CHANGED_NAMES_MAX": "Names in signed zones that one change can modify",
         "state.changes.plan:DIFFERENCES_MAX": "Differences that one `qdns apply` can apply",
@@ -37,7 +41,9 @@ LIMITS = {
         "zone.files.zone_file:RECORDS_MAX": "Records in a zone file",
         "zone.files.zone_file_entries:GENERATED_MAX": "Records from one `$GENERATE` line",
         "zone.files.zone_file_entries:ENTRY_CHARACTERS_MAX": "Length of a record in a zone file",
-        "zone.files.zone_file_entries:GENERATE_CHARACTERS_MAX": "Length of a `$GENERATE` line, and of each record from it",
+        "zone.files.zone_file_entries:GENERATE_CHARACTERS_MAX": (
+            "Length of a `$GENERATE` line, and of each record from it"
+        ),
         "zone.files.zone_file:INCLUDE_DEPTH_MAX": "Levels of nested `$INCLUDE` files",
         "config.parse:FILE_BYTES_MAX": "Size of `cluster.toml`",
     },

@@ -66,10 +66,12 @@ RELATED_PAGES = {
 """For each group of commands, the names of its pages in docs/guides and in docs/reference."""
 _ROUTES_HEAD = """# API routes
 
-This page lists all routes of the [HTTP API](api.md), with the scope that a [token](../guides/api-tokens.md) needs to call each.
+This page lists all routes of the [HTTP API](api.md), \
+with the scope that a [token](../guides/api-tokens.md) needs to call each.
 Some requests need further scopes for the changes that they contain, for example those to `/v1/batch`.
 
-To see the parameters and fields of a route, choose **API reference** in the account menu of the dashboard. Programs can read the same
+To see the parameters and fields of a route, choose **API reference** in the account menu of the dashboard. \
+Programs can read the same
 description in the OpenAPI format from `/openapi.json` on any node.
 """
 

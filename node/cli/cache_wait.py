@@ -107,7 +107,10 @@ def _published_hint(use: ServerUse) -> str:
     """
     record = use.published[0]
     if use.twins:
-        return f"{use.twins[0]} is the same server, because their endpoints have the same name; see qdns find {use.twins[0]}"
+        return (
+            f"{use.twins[0]} is the same server, because their endpoints have the same name; "
+            f"see qdns find {use.twins[0]}"
+        )
     if not all(record.name in use.registrations for record in use.published):
         own_name = f"; if {record.name} is the server's own name: qdns wait {record.name}"
         is_plain_address = record.type in ("A", "AAAA") and record.name not in use.needed_by

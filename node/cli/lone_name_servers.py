@@ -31,7 +31,10 @@ def describe_lone_name_servers(client: Client, status: ClusterStatus) -> list[st
     zone = lone[0].zone
     server = lone[0].nameservers[0].removesuffix(".")
     return [
-        f"In {pluralize(len(lone), 'zone')}, one node is the only name server, so resolvers get no answer while it is down.",
+        (
+            f"In {pluralize(len(lone), 'zone')}, one node is the only name server, "
+            "so resolvers get no answer while it is down."
+        ),
         "Give the other nodes address records, and list them in each such zone and at its registrar:",
         f"  qdns zone set {zone} --ns {server} --ns NAME",
     ]

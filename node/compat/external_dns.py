@@ -185,7 +185,8 @@ def _require_no_set_identifier(given: WebhookRRset) -> None:
     if given.set_identifier:
         raise Problem(
             "invalid",
-            "setIdentifier is not supported; give each set its own name, and make these names the endpoints of a service",
+            "setIdentifier is not supported; "
+            "give each set its own name, and make these names the endpoints of a service",
         )
 
 

@@ -58,7 +58,10 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
     still_absent = find_absent_nodes(context.cluster.status())
     faults.end_all(ANSWERS_OUTDATED)
     for name in sorted(progress.outdated.intersection(still_absent)):
-        text = f"{name} is {progress.unconfirmed[name]}; its answers may point to servers that are down, so repair or stop it"
+        text = (
+            f"{name} is {progress.unconfirmed[name]}; "
+            "its answers may point to servers that are down, so repair or stop it"
+        )
         faults.begin(Fault(ANSWERS_OUTDATED, "critical", text, name), name)
 
 

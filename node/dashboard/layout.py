@@ -236,8 +236,8 @@ _TYPES = {
 _STYLE_ICONS = ("square-2-stack", "check")
 """Icons that style.css loads as files, because a table may have hundreds of them."""
 _POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; connect-src {asked}; "
-    "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+    "default-src 'none'; script-src 'self'; style-src 'self'; font-src 'self'; img-src 'self' data:; "
+    "connect-src {asked}; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
 _HEADERS = {
     "X-Frame-Options": "DENY",

@@ -195,7 +195,8 @@ RECEIVER_FORMS = {
             ChatField(
                 "url",
                 "Apprise URL",
-                "For Google Chat, Gotify, Matrix, Mattermost, Opsgenie, Rocket.Chat, Signal, Splunk On-Call, Webex or Zulip",
+                "For Google Chat, Gotify, Matrix, Mattermost, Opsgenie, Rocket.Chat, "
+                "Signal, Splunk On-Call, Webex or Zulip",
                 example="gotifys://gotify.example.com/TOKEN",
             ),
         ),

@@ -32,7 +32,10 @@ RECORD_CHARACTERS_MAX = 100
 _OUTSIDE_GUESSED_ZONE = "records are outside the zone that the file is named for: confirm the zone with --zone"
 _GUESSED = "the name of the zone is taken from the name of its file; --zone sets another"
 _UNREAD = "a file that was not read may have records or make zones private: check what it says"
-_NO_NAMESERVERS = "the source has no name servers, which a new zone needs: set them with --ns, unless the cluster has default ones"
+_NO_NAMESERVERS = (
+    "the source has no name servers, which a new zone needs: "
+    "set them with --ns, unless the cluster has default ones"
+)
 _PROVIDER_SERVERS = (
     "the NS or SOA record names a provider's server: before you switch, import with the cluster's name servers, "
     "--ns NAME --ns NAME"

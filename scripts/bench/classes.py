@@ -73,7 +73,8 @@ def run(arguments: argparse.Namespace) -> int:
         ]
         same = sum(a == b for a, b in zip(first, answers[name], strict=True))
         print(
-            f"{name}: same region for {same:,} of {len(clients):,}; rate with classes {ratios[0]:.2f}, with subnets {ratios[1]:.2f}"
+            f"{name}: same region for {same:,} of {len(clients):,}; "
+            f"rate with classes {ratios[0]:.2f}, with subnets {ratios[1]:.2f}"
         )
     return int(any(addresses != first for addresses in answers.values()))
 
@@ -179,15 +180,27 @@ def other(name: str, folder: Path, database: Path) -> Iterator[dns_servers.Serve
             f"{continent} => {{ {by_country} }}" for continent in ("AF", "AS", "EU", "NA", "OC", "SA")
         )
         more = f"""plugins => {{ geoip => {{
-          maps => {{ world => {{ geoip2_db => {database}, datacenters => [{", ".join(ADDRESSES)}], map => {{ {continents} }} }} }}
+          maps => {{ world => {{ geoip2_db => {database}, \
+datacenters => [{", ".join(ADDRESSES)}], map => {{ {continents} }} }} }}
           resources => {{ web => {{ map => world, dcmap => {{ {" ".join(map(" => ".join, ADDRESSES.items()))} }} }} }}
         }} }}"""
     else:
         zone = write_zone(folder, f"A {ADDRESSES['rest']}")
         views = "".join(f'  - geo: "{code}"\n    A: {ADDRESSES[group]}\n' for code, group in countries)
         (folder / "geo").write_text("".join(f"g{number}.{ZONE}:\n{views}" for number in range(NAMES)))
-        more = f"""server:\n  edns-client-subnet: on\nmod-geoip:\n  - id: world\n    config-file: {folder}/geo\n    mode: geodb
-    geodb-file: {database}\n    geodb-key: country/iso_code\ntemplate:\n  - id: default\n    module: mod-geoip/world\n"""
+        more = f"""\
+server:
+  edns-client-subnet: on
+mod-geoip:
+  - id: world
+    config-file: {folder}/geo
+    mode: geodb
+    geodb-file: {database}
+    geodb-key: country/iso_code
+template:
+  - id: default
+    module: mod-geoip/world
+"""
     server = dns_servers.start(name, zone, folder / name, 1, {min(os.sched_getaffinity(0))}, more + "\n")
     try:
         yield server

@@ -29,7 +29,12 @@ STORED_DATA_NOTE = "using the stored data, not the zones in the file; to compare
 
 @click.group(
     cls=Group,
-    example="qdns cluster up --with-demo --detach\nqdns cluster kill ns2\nqdns cluster status\nqdns cluster restart ns2",
+    example=(
+        "qdns cluster up --with-demo --detach\n"
+        "qdns cluster kill ns2\n"
+        "qdns cluster status\n"
+        "qdns cluster restart ns2"
+    ),
 )
 def cluster() -> None:
     """Run all nodes on this machine for testing.

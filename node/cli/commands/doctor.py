@@ -149,7 +149,10 @@ def _data_directory(config: "Config") -> CheckResult:
             "data directory", "skipped", f"{folder} belongs to another user", "run qdns as that user"
         )
     if damage := _find_journal_damage(config):
-        hint = 'if the node is running, do not kill it: it repairs the journal; otherwise see "Damaged data directory" in docs/reference/storage.md'
+        hint = (
+            "if the node is running, do not kill it: it repairs the journal; "
+            'otherwise see "Damaged data directory" in docs/reference/storage.md'
+        )
         return CheckResult("data directory", "critical", damage, hint)
 
     free = shutil.disk_usage(folder).free

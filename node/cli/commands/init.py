@@ -239,7 +239,10 @@ def _first_zone(new: NewCluster, zone: str, servers: list[str]) -> str:
     for node in new.nodes:
         if not is_host_name(node.host):
             type_ = "AAAA" if ":" in node.host else "A"
-            records += f"{node.name.lower():<{width}}  {GLUE_TTL}  {type_:<4}  {node.host}  ; {node_comment(node.name, node.host)}\n"
+            records += (
+                f"{node.name.lower():<{width}}  {GLUE_TTL}  {type_:<4}  {node.host}  "
+                f"; {node_comment(node.name, node.host)}\n"
+            )
     return (
         f"[[zones]]\nname        = {toml_value(zone)}\nnameservers = {toml_value(servers)}\n"
         f"contact     = {toml_value(f'hostmaster@{zone}')}\n"
@@ -260,14 +263,16 @@ _SERVICE_EXAMPLE = """# A name that is answered with healthy endpoints only:
 # healthcheck = "http://{}:80/"
 # endpoints   = ["192.0.2.10", "192.0.2.11"]
 """
-_API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with certificates of the cluster's CA. The command line
+_API_SECTION = f"""# The HTTP API of each node uses port 7380 and HTTPS, with certificates of the cluster's CA. \
+The command line
 # reads the CA from this file. Clients need a token.
 [api]
 tls = {{ cert = "{API_FOLDER}/{{node}}.pem", key = "file:{API_FOLDER}/{{node}}.key", ca = "tls/ca.pem" }}
 # Hash of the link that creates the first account. It works once within {_SETUP_LINK_DAYS} days, while there is no user.
 """
 _LOCAL_SOCKET = 'socket = "data/{node}.sock"   # qdns needs no token here\n'
-_TOKEN_SECTION = f"""# Nodes need only the hash of the token. The token itself is in the file {ADMIN_TOKEN} that qdns init created.
+_TOKEN_SECTION = f"""# Nodes need only the hash of the token. \
+The token itself is in the file {ADMIN_TOKEN} that qdns init created.
 [[api.tokens]]
 name   = "{ADMIN_TOKEN}"
 """

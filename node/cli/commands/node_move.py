@@ -164,7 +164,10 @@ def _prepare(session: Session, move: Move, status: ClusterStatus) -> None:
     ]
     sharing = [row.name for row in others if row.has_shared_config]
     if sharing:
-        text = f"Change the configuration of {_listed(sharing)}, one at a time and while all are ready. On each of them:"
+        text = (
+            f"Change the configuration of {_listed(sharing)}, "
+            "one at a time and while all are ready. On each of them:"
+        )
         steps.append(OperatorStep(text, [f"{edit} {HOME}/{CONFIG_NAME}", "systemctl restart quorumdns"]))
     if sharing or move.node.has_shared_config:
         text = f"If you keep other copies of {CONFIG_NAME}, change them. Beside each copy:"
@@ -204,12 +207,12 @@ def _access_steps(session: Session, move: Move, others: Sequence[NodeStatus]) ->
         ports = {port_of(row.raft) for row in (move.node, *others) if row.raft}
         ports |= {urlsplit(row.api).port or 0 for row in (move.node, *others)} - {0}
         yield OperatorStep(
-            f"In the firewalls, allow TCP ports {_listed([str(port) for port in sorted(ports)])} in both directions between "
-            f"{move.new} and the other nodes ({_listed([row.name for row in others])})."
+            f"In the firewalls, allow TCP ports {_listed([str(port) for port in sorted(ports)])} "
+            f"in both directions between {move.new} and the other nodes ({_listed([row.name for row in others])})."
         )
     yield OperatorStep(
-        f"Open DNS (UDP and TCP) at {move.new}. Allow {move.new} wherever {move.old} is allowed: at endpoints with health "
-        "checks, at push targets, and at the primaries of secondary zones."
+        f"Open DNS (UDP and TCP) at {move.new}. Allow {move.new} wherever {move.old} is allowed: "
+        "at endpoints with health checks, at push targets, and at the primaries of secondary zones."
     )
     secondaries = sorted({row.secondary for row in session.client.read_items(SecondaryLag, "/v1/secondaries")})
     secondaries_text = f" ({_listed(secondaries)})" if secondaries else ", if there are any"

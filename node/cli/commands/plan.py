@@ -160,7 +160,10 @@ def _load(session: Session, file: Path | None) -> "Config":
     tables = {"[[tsig]]": config.tsig, "[[notify]]": config.notify, "tokens of [[push]]": config.push_tokens}
     local_tables = ", ".join(table for table, entries in tables.items() if entries)
     if local_tables:
-        text = f"not applied: {local_tables}. These are local settings: change the file on each node and reload it (SIGHUP)"
+        text = (
+            f"not applied: {local_tables}. "
+            "These are local settings: change the file on each node and reload it (SIGHUP)"
+        )
         click.echo(text, err=True)
     # A plan shows records as they were read, and those of a new zone not at all. A missing final dot is easy to miss.
     for warning in config.warnings:

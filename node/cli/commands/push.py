@@ -84,7 +84,10 @@ push = command_group(
     TARGET,
     COLUMNS,
     shape=TargetRow,
-    about="Manage push targets.\n\nA push target is another name server or DNS provider that receives the cluster's records.",
+    about=(
+        "Manage push targets.\n\n"
+        "A push target is another name server or DNS provider that receives the cluster's records."
+    ),
     example="knot-eu",
     verbs=("list", "show", "delete"),  # create and set read the token from a file or a prompt
     notes={

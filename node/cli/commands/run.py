@@ -161,7 +161,8 @@ def dev(session: Session, with_demo: bool, data: Path | None, dns_port: int, api
             print(f"  {line}".rstrip(), flush=True)
         if login is not None and url not in login.urls:
             write_stderr(
-                f"warning: you are logged in to {login.urls[0]}, so qdns commands need an address while this node runs\n"
+                f"warning: you are logged in to {login.urls[0]}, "
+                "so qdns commands need an address while this node runs\n"
                 f"To use this node, run: export QDNS_API={url}"
             )
 

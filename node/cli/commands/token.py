@@ -50,7 +50,10 @@ _scope_option = partial(
     "scopes",
     multiple=True,
     metavar="SCOPE",
-    help="Permission: read, records:write [zone= name= type=], acme [zone=], heartbeat [zone= name=], endpoints:operate, services:write, write or admin; repeatable.",
+    help=(
+        "Permission: read, records:write [zone= name= type=], acme [zone=], heartbeat [zone= name=], "
+        "endpoints:operate, services:write, write or admin; repeatable."
+    ),
 )
 
 

@@ -475,7 +475,8 @@ def _show_delegation(session: Session, name: str, delegation: Delegation) -> Non
     addresses = [address for server in servers for address in server.glue or ()]
     if private := [address for address in addresses if not ipaddress.ip_address(address).is_global]:
         session.remark(
-            f"The Internet cannot reach {', '.join(private)}. For a public zone, set public addresses with qdns record set."
+            f"The Internet cannot reach {', '.join(private)}. "
+            "For a public zone, set public addresses with qdns record set."
         )
     if delegation.ds and not delegation.is_delegated:
         place = f"to your zone {delegation.parent}" if delegation.parent else "at your registrar"

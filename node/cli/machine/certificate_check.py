@@ -98,7 +98,10 @@ def _check_apis(config: "Config") -> Iterator[Diagnostic]:
             continue  # the node reports it at the start; files of other nodes can be missing here
         days = (expires_at - dt.datetime.now(dt.UTC)).days
         if days < WARN_DAYS:
-            message = f"the API certificate of {node.name} expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
+            message = (
+                f"the API certificate of {node.name} "
+                f"expires in {pluralize(days, 'day')}, on {expires_at:%Y-%m-%d}"
+            )
             if days < 0:
                 message = f"the API certificate of {node.name} expired on {expires_at:%Y-%m-%d}"
             suggestion = f"if qdns init created it: qdns cert renew {node.name}"

@@ -62,7 +62,10 @@ POLL_S: Final = 0.1
 _SOCKET_PATH_BYTES_MAX = 107
 _IPV6_PASSING = 0x01 | 0x20
 """The flags of temporary (RFC 8981) and deprecated addresses in /proc/net/if_inet6."""
-_NO_LEADER = "the node has no contact with the leader; check that the firewalls let the nodes reach each other's Raft port"
+_NO_LEADER = (
+    "the node has no contact with the leader; "
+    "check that the firewalls let the nodes reach each other's Raft port"
+)
 _PORT = click.IntRange(1, 65535)
 
 machine_options = combine_options(
@@ -281,7 +284,10 @@ class Installation:
         )
         listens = [(protocol, join(host, port)) for protocol, port in ports]
         if unavailable := list(local_cluster.unavailable_addresses(machine.name, listens)):
-            hint = "stop the program that uses the port, or choose another with --address, --bind, --dns-port or --api-port"
+            hint = (
+                "stop the program that uses the port, "
+                "or choose another with --address, --bind, --dns-port or --api-port"
+            )
             if host in ("0.0.0.0", "::"):  # noqa: S104
                 hint = (
                     "listen on one address with --bind IP:"

@@ -298,7 +298,10 @@ class LocalCluster:
 
         write_new(dict.fromkeys(paths, NewFile(f"{secrets.token_hex(32)}\n".encode(), PRIVATE)))
         if any(member.data_dir.exists() for member in self.members):
-            return f"warning: created {paths[0]}. If the existing data was encrypted with another secret, put that one there"
+            return (
+                f"warning: created {paths[0]}. "
+                "If the existing data was encrypted with another secret, put that one there"
+            )
         return ""
 
     def ignores_seed(self) -> bool:

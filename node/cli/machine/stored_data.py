@@ -63,7 +63,10 @@ def empty_data_dir(data_dir: Path, reason: str) -> Path | None:
         raise Failure(
             f"cannot set the data in {data_dir} aside: {os_reason(error)}",
             ExitCode.CONFLICT,
-            hint="run this as root or as the user of the node; that user must own the files, and the disk must be writable",
+            hint=(
+                "run this as root or as the user of the node; "
+                "that user must own the files, and the disk must be writable"
+            ),
         ) from None
 
 

@@ -33,7 +33,9 @@ _HINTS = {
     "ALLOW-AXFR-FROM": "transfers are allowed for all zones or none: set allow_transfer in [dns] of cluster.toml",
     "ALSO-NOTIFY": "secondaries are notified of all zones: qdns settings set --also-notify ADDRESS",
     "TSIG-ALLOW-AXFR": TRANSFER_HINT,
-    "ALLOW-DNSUPDATE-FROM": "updates need a TSIG key with a grant; allow_update in [dns] of cluster.toml limits addresses",
+    "ALLOW-DNSUPDATE-FROM": (
+        "updates need a TSIG key with a grant; allow_update in [dns] of cluster.toml limits addresses"
+    ),
     "TSIG-ALLOW-DNSUPDATE": "a TSIG key is granted names, not zones: qdns tsig create NAME --grant GRANT",
     "NOTIFY-DNSUPDATE": "secondaries are notified of every change",
     "FORWARD-DNSUPDATE": "every node accepts updates of the cluster's own zones, and none for secondary zones",

@@ -89,7 +89,8 @@ zone:
     zonefile-sync: -1
 """
 BIND = """options {{
-  directory "{home}"; pid-file none; session-keyfile none; recursion no; notify no; dnssec-validation no; tcp-clients 1000;
+  directory "{home}"; pid-file none; session-keyfile none; \
+recursion no; notify no; dnssec-validation no; tcp-clients 1000;
   listen-on port {port} {{ 127.0.0.1; }}; listen-on port {tls_port} tls own {{ 127.0.0.1; }}; listen-on-v6 {{ none; }};
 }};
 tls own {{ cert-file "{home}/cert.pem"; key-file "{home}/key.pem"; }};
@@ -119,7 +120,8 @@ zone:
   zonefile: {zone}
 """
 GDNSD = """options => {{
-  listen => 127.0.0.1:{port}, udp_threads => {workers}, tcp_threads => 1, run_dir => {home}/run, state_dir => {home}/state,
+  listen => 127.0.0.1:{port}, udp_threads => {workers}, tcp_threads => 1, \
+run_dir => {home}/run, state_dir => {home}/state,
   zones_default_ttl => 300, disable_cookies => true
 }}
 """

@@ -255,7 +255,10 @@ class Bench:
         pushed_s = time.monotonic()
 
         machine.nginx.start()
-        return f"gone from the nodes after {withdrawn_s - crashed_s:.1f} s, and from BIND {pushed_s - withdrawn_s:.1f} s later"
+        return (
+            f"gone from the nodes after {withdrawn_s - crashed_s:.1f} s, "
+            f"and from BIND {pushed_s - withdrawn_s:.1f} s later"
+        )
 
     async def _wait_for_bind(self, address: str, name_count: int) -> None:
         """Wait until this number of names at BIND has the address."""

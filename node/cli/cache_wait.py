@@ -38,7 +38,8 @@ def _read_confirmed_uses(
     uses = [read_use(session, first.server, after_index) for first in firsts]
     for first, use in zip(firsts, uses, strict=True):
         if first.cached.left_s > use.cached.left_s:
-            use.cached.left_s, use.cached.records = first.cached.left_s, first.cached.records
+            use.cached.left_s = first.cached.left_s
+            use.cached.records = first.cached.records
     return uses, confirmation
 
 

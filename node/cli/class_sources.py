@@ -274,7 +274,8 @@ def _iter_rows(path: Path) -> Iterator[tuple[int, list[str]]]:
     try:
         with opener(path, "rt", encoding="utf-8-sig", errors="replace") as file:
             while text := file.readline(_LINE_CHARACTERS_MAX):
-                line, characters = line + 1, characters + len(text)
+                line += 1
+                characters += len(text)
                 if len(text) == _LINE_CHARACTERS_MAX:
                     raise ValueError(f"line {line}: it is too long")
                 if characters > CSV_CHARACTERS_MAX:

@@ -37,11 +37,13 @@ ORDER_S_MAX = 600
 """Time limit of an order, and so the lease of its TXT records."""
 CONFIRM_S_MAX = 120.0
 """Seconds to wait until all servers confirm the TXT records. After that, only an outdated server stops the order."""
-_PAUSE_S_MIN, _PAUSE_S_MAX = 120, 6 * 3600
-"""Limits of the pause between orders, in seconds. The pause doubles with each failure.
+_PAUSE_S_MIN = 120
+"""Shortest pause between orders, in seconds. The pause doubles with each failure.
 
 That allows five orders in the first hour, which is Let's Encrypt's limit for failed validations.
 """
+_PAUSE_S_MAX = 6 * 3600
+"""Longest pause between orders, in seconds."""
 _RETRY_AFTER_S_MAX = 7 * 86_400
 _PROPOSAL_S = 30.0
 """Timeout of a write in seconds. It outlasts an election, which would otherwise make the order fail."""

@@ -66,7 +66,8 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
         return RedirectResponse("/zones", 303)
 
     context.record_indexes.prepare(context.state)
-    chosen, now_s = read_range(request, "24h"), context.cluster.now_ms() // 1000
+    chosen = read_range(request, "24h")
+    now_s = context.cluster.now_ms() // 1000
     # Home is open all day, so it leaves the replicas alone; there can be dozens.
     charted, last_hour = await asyncio.gather(
         *(
@@ -77,7 +78,9 @@ async def get_home(context: ApiContext, request: Request) -> Reply:
     steps = zip(charted.question.starts_s, charted.rates(), strict=True)
     has_history = any(rate is not None for start_s, rate in steps if start_s < now_s - RANGES_S["1h"])
     if "range" not in request.query and not has_history:
-        chosen, charted = "1h", last_hour  # the first minutes of a cluster would be one dot in a chart of a day
+        # The first minutes of a cluster would be one dot in a chart of a day.
+        chosen = "1h"
+        charted = last_hour
 
     def show(context: ApiContext, status: ClusterStatus) -> Response:
         state = context.state()

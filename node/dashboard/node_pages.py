@@ -153,7 +153,8 @@ def post_new_node(context: ApiContext, request: Request) -> Reply:
     """Create a join token, and show its command once."""
     token = new_join_token(join_info(context).ca)
     role = request.form.get("role", "voter")
-    command, body = join_command(context.api_url, token), {"sha256": token.sha256}
+    command = join_command(context.api_url, token)
+    body = {"sha256": token.sha256}
     if role != "replacement":
         body["role"] = role
     elif lost := request.form.get("replaces"):

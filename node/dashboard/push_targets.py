@@ -58,7 +58,8 @@ async def get_diff(context: ApiContext, request: Request) -> Response:
     error = ""
     try:
         diff = await push.read_diff(context, target)
-        changes, other_addresses = diff.changes, diff.other_addresses
+        changes = diff.changes
+        other_addresses = diff.other_addresses
     except Problem as problem:
         error = problem.detail
     paging = read_page(request.query, len(changes))

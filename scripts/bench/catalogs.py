@@ -94,7 +94,8 @@ def measure_zones(nodes: Nodes, leader: str, arguments: argparse.Namespace) -> N
             start_s = time.monotonic()
             _create(leader, f"single{number}.test")
             rounds.append(_served_after_s(servers, [f"single{number}.test"], start_s))
-        zones, start_s = [f"z{number}.test" for number in range(arguments.zones)], time.monotonic()
+        zones = [f"z{number}.test" for number in range(arguments.zones)]
+        start_s = time.monotonic()
         with ThreadPoolExecutor(16) as pool:  # the rate does not depend on how long one write takes
             served = pool.submit(_served_after_s, servers, zones, start_s)
             list(pool.map(lambda number: _create(leader, zones[number]), _paced(len(zones), 1_000 / 60)))

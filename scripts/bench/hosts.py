@@ -83,9 +83,11 @@ def run(arguments: argparse.Namespace) -> int:
             idle = _measure_shares(cluster, min(arguments.seconds, 20))
             _create_aliases(cluster.api, arguments.names)
             _wait_until_quiet(cluster.api)
-            index, queries = _log_index(cluster.api), resolver.queries
+            index = _log_index(cluster.api)
+            queries = resolver.queries
             busy = _measure_shares(cluster, arguments.seconds)
-            entries, queries = _log_index(cluster.api) - index, resolver.queries - queries
+            entries = _log_index(cluster.api) - index
+            queries = resolver.queries - queries
             delays_s = _measure_changes(cluster, resolver, arguments)
         finally:
             cluster.stop()

@@ -208,7 +208,8 @@ def _time_answers(ours: OursHttp, over: str, ended: threading.Event) -> str:
     client = socket.socket(type=socket.SOCK_DGRAM if over == "udp" else socket.SOCK_STREAM)
     if over == "tls":
         context = ssl.create_default_context()
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         client = context.wrap_socket(client)
     waits_s: list[float] = []
     with client:

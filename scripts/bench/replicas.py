@@ -108,9 +108,11 @@ class WithReplicas(OursHttp):
             await asyncio.sleep(SETTLE_S)
             leader = await self.leader()
             term = await self._term(leader)
-            begun_s, used_s = time.monotonic(), processor_s(self.pids[leader])
+            begun_s = time.monotonic()
+            used_s = processor_s(self.pids[leader])
             sent_at_s = await self._change_steadily(leader, rate, round(rate * seconds))
-            took_s, used_s = time.monotonic() - begun_s, processor_s(self.pids[leader]) - used_s
+            took_s = time.monotonic() - begun_s
+            used_s = processor_s(self.pids[leader]) - used_s
             if term != await self._term(leader):
                 raise RuntimeError("there was an election during the changes; is the machine busy?")
             async with asyncio.timeout(CATCH_UP_S):

@@ -325,7 +325,8 @@ def run(arguments: argparse.Namespace) -> int:
         raise SystemExit(f"{problem}; without them, use --tables failures")
 
     with tempfile.TemporaryDirectory(prefix="bench-visitors-") as folder:
-        home, tree = Path(folder), systems.ROOT
+        home = Path(folder)
+        tree = systems.ROOT
         if arguments.commit:
             tree = home / "tree"
             export_commit(arguments.commit, tree)

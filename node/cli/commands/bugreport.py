@@ -85,7 +85,9 @@ def _pack(file: Any, parts: list[tuple[str, bytes]]) -> None:
     with tarfile.open(fileobj=file, mode="w:gz") as archive:
         for name, content in parts:
             entry = tarfile.TarInfo(f"quorumdns-bugreport/{name}")
-            entry.size, entry.mtime, entry.mode = len(content), int(now_s()), 0o600
+            entry.size = len(content)
+            entry.mtime = int(now_s())
+            entry.mode = 0o600
             archive.addfile(entry, io.BytesIO(content))
 
 

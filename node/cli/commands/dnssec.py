@@ -103,7 +103,8 @@ def _wait_until_signed(session: Session, zone: str) -> bool:
                 return True
             counts = row.progress
             if counts and counts.signed_names > most_signed:
-                deadline_s, most_signed = time.monotonic() + STALL_S, counts.signed_names
+                deadline_s = time.monotonic() + STALL_S
+                most_signed = counts.signed_names
                 progress.detail = f"{most_signed:,} of {counts.total_names:,} names"
     hint = session.out.commands(f"qdns dnssec status {zone}")
     write_stderr(

@@ -22,8 +22,14 @@ _SOCKETS = 8
 _SO_TIMESTAMPNS = 35
 _SENT_AT_ONCE_MAX = 16
 _TYPES = {"A": 1, "AAAA": 28}
-PLAIN, EDNS, DNSSEC, COOKIE = "", "-e", "-D", f"-E10:{b'a client'.hex()}"
-"""Queries without an OPT record, with one, with DO, and with a client cookie; as dnsperf's options."""
+PLAIN = ""
+"""The option of dnsperf for queries without an OPT record."""
+EDNS = "-e"
+"""The option of dnsperf for queries with an OPT record."""
+DNSSEC = "-D"
+"""The option of dnsperf for queries with the DO bit."""
+COOKIE = f"-E10:{b'a client'.hex()}"
+"""The option of dnsperf for queries with a client cookie."""
 MODES = {"udp": "udp", "tcp": "tcp", "tls": "dot"}
 """Transports, and dnsperf's names for them."""
 _OPTS = {
@@ -184,7 +190,8 @@ def at_rate(port: int, queries: Path, seconds: float, rate: int) -> Load:
         client.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * 2**20)
         began = time.perf_counter()
-        number, total = 0, int(rate * seconds)
+        number = 0
+        total = int(rate * seconds)
         while number < total or (sent_ns and time.perf_counter() < began + seconds + 1):
             now = time.perf_counter()
             while number < total and began + number / rate <= now:

@@ -126,8 +126,10 @@ run_dir => {home}/run, state_dir => {home}/state,
 }}
 """
 _TABLE = "memfd:quorumdns-table"
-_DROP_CAPABILITY, _SYS_NICE = 24, 23
-"""Constants of prctl(2) and capabilities(7)."""
+_DROP_CAPABILITY = 24
+"""PR_CAPBSET_DROP of prctl(2)."""
+_SYS_NICE = 23
+"""CAP_SYS_NICE of capabilities(7)."""
 
 
 @dataclass

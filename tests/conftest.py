@@ -80,7 +80,10 @@ def pytest_collection():
 
 @pytest.fixture(autouse=True)
 def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
-    """Make ``asyncio.run`` use it. Live tests start real nodes, and their clients keep asyncio's loop."""
+    """Make ``asyncio.run`` use the same kind of event loop as a node.
+
+    Live tests start real nodes, and their clients keep asyncio's loop.
+    """
     with pytest.MonkeyPatch.context() as patch:  # a test may undo its own ``monkeypatch``
         if request.node.get_closest_marker("live") is None:
             patch.setattr(asyncio, "new_event_loop", EventLoop)
@@ -90,11 +93,18 @@ def _use_the_event_loop_of_nodes(request: pytest.FixtureRequest):
 
 @pytest.fixture(name="tmp_path")
 def _short_tmp_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The path of a Unix socket has about 100 bytes, which pytest's own folders exceed with a long user name."""
+    """Replace ``tmp_path`` with a folder that has a shorter name.
+
+    The path of a Unix socket is limited to about 100 bytes, which pytest's own folders exceed with a
+    long user name.
+    """
     return tmp_path_factory.mktemp(request.node.originalname.removeprefix("test_")[:8])
 
 
 @pytest.fixture(autouse=True)
 def _start_without_faults(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The faults belong to the process, and every status shows them."""
+    """Start each test with an empty list of faults.
+
+    The list is global to the process, so the faults of an earlier test would appear in every status.
+    """
     monkeypatch.setattr(faults, "_faults", {})

@@ -141,7 +141,11 @@ class FailoverCluster(World):
         self._clearings[node] = asyncio.get_running_loop().call_later(_NO_CONTACT_S, self.do, ClearVotes(node))
 
     async def _probe(self, node: str, fqdn: Name, address: str, timeout_s: float | None) -> ProbeResult:
-        """The moment of the first packet decides, as if none were sent again."""
+        """Simulate a probe.
+
+        The result depends only on the conditions when the probe starts, as if no packet
+        were ever retransmitted.
+        """
         self._was_probed[address].set()
         self._was_probed[None].set()
         self.blackouts |= self.coming_blackouts

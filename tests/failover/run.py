@@ -32,12 +32,15 @@ ISOLATION_HOLD_S = 15.0
 
 
 def run_seed(seed: int) -> None:
-    """Raises ``BrokenPromise`` with the settings and the steps."""
+    """Run one seed. If it fails, raise ``BrokenPromise`` with the settings and the steps."""
     run_virtually(lambda: FailoverRun(seed).play())
 
 
 class FailoverRun:
-    """Each disturbance returns the server that it concerns, or None."""
+    """The disturbances and server failures of one seed.
+
+    Each disturbance is a method that returns the affected server, or None.
+    """
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
@@ -154,7 +157,11 @@ class FailoverRun:
         return server
 
     async def _restart_server_repeatedly(self) -> str:
-        """A node that has met two restarts may vote down. That must not lead the others to do so within one restart."""
+        """Restart a server up to four times in quick succession.
+
+        A node whose probes have hit two restarts may vote down. That must not lead the others to do so
+        within one restart.
+        """
         cluster = self._cluster
         server = self._draw_row().server
         recheck_s = min(row.service.recheck_ms for row in cluster.rows(server)) / 1000
@@ -167,7 +174,10 @@ class FailoverRun:
         return server
 
     async def _restart(self, server: str) -> None:
-        """The restart is shorter than ``fall`` - 1 rechecks. It is over when the probes that met it have ended."""
+        """Make a server fail for slightly less than ``fall`` - 1 rechecks.
+
+        Return when the probes that started during the failure have ended.
+        """
         services = [row.service for row in self._cluster.rows(server)]
         longest_ms = min(
             (service.fall - 1) * min(service.recheck_ms, service.interval_ms) for service in services
@@ -182,7 +192,10 @@ class FailoverRun:
         )
 
     async def _black_out_repeatedly(self) -> None:
-        """A blackout does harm only if it ends at the wrong moment, so one would seldom show a fault."""
+        """Cause a random number of blackouts.
+
+        A blackout does harm only if it ends at the wrong moment, so a single one would seldom reveal a bug.
+        """
         await self._black_out()
         for _ in range(self._random.randint(0, 2 * self._settings.step_count - 2)):
             await asyncio.sleep(self._random.uniform(7, 10))  # until the failures are cleared

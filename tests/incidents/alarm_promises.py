@@ -68,7 +68,10 @@ def check_alarms(cluster: IncidentCluster, inbox: Inbox, end_s: float) -> None:
 
 
 def _check_reason(cluster: IncidentCluster, inbox: Inbox, body: Body, where: str) -> None:
-    """The node that has raised or ended an alarm has watched the problem, or its absence, for long enough."""
+    """Check that the notification of an alarm is justified.
+
+    The node that raised or ended the alarm must have watched the problem, or its absence, for long enough.
+    """
     key = _key_of(body)
     assert body["event"] == _events_of(key)[body["phase"] == "resolved"], where
     service = key[1] if key[0] == "no_address" else ""
@@ -118,7 +121,7 @@ def _latest_episode(rounds: list[Round], key: ProblemKey) -> list[str]:
 
 
 def _check_repetitions(cluster: IncidentCluster, inbox: Inbox, told: list[tuple[Attempt, Body]]) -> None:
-    """While all is well with nodes and receiver, each message is news."""
+    """Check that no message is a duplicate, unless a node or the receiver has failed."""
     for (earlier, old), (attempt, new) in pairwise(told):
         where = f"{inbox.receiver.name}, {attempt.at_s:.1f} s, {new['id']} from {attempt.node}"
         assert old["incident"] == new["incident"], f"{where}: it is another incident"
@@ -133,7 +136,7 @@ def _check_repetitions(cluster: IncidentCluster, inbox: Inbox, told: list[tuple[
 def _retries_end_s(
     inbox: Inbox, at_s: float, outcomes: tuple[str, ...] = ("refused", "unreachable", "rejected")
 ) -> float:
-    """Return when the nodes have tried again at the latest, after the failures until this time."""
+    """Return the time by which the attempts that failed up to ``at_s`` must have been retried."""
     failures = 0
     last_s = 0.0
     end_s = 0.0
@@ -176,7 +179,7 @@ def _find_truth(cluster: IncidentCluster, key: ProblemKey, at_s: float) -> tuple
 def _check_last_word(
     cluster: IncidentCluster, inbox: Inbox, key: ProblemKey, told: list[tuple[Attempt, Body]], at_s: float
 ) -> None:
-    """When the delays have passed, the last message about a problem says how things are."""
+    """Check that the last message about a problem is true once all delays have passed."""
     severity, since_s = _find_truth(cluster, key, at_s)
     if severity is None:
         return

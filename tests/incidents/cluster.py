@@ -50,7 +50,7 @@ class Attempt:
 
 @dataclass
 class Inbox:
-    """A receiver, and what has come to it."""
+    """A receiver, and the messages that were sent to it."""
 
     receiver: Receiver
     is_refusing: bool = False

@@ -117,7 +117,10 @@ def find_outages(state: State, before: dict[AlertKey, Outage]) -> dict[AlertKey,
 
 
 def _is_held(stored: ServiceState, key: str) -> bool:
-    """A host name is held with an address that has come up in the same entry."""
+    """Return whether flap damping holds an endpoint back.
+
+    A host name also counts as held if one of its addresses is held and came up in the same entry.
+    """
     own = dict(stored.endpoints)[key]
     rows = [
         own,
@@ -204,7 +207,10 @@ class AlertBook:
         return is_selected(self._receiver, event, SEVERITIES[event], subject.split()[0])
 
     def _is_implied(self, key: AlertKey) -> bool:
-        """People hear nothing about fail-open that starts while the service is down."""
+        """Return whether this is a fail-open alert that the service's outage makes redundant.
+
+        Receivers that people read are not notified of fail-open that starts while the service is down.
+        """
         return self._is_for_people and key[0] == FAIL_OPEN and (SERVICE_DOWN, key[1]) in self._outages
 
     def _read(self, body: Body, before: dict[AlertKey, Outage]) -> None:
@@ -254,7 +260,10 @@ class AlertBook:
 
 
 def _find_brief_outages(bodies: list[Body]) -> list[Body]:
-    """Return the failures of addresses that leave in the same entry, as replaced ones do. No State shows them."""
+    """Return the "down" events of addresses that are removed in the same log entry.
+
+    This happens when an address is replaced. No State ever shows such an outage.
+    """
     left = {body["subject"] for body in bodies if body["event"] == "endpoint.left"}
     return [body for body in bodies if body["event"] == ENDPOINT_DOWN and body["subject"] in left]
 

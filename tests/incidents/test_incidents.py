@@ -44,7 +44,7 @@ Note = Callable[[str | None], None]
 
 @pytest.fixture(autouse=True)
 def _save_alarms_without_threads(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Virtual time would race ahead of a thread."""
+    """Save the alarm file in the event loop, because virtual time would not wait for a thread."""
 
     async def run_at_once(_subject: object, call: Callable[[], None]) -> None:
         call()

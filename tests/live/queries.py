@@ -20,7 +20,7 @@ TIMEOUT_S = 5.0
 
 
 class Queries:
-    """Thread-safe."""
+    """Queries the nodes, and records which queries they answer or miss. Thread-safe."""
 
     def __init__(self, nodes: Nodes, pause_s: float = PAUSE_S) -> None:
         self._nodes = nodes

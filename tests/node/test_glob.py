@@ -42,7 +42,7 @@ def test_meaning(pattern: str, text: str, fits: bool) -> None:
 
 
 class Counted(str):
-    """A text that counts how often a character of it is looked at."""
+    """A text that counts how often its characters are read."""
 
     __slots__ = ()
     looks = 0

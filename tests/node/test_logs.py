@@ -52,7 +52,7 @@ class Clock:
 
 
 def written(repeats: RepeatLimit, count: int, method: str = "warning", **fields: object) -> int:
-    """Return how many of so many lines are written."""
+    """Log the same event ``count`` times, and return how many lines pass the limit."""
     lines = 0
     for number in range(count):
         with contextlib.suppress(structlog.DropEvent):
@@ -145,7 +145,7 @@ log.warning("a.late")
 
 
 def said(log_format: str, **environ: str) -> list[str]:
-    """Return the lines that a process writes whose level changes while it runs."""
+    """Return the log lines of a process that changes its log level while it runs."""
     code = _SAY.format(format=log_format)
     ended = subprocess.run(
         [sys.executable, "-c", code],

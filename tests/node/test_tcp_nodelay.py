@@ -18,7 +18,7 @@ def has_nodelay(connection: socket.socket) -> bool:
 
 
 class Accepted(asyncio.Protocol):
-    """Keeps what the accepted socket says."""
+    """Reports through ``seen`` whether an accepted socket has ``TCP_NODELAY``."""
 
     def __init__(self, seen: asyncio.Future[bool]) -> None:
         self.seen = seen

@@ -29,5 +29,5 @@ def _both_event_loops(request: pytest.FixtureRequest, monkeypatch: pytest.Monkey
 
 @pytest.fixture(autouse=True)
 def _no_silence_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A busy machine must not end connections."""
+    """Keep the silence timeout from closing connections on a busy machine."""
     monkeypatch.setattr("raft.network.transport.SILENCE_MAX_S", 60.0)

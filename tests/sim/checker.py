@@ -94,7 +94,7 @@ class ClusterChecker:
 
     @property
     def membership(self) -> Membership | None:
-        """The newest applied one."""
+        """The newest membership that any node has applied."""
         return self.memberships[max(self.memberships)] if self.memberships else None
 
     def membership_at(self, index: int) -> Membership:
@@ -128,7 +128,7 @@ class ClusterChecker:
         self.tries[command] += 1
 
     def proposal_ended(self, command: bytes, outcome: Outcome) -> None:
-        """The result of a proposal is true."""
+        """Check that the reported outcome of a proposal matches what the nodes have applied."""
         if isinstance(outcome, Committed):
             if self.commands.get(outcome.index) != command:
                 raise Violation(
@@ -216,7 +216,7 @@ def describe(command: bytes) -> str:
 
 
 class ValueIndexes:
-    """Every value of a key has one index."""
+    """Checks that each value of a key is always seen with the same log index."""
 
     def __init__(self) -> None:
         self._indexes: dict[tuple[str, str], int] = {}

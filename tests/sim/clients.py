@@ -159,7 +159,7 @@ class Clients:
             raise Violation(f"write {write.number} reported a change at {index}, and did so at {effect}")
 
     def _lost(self, write: Write, asked: int) -> None:
-        """The node of the client stopped."""
+        """Treat the outcome of a write as unknown, because the client's node has stopped."""
         if write.asked == asked:
             self._doubt(write)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 
 class _NoSelector:
-    """There are no sockets to wait for."""
+    """A selector that never waits, because the simulation has no sockets."""
 
     def select(self, _timeout: float | None) -> list[Any]:
         return []

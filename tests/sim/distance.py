@@ -15,7 +15,7 @@ OUTAGE_EVERY_S, OUTAGE_S = 120.0, 5.0
 
 @dataclass(frozen=True)
 class Distance:
-    """Times in seconds."""
+    """The measurements of one run: the number of elections, and the times of writes and failovers."""
 
     elections: int
     """Elections without a cause."""

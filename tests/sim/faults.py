@@ -171,7 +171,7 @@ class FaultInjector:
         self._hurt_disk(self._one(), *self._rng.choice(((True, False), (False, True))))
 
     def _break_leaders_disk(self) -> None:
-        """Followers may have entries that the leader's disk has not."""
+        """Break the leader's disk, so that followers may have entries which that disk lacks."""
         self._hurt_disk(self._cluster.leader() or self._one(), is_full=False, is_broken=True)
 
     def _hurt_disk(self, name: str, is_full: bool, is_broken: bool) -> None:

@@ -41,7 +41,7 @@ def find_unlinearizable_key(operations: Iterable[Operation], steps_max: int = ST
 
 
 def is_linearizable(operations: list[Operation], steps_max: int = STEPS_MAX) -> bool:
-    """Raises ``Undecided``."""
+    """Return whether the operations are linearizable. Raises ``Undecided``."""
     return _Search(_simplified(operations), steps_max).succeeds()
 
 

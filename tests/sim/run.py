@@ -50,7 +50,7 @@ class Report:
 
 
 def run_seed(seed: int, length_s: float = LENGTH_S) -> Report:
-    """Raises ``Violation``."""
+    """Simulate one seed, and raise ``Violation`` if a rule is broken."""
     rng = random.Random(seed)
     nodes = 3 if rng.random() < 0.65 else 5
     cluster = SimulatedCluster(

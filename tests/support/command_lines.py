@@ -8,7 +8,7 @@ from node.cli.session import Session
 
 
 def understood(words: list[str]) -> str:
-    """Return what is wrong with a command line, empty when it can be read; nothing is run."""
+    """Parse a command line without running it; return the error, or "" if there is none."""
     group = cli
     context = click.Context(cli, info_name="qdns", obj=Session())
     while words and isinstance(group, click.Group):

@@ -1,4 +1,4 @@
-"""The command lines and configurations that stand in the documents."""
+"""Extract the command lines and configurations from the documentation."""
 
 import re
 import shlex
@@ -35,7 +35,7 @@ def qdns_lines(page: Path) -> list[str]:
 
 
 def words_of(line: str) -> list[str]:
-    """Return the words of the first qdns command of a line, without what the shell makes of the rest."""
+    """Return the arguments of a qdns command line, up to the first shell operator or comment."""
     lexer = shlex.shlex(line, posix=True, punctuation_chars="();<>|&")
     lexer.whitespace_split = True
     lexer.commenters = "#"

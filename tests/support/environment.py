@@ -54,7 +54,10 @@ _SAVED_VARIABLE = "QDNS_DOWNLOAD_VARIABLES"
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionstart() -> None:
-    """By now pytest has chosen its own colors, but has neither started workers nor imported test modules."""
+    """Remove the proxy variables and the program's own variables from the environment.
+
+    By now pytest has chosen its own colors, but has neither started workers nor imported test modules.
+    """
     proxy_names = {name for name in os.environ if name.lower().endswith("_proxy")}  # the rule of urllib
     saved = {name: value for name, value in os.environ.items() if name in proxy_names | CA_VARIABLES}
     os.environ.setdefault(_SAVED_VARIABLE, json.dumps(saved))
@@ -64,7 +67,10 @@ def pytest_sessionstart() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _hide_folders_of_user(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """The defaults are below HOME. After ``qdns login``, commands would go to the developer's real cluster."""
+    """Point the XDG folders at temporary ones.
+
+    The defaults are below HOME, so after ``qdns login``, commands would go to the developer's real cluster.
+    """
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))

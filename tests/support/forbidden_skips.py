@@ -21,7 +21,10 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
 
 
 def _fail_if_skipped(report: pytest.TestReport | pytest.CollectReport) -> None:
-    """A skip has its file, line and reason as a tuple; an expected failure, which also counts as skipped, has not."""
+    """Turn a skip into a failure if ``QDNS_FORBID_SKIPS`` is set.
+
+    An expected failure also counts as skipped, but only a real skip has a tuple of file, line and reason.
+    """
     if os.environ.get("QDNS_FORBID_SKIPS") and report.skipped and isinstance(report.longrepr, tuple):
         path, line, reason = report.longrepr
         report.outcome = "failed"

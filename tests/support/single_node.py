@@ -64,7 +64,7 @@ class Node:
         return dict(answer.json())
 
     def wait_answer(self, name: str, type_: str, expected: set[str]) -> None:
-        """A ``*`` in the name is replaced by a label."""
+        """Wait until the node gives the expected answer. A ``*`` in the name is replaced by a label."""
         asked = name.replace("*", "x")
         wait_until(lambda: ask("127.0.0.1", self.dns, asked, type_) == expected, f"{self.name} answers {name}")
 

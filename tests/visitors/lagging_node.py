@@ -31,7 +31,7 @@ _FAULTS = {
 
 
 class LaggingNode:
-    """Its faults begin and end in the pauses between the steps."""
+    """A node that sometimes falls behind the log. Its faults begin and end between the steps."""
 
     def __init__(self, rng: random.Random, world: World, nodes: Nodes, log: Callable[[str], None]) -> None:
         self._rng = rng
@@ -80,7 +80,10 @@ class LaggingNode:
                 raise BrokenPromise("node that is behind answers", f"{name}: {sorted(map(str, given.records))}")
 
     def _lose_majority(self, old_view: View) -> None:
-        """The majority is back before the next step."""
+        """Check that the node answers from its old data while the cluster has no majority.
+
+        The majority is back before the next step.
+        """
         self._log("the majority is lost for a moment")
         status = self._status
         self._status = replace(self._status, hears_of_majority=False)

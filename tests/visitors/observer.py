@@ -55,7 +55,10 @@ class AnswerChange(NamedTuple):
 
 
 class Observer:
-    """``oracle`` and ``served`` are those of the last ``check``."""
+    """Checks the promises after each step.
+
+    ``oracle`` and ``served`` are those of the last ``check``.
+    """
 
     def __init__(self, rng: random.Random, world: World, nodes: Nodes) -> None:
         self._rng = rng

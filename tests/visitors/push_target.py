@@ -15,7 +15,10 @@ SPEC = Target("far", "rfc2136", server="192.0.2.53:53", zones=tuple(map(from_tex
 
 
 class PushTarget:
-    """It gets only what has changed since its last push, and loses only the records that the cluster calls its own."""
+    """A simulated push target.
+
+    Each push carries only the changes since the previous one, and removes only records that the cluster owns.
+    """
 
     def __init__(self) -> None:
         self._rng = random.Random(0)

@@ -153,7 +153,7 @@ class Steps:
         }
 
     def opening(self) -> list[Callable[[], Step | None]]:
-        """Return what fills the zones."""
+        """Return the first steps of a run, which fill the zones."""
         hosts = [lambda name=name: self.change_foreign_host(name) for name in FOREIGN_HOSTS]
         hosts += [lambda name=name: self.register(name) for name in (*OWN_HOSTS, *OWN_HOSTS, WILDCARD)]
         publishers = [lambda name=name: self.define_publisher(name) for name in PUBLISHERS]
@@ -167,7 +167,10 @@ class Steps:
         ]
 
     def closing(self) -> list[Callable[[], Step | None]]:
-        """Return what takes all servers out of DNS. Waits matter only for servers that no name has any more."""
+        """Return the last steps of a run, which take all servers out of DNS.
+
+        Waits matter only for servers that no name publishes any more.
+        """
         weights = [lambda name=name: self._select_cname_by_weight(name) for name in PUBLISHERS]
         return [*weights, *(lambda name=name: self.delete_publisher(name) for name in reversed(PUBLISHERS))]
 

@@ -86,4 +86,4 @@ class _Handler(http.server.BaseHTTPRequestHandler):
                     return
 
     def log_message(self, *_: object) -> None:
-        """Say nothing."""
+        """Suppress the request log."""

@@ -33,7 +33,7 @@ PLAN = re.compile(r'"plan=(\d+)"')
 
 
 class PushCluster:
-    """The nodes, the servers, and what is asked of both."""
+    """Three nodes and the three name servers to which they push."""
 
     def __init__(self, folder: Path) -> None:
         folder.chmod(0o755)

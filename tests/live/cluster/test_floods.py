@@ -41,7 +41,10 @@ def test_cluster_survives_a_flood_of_connections(tmp_path: Path) -> None:
 
 
 def flood_all(nodes: Nodes, writes: WriteLog) -> None:
-    """Flood all nodes from outside and from the address of one of them, and compare."""
+    """Flood all nodes with connections while clients write, and check that they cope.
+
+    The connections come from outside the cluster and from the address of a follower.
+    """
     leader = nodes.leader()
     follower = next(number for number in nodes.numbers if number != leader)
     with Writers(nodes, writes, WRITERS, PAUSE_S):

@@ -28,7 +28,10 @@ def _cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 def wait_for_answer(cluster: LocalCluster, node: str, name: str) -> None:
-    """A node is a voter once it has the log, and answers once it has applied it."""
+    """Wait until a node answers for a name.
+
+    A new node becomes a voter as soon as it has the log, but answers only after applying it.
+    """
     wait_until(lambda: cluster.ask(node, name).answer, f"{node} answers for {name}")
 
 

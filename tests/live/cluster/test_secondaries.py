@@ -150,7 +150,10 @@ def test_wait_for_all_servers(cluster: ClusterWithSecondaries) -> None:
     reason = ""
 
     def has_reached_workers() -> bool:
-        """The leader sends them one query, and waits less than a second for the response."""
+        """Write a record, and return whether the leader reached the follower's workers.
+
+        The leader sends them only one query, and waits less than a second for the response.
+        """
         nonlocal reason
         reason = write("192.0.2.2")["unconfirmed"][f"ns{follower}"]
         return "cannot be reached" not in reason

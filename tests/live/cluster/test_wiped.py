@@ -31,7 +31,10 @@ def test_wiped_node_does_not_vote(tmp_path: Path) -> None:
 
 
 def wipe(nodes: Nodes, writes: WriteLog) -> None:
-    """Leave one node behind, wipe another, hold the third back, and compare in the end."""
+    """Check that a wiped node and a lagging node cannot elect a leader.
+
+    The only node that has all writes is stopped meanwhile, and returns afterwards.
+    """
     up_to_date = nodes.leader()
     wiped, behind = (number for number in nodes.numbers if number != up_to_date)
     with Writers(nodes, writes, WRITERS):

@@ -216,7 +216,7 @@ def format_options(container: Container) -> list[str]:
 
 
 def set_sysctls(container: Container) -> None:
-    """Set them in the network that this thread has entered."""
+    """Apply a container's sysctls to the network namespace that this thread has entered."""
     for name, value in container.sysctls.items():
         Path("/proc/sys", *name.split(".")).write_text(value)
 

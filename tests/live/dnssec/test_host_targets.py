@@ -223,7 +223,10 @@ def test_targets_change_fail_and_vanish(world: World) -> None:
 
 
 def change_with_a_liar(world: World) -> None:
-    """ns1 comes first by name, so its addresses would count if the nodes only differed."""
+    """Change a target's address while the resolver of ns1 returns a wrong one.
+
+    ns1 comes first by name, so its addresses would win if the other nodes did not outvote it.
+    """
     world.point("lb", "192.0.2.2")
     world.resolvers["ns1"].own_addresses[LB] = LIE
     for name, resolver in world.resolvers.items():

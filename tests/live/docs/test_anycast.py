@@ -36,7 +36,11 @@ def expect_routes(anycast: Anycast, *numbers: int) -> None:
 
 
 def expect_kept_route(anycast: Anycast, number: int) -> None:
-    """Withdraw all routes by hand, and let one return: an old route might only not be withdrawn yet."""
+    """Check that a node is still willing to announce its route.
+
+    An existing route proves nothing, because its withdrawal may be on the way. So withdraw all routes by hand,
+    and let this one return first.
+    """
     for other in anycast.nodes.numbers:
         assert anycast.run(other, "withdraw")
     expect_routes(anycast)

@@ -86,7 +86,10 @@ class Incident:
         return False
 
     def _received(self, receiver: str, report: Report, subject: str) -> list[dict[str, Any]]:
-        """Events of the log, such as ``endpoint.down``, have no problem code."""
+        """Return the new notifications of a receiver that match a report and a subject.
+
+        Events of the log, such as ``endpoint.down``, have no problem code.
+        """
         return [
             body
             for body in read_inbox(self.folder / receiver)

@@ -40,7 +40,10 @@ REPEATABLE_ROWS = {
 
 @dataclass
 class Outcomes:
-    """They are kept apart, so that a cluster that fails to start or stop hides no failure of a scenario."""
+    """The results of the scenarios and of their clusters.
+
+    They are kept apart, so that a cluster that fails to start or stop does not hide the failure of a scenario.
+    """
 
     of_scenario: dict[Scenario, Future[None]] = field(default_factory=dict)
     of_its_cluster: dict[Scenario, Future[None]] = field(default_factory=dict)

@@ -85,7 +85,10 @@ def ask(address: Address, question: Question, timeout_s: float = 30) -> Answer:
 
 
 def wait_for_refusal(address: Address, zones: Collection[str], rcode: str = "REFUSED") -> None:
-    """A server fails for a private zone until it has loaded it, and then refuses it."""
+    """Wait until a server responds with ``rcode`` for all these zones.
+
+    Queries for a private zone fail until the server has loaded it, and only then are refused.
+    """
     wait_until(lambda: {rcode} == {ask(address, (zone, "SOA")).rcode for zone in zones}, f"{zones} are private")
 
 

@@ -299,7 +299,10 @@ class Generator:
         )
 
     def tsig(self, _zone: str) -> Call:
-        """The algorithm stays: PowerDNS would keep the old key beside the new one."""
+        """Return a random request about TSIG keys.
+
+        Each key keeps its algorithm, because after a change PowerDNS would keep the old key beside the new one.
+        """
         name, algorithm = self.chance.choice([("one", "hmac-sha256"), ("two.example", "hmac-sha512")])
         body = {"name": name, "algorithm": algorithm, "key": self.chance.choice([BASE64[:44], BASE64[:88]])}
         path = f"/tsigkeys/{name}."

@@ -75,7 +75,10 @@ def workers(node: Process) -> dict[int, str]:
 
 
 def expect_answer(node: Process) -> None:
-    """Only a query without any response is repeated: the machine may be slow."""
+    """Check that the node answers for ns1.example.org.
+
+    The machine may be slow, so a query is repeated if it gets no response at all.
+    """
     responses = (ask("127.0.0.1", node.port, "ns1.example.org") for _ in range(10))
     assert next(rdatas for rdatas in responses if rdatas is not None) == {"192.0.2.53"}
 

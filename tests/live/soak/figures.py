@@ -66,7 +66,7 @@ class ProcessUsage:
 
 
 def read_usage(pid: int) -> ProcessUsage:
-    """Raises ``OSError`` if the process has ended."""
+    """Return the resource usage of a process. Raises ``OSError`` if it has ended."""
     folder = Path(f"/proc/{pid}")
     memory_kb = re.findall(r"^Rss(?:Anon|Shmem):\s+(\d+)", (folder / "status").read_text(), re.MULTILINE)
     user_ticks, system_ticks = (folder / "stat").read_text().rpartition(")")[2].split()[11:13]

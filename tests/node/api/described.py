@@ -1,4 +1,4 @@
-"""Whether an answer is as ``/openapi.json`` says, to the last key."""
+"""Validate API responses against ``/openapi.json``, rejecting undocumented keys."""
 
 from typing import Any
 
@@ -8,7 +8,7 @@ JSON = "application/json"
 
 
 def strict(value: Any) -> Any:
-    """Return a description that allows no key which it does not name."""
+    """Return a copy of a schema whose objects reject additional properties by default."""
     if isinstance(value, list):
         return [strict(each) for each in value]
     if not isinstance(value, dict):
@@ -20,18 +20,18 @@ def strict(value: Any) -> Any:
 
 
 class Description:
-    """A description of the API, and the judgement on answers by it."""
+    """An OpenAPI description against which responses can be validated."""
 
     def __init__(self, document: dict[str, Any]) -> None:
         self.paths: dict[str, Any] = document["paths"]
         self._components = {"schemas": strict(document["components"]["schemas"])}
 
     def gets(self) -> list[str]:
-        """Return the paths of ``/v1`` that can be read."""
+        """Return the paths under ``/v1`` that support GET."""
         return [path for path, each in self.paths.items() if path.startswith("/v1/") and "get" in each]
 
     def faults(self, method: str, path: str, answer: object) -> list[str]:
-        """Return what is otherwise in a JSON answer than described."""
+        """Return a message for each place where a JSON response violates its schema."""
         content = self.paths[path][method]["responses"]["200"]["content"]
         schema = strict(content[JSON]["schema"]) | {"components": self._components}
         found = jsonschema_rs.validator_for(schema).iter_errors(answer)

@@ -1,9 +1,12 @@
-"""Measure how long each request holds up the event loop: ``python -m tests.node.api.pauses [PATTERN]``.
+"""Measure how long each request blocks the event loop: ``python -m tests.node.api.pauses [PATTERN]``.
 
-Every route is asked, those that take a body with the largest one that they accept, on a State with many zones, records
-and services. For each it prints the longest time during which the event loop did nothing else, in ms of the process's
-processor time so that other processes do not count; how much of such a time at most its own thread worked, as the rest
-is a thread that holds the interpreter, or noise; how long the answer took; and how much memory the process had more.
+Every route is requested on a State with many zones, records and services. Routes that take a body get the
+largest one that they accept.
+
+For each request, the program prints the longest pause of the event loop, in milliseconds of processor time so
+that other processes do not count. It also prints the longest time that the loop's own thread worked during a
+pause; the rest is noise, or another thread that holds the interpreter lock. Other columns show the response
+time and the growth of the process's memory.
 """
 
 import argparse
@@ -53,12 +56,12 @@ TOKENS = (
 
 
 class ThreadedCluster(FakeCluster):
-    """One that applies in a thread, as the log does."""
+    """A ``FakeCluster`` that applies commands outside the event loop, as a real node does."""
 
     async def propose(
         self, command: Command, *, actor: str, reason: str, timeout_s: float, **more: Any
     ) -> Outcome:
-        """Apply it."""
+        """Apply the command in another thread, then call the listeners in the event loop."""
         listeners, self.listeners = self.listeners, []  # they belong to the event loop
         result = await asyncio.to_thread(self.do, command, actor, reason, **more)
         self.listeners = listeners
@@ -68,7 +71,7 @@ class ThreadedCluster(FakeCluster):
 
 
 def filled() -> ThreadedCluster:
-    """Return a cluster with much in it."""
+    """Return a cluster with many zones, records and services."""
     cluster = ThreadedCluster()
     cluster.do(SEED)
     cluster.do(BatchCommand(tuple(PutZone(from_text(f"z{each}.test"), SETTINGS) for each in range(ZONES))))
@@ -83,7 +86,7 @@ def filled() -> ThreadedCluster:
 
 
 class Ticks:
-    """The longest time without a job for the event loop's other work."""
+    """Measures the longest time for which the event loop was blocked."""
 
     def __init__(self) -> None:
         self.longest_s = 0.0
@@ -95,7 +98,7 @@ class Ticks:
         """What other threads did right after the longest pause: the call before it held the interpreter."""
 
     async def run(self) -> None:
-        """Look again and again."""
+        """Sleep for ``TICK_S`` in a loop, and record the longest delay in waking up."""
         while True:
             await asyncio.sleep(TICK_S)
             now = (time.perf_counter(), time.process_time())
@@ -109,14 +112,14 @@ class Ticks:
 
 
 def places() -> str:
-    """Return where the other threads are that do not wait."""
+    """Return the current file and line of every other thread that is not idle."""
     frames = [frame for thread, frame in sys._current_frames().items() if thread != threading.get_ident()]
     files = [(Path(each.f_code.co_filename).name, each.f_lineno) for each in frames]
     return " ".join(f"{name}:{line}" for name, line in files if name not in ("threading.py", "thread.py"))
 
 
 def peak_mib(*, restart: bool = False) -> float:
-    """Return the most memory that this process had since the last restart of counting."""
+    """Return the peak resident memory of this process; ``restart`` resets the peak first."""
     status = Path("/proc/self/status").read_text()
     if restart:
         Path("/proc/self/clear_refs").write_text("5")
@@ -125,7 +128,7 @@ def peak_mib(*, restart: bool = False) -> float:
 
 
 def serve(pipe: Connection) -> None:
-    """Be the server; answer what comes through the pipe with the figures since the last time."""
+    """Run the API server, and answer each request on the pipe with the figures since the last one."""
     tune_interpreter()
 
     async def go() -> None:
@@ -151,7 +154,7 @@ def serve(pipe: Connection) -> None:
 
 
 def cut(make_body: Callable[[int], bytes], limit: int) -> bytes:
-    """Return about the longest body within the limit of those that are made from a number of rows."""
+    """Return a body of just under ``limit`` bytes; ``make_body`` takes a number of rows."""
     row_bytes = (len(make_body(1_000)) - len(make_body(100))) / 900
     return make_body(int(limit * 0.95 / row_bytes))
 
@@ -179,7 +182,7 @@ def creation(count: int) -> bytes:
 
 
 def batch(count: int) -> bytes:
-    """Return many writes together."""
+    """Return the body of a batch request with ``count`` writes, but at most 1,000."""
     texts = [f'"{"x" * 250}{each}"' for each in range(12)]
     rows = [
         {"method": "PUT", "path": f"/v1/zones/big.test/rrsets/b{each}.big.test/TXT", "body": {"rdatas": texts}}
@@ -194,19 +197,19 @@ def zone_file(count: int) -> bytes:
 
 
 def hostile(limit: int) -> Iterator[tuple[str, bytes]]:
-    """Yield JSON that is of no use and takes as much work as possible."""
+    """Yield meaningless JSON bodies that are as costly to parse as possible, with their labels."""
     yield "lists", b"[" + b"[]," * min((limit - 4) // 3, 290_000) + b"1]"
     yield "numbers", b'{"rrsets":[' + b"1," * min((limit - 30) // 2, 290_000) + b'1],"rdatas":[]}'
     yield "rdatas", b'{"rdatas":[' + b'"",' * ((limit - 30) // 3) + b'""]}'
 
 
 def small_file(count: int) -> bytes:
-    """Return the file of a new zone that is still read at once."""
+    """Return the file of a new zone with ``count`` address records."""
     return b"@ NS ns1.example.org.\n" + b"".join(b"n%d A 192.0.2.7\n" % each for each in range(count))
 
 
 def long_files(limit: int) -> Iterator[tuple[str, bytes]]:
-    """Yield zone files as long as possible, of which most are of no use."""
+    """Yield zone files of about ``limit`` bytes, most of them invalid, with their labels."""
     row = b"; a comment of some length, as the records of a real file would take even longer to read\n"
     yield "comments", row * (limit // len(row)) + b"n1.big.test. 60 IN A 192.0.2.7\n"
     yield "one line", b"a" * limit
@@ -215,7 +218,7 @@ def long_files(limit: int) -> Iterator[tuple[str, bytes]]:
 
 
 def overrides(count: int) -> bytes:
-    """Return patterns that are tried on each endpoint."""
+    """Return the body of a drain whose patterns must be matched against every endpoint."""
     places = [f"s*{each % 1_000}.example.org/192.0.2.*" for each in range(min(count, 1_000))]
     return json.dumps({"endpoints": places, "action": "drain"}).encode()
 
@@ -304,7 +307,7 @@ def ask(address: str, method: str, path: str, body: bytes | None) -> tuple[int |
 
 
 def main() -> None:
-    """Ask all and print a line for each, the longest pause first."""
+    """Send all requests and print a line for each, the longest pause first."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pattern", nargs="?", default="*", help="which routes, such as 'POST /v1/*'")
     wanted = Glob(parser.parse_args().pattern)

@@ -1,4 +1,4 @@
-"""What schemathesis does not know by itself: bodies of JSON lines."""
+"""Teach Schemathesis to send bodies in the JSON Lines format."""
 
 import json
 from typing import Any

@@ -24,7 +24,7 @@ CHALLENGE = from_text("_acme-challenge.example.org")
 
 
 async def run_lego(directory: Path, api: str, acme: int, resolver: str) -> None:
-    """Ask for the certificate; fails with lego's own words."""
+    """Request the certificate with lego; a failure shows lego's output."""
     environment = os.environ | {
         "PDNS_API_URL": f"http://{api}",
         "PDNS_API_KEY": "any",

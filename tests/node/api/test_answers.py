@@ -69,7 +69,7 @@ NO_JSON = ("/v1/zones/{zone}/file", "/v1/backup")
 
 @pytest.fixture(name="full", scope="module")
 def _full(tmp_path_factory: pytest.TempPathFactory) -> Api:
-    """An API of a cluster that has some of everything that can be shown, also what is rarely there."""
+    """Return the API of a cluster with an example of everything it can show, however rare."""
     cluster = FakeCluster()
     cluster.do(SEED)
     leased = record("leased")

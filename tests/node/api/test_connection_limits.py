@@ -41,7 +41,7 @@ class Held:
         self.is_idle = not is_served
 
     def close_for(self, problem: Problem) -> None:
-        """Remember it."""
+        """Record the problem's code instead of closing anything."""
         self.problem = problem.code
 
 

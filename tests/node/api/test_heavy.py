@@ -28,14 +28,14 @@ PATIENCE_S = 20
 
 
 class Gate:
-    """Holds up whatever compares a name with a pattern, and says that it does."""
+    """A stand-in for pattern matching that blocks until the test sets ``opened``."""
 
     def __init__(self) -> None:
         self.reached = threading.Event()
         self.opened = threading.Event()
 
     def fits(self, *_: object) -> bool:
-        """Say no, later."""
+        """Set ``reached``, block until the gate opens or times out, and report no match."""
         self.reached.set()
         if not self.opened.wait(PATIENCE_S):
             self.opened.set()  # once is long enough

@@ -20,7 +20,7 @@ def post(api: Api, what: str, value: str = "one", fqdn: str = FQDN, **headers: s
 
 
 def values(cluster: FakeCluster) -> list[bytes]:
-    """Return what stands at the challenge's name."""
+    """Return the values of the records at the challenge's name."""
     rrset = cluster.state.zones[ZONE].get(from_text(FQDN), TXT)
     return sorted(rrset.rdatas) if rrset is not None else []
 

@@ -161,7 +161,10 @@ def send_all(api: Api, cases: Iterator[Case], check: Callable[[Route, httpx.Resp
 
 
 def names_limit(response: httpx.Response, limit: int) -> bool:
-    """DynDNS has the reason in a header."""
+    """Return whether a response rejects the request and mentions the limit.
+
+    DynDNS gives the reason in a header instead of the body.
+    """
     text = response.text + response.headers.get("Qdns-Warning", "")
     return response.status_code in (413, 422) and f" {limit} " in text.replace('"', " ").replace("<", " ")
 

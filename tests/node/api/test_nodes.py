@@ -15,7 +15,7 @@ from tests.support.api.status import read_node, read_status
 
 
 class Asked:
-    """Remembers what the leader was asked, and answers as told."""
+    """A stub for requests to the leader that records each call and returns a fixed outcome."""
 
     def __init__(self, outcome: Outcome) -> None:
         self.outcome = outcome

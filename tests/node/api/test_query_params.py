@@ -19,7 +19,7 @@ EMPTY = from_text("empty.example.org")
 
 @pytest.fixture(name="api", scope="module")
 def _api() -> Api:
-    """Two zones, two services of which one has nothing in DNS, and a record that is not answered with."""
+    """Return an API with two zones, a disabled record, and two services, one of them fully drained."""
     cluster = FakeCluster()
     cluster.do(SEED)
     off = msgspec.structs.replace(record("off"), disabled=True)

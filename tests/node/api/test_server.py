@@ -499,7 +499,10 @@ def test_connection_while_stopping(cluster: FakeCluster, ask: bytes, monkeypatch
     is_connected = asyncio.Event()
 
     async def sleep_after_connection(delay_s: float) -> None:
-        """Uvicorn pauses for only 0.1 s after it has told the others."""
+        """Delay Uvicorn's shutdown pause until the client has connected.
+
+        On its own, Uvicorn pauses for only 0.1 s after telling the existing connections to close.
+        """
         await is_connected.wait()
         await asyncio.sleep(delay_s)
 

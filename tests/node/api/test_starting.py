@@ -78,7 +78,7 @@ BODY = {"rdatas": ["192.0.2.1"]}
 
 
 class Behind:
-    """An API of a node that learns of some commands by its next barrier only."""
+    """The API of a lagging node, which applies the ``missed`` commands at its next linearizable read."""
 
     def __init__(self, cluster: FakeCluster, *missed: Any, **replica: Any) -> None:
         cluster.replica = replace(cluster.replica, **replica)

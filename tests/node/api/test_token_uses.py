@@ -24,7 +24,7 @@ CI = Identity("ci", ("read",), is_from_log=True)
 
 @pytest.fixture(name="used")
 def _used(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeCluster]:
-    """A cluster with two tokens, whose nodes note a use at once."""
+    """Return a cluster with two tokens, whose nodes record each use without delay."""
     monkeypatch.setattr("node.api.auth.authentication.TokenUses.__init__.__defaults__", ((0.0, 0.0),))
     for name, secret, scope in (("admin", ADMIN, "admin"), ("ci", SECRET, "read")):
         cluster.do(TOKEN.put(ApiToken(name, bytes.fromhex(digest_of(secret)), (scope,)), force=True))
@@ -32,12 +32,12 @@ def _used(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Fak
 
 
 def notes(cluster: FakeCluster) -> list[Any]:
-    """Return what was noted so far."""
+    """Return the ``RecordTokenUses`` commands in the log."""
     return [each.command for each in cluster.entries if isinstance(each.command, RecordTokenUses)]
 
 
 def seen(cluster: FakeCluster, *identities: Identity, turns: int = 1, **fields: Any) -> None:
-    """Let a node see these, so many times, and end what it began."""
+    """Record a use by each identity, ``turns`` times, and wait for the resulting writes."""
 
     async def go() -> None:
         uses = TokenUses(cluster.context(**fields))

@@ -114,7 +114,10 @@ def server(cluster: FakeCluster) -> Iterator[SerialServer]:
 
 @pytest.fixture(autouse=True)
 def answers(monkeypatch: pytest.MonkeyPatch) -> Answers:
-    """Let the other nodes answer so, one after the other; the last answer stays."""
+    """Script the responses of the other nodes.
+
+    Each node returns the items of its list in order, and then repeats the last one.
+    """
     by_node = {name: [PeerAnswer({"name": name})] for name in ("ns2", "ns3")}
 
     async def ask(_self: Peers, path: str, _replicas: object) -> dict[str, PeerAnswer]:
@@ -134,7 +137,7 @@ def _wait_for_dns_responses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Wait so long that only a result ends the request in time."""
+    """Raise the wait for all servers to an hour, so that no test passes by timing out."""
     monkeypatch.setattr(all_servers, "WAIT_S", 3_600.0)
 
 

@@ -25,7 +25,7 @@ from tests.support.probe.faulty_servers import eventually
 
 
 class Slow:
-    """Work in many small pieces, until it is let through or nobody waits for it."""
+    """A job that runs until the test sets ``gate`` or the request is cancelled."""
 
     def __init__(self) -> None:
         self.gate = threading.Event()
@@ -33,7 +33,7 @@ class Slow:
         self.ended = threading.Event()
 
     def work(self) -> Response:
-        """Ask before each piece whether to go on."""
+        """Wait for the gate, checking for cancellation every 10 ms."""
         self.begun.set()
         try:
             while not self.gate.wait(0.01):
@@ -59,7 +59,7 @@ def with_turns(act: Callable[[WorkerPool, Slow], Awaitable[Any]]) -> Any:
 async def crowd(
     turns: WorkerPool, slow: Slow, wait_disconnected: Callable[[], Awaitable[object]] = wait_forever
 ) -> list[Any]:
-    """Take all places, except the reserve, and return when one is at work."""
+    """Fill the pool except for its reserve, and return the tasks once a job has started."""
     asked = [
         asyncio.create_task(turns.run(slow.work, Holder(client), wait_disconnected)) for client in "aabbccdd"
     ]

@@ -69,7 +69,10 @@ def foreign_service(label: str, zone: Name = OTHER) -> PutService:
 
 @pytest.fixture(name="api")
 def _api(cluster: FakeCluster) -> Api:
-    """Indexes 2 to 5 are about others; 3 and 4 also about the client's zone."""
+    """Return an API with a client that is limited to example.org, and with objects of others.
+
+    Log entries 2 to 5 change the objects of others; 3 and 4 also change the client's zone.
+    """
     unknown = from_text("covert.test")
     others = (PutZone(OTHER, SETTINGS), PutZone(unknown, SETTINGS), *map(foreign_service, ("www", "covert")))
     for command in (
@@ -128,7 +131,7 @@ def urls(route: Route, zone: str) -> list[str]:
 
 
 def leaking(api: Api, routes: list[Route], *zones: str) -> set[str]:
-    """Return the routes whose responses show something of others."""
+    """Return the routes whose responses reveal objects that the client may not see."""
     form = fields(api.get("/new-zone", headers=OWN), name="a", type="A", new_ttl="9", action="delete")
 
     async def walk(client: httpx.AsyncClient) -> set[str]:

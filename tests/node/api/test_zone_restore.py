@@ -66,7 +66,10 @@ HOST = from_text("host", ZONE)
 
 @pytest.fixture(name="parent_ds", autouse=True)
 def _outside(monkeypatch: pytest.MonkeyPatch) -> set[bytes]:
-    """Let 192.0.2.11 be dead, and return the DS records of the parent zone."""
+    """Stub the probes, so that 192.0.2.11 is down, and the lookup of the parent's DS records.
+
+    Return the set of DS records, which the test can fill.
+    """
     rdatas: set[bytes] = set()
 
     async def find_ds(_zone: object) -> ParentDs:

@@ -71,7 +71,7 @@ class FakeNode:
             do_GET = do_PUT = do_DELETE = do_PATCH = do_POST = _serve  # noqa: N815
 
             def log_message(self, *_: object) -> None:
-                """Stay quiet."""
+                """Suppress the request log."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self._server.daemon_threads = True

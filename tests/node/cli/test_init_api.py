@@ -101,7 +101,7 @@ def test_renew_keeps_hosts(cluster: Qdns) -> None:
 
 
 def hosts(node: str = "ns1") -> tuple[str, ...]:
-    """Return whom a certificate of an API is for."""
+    """Return the hosts for which a node's API certificate is valid."""
     return hosts_in(x509.load_pem_x509_certificate(Path(f"tls/api/{node}.pem").read_bytes()))
 
 

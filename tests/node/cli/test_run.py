@@ -22,7 +22,7 @@ from tests.support.cli.results import Qdns
 
 @pytest.fixture(autouse=True)
 def _free_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A real demo may run on this machine."""
+    """Pretend that the demo's ports are free, because a real demo may run on this machine."""
     monkeypatch.setattr(demo, "unavailable_addresses", lambda _name, _listens: [])
 
 

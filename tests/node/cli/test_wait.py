@@ -83,7 +83,10 @@ def sleeper(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Sleeper:
 
 @pytest.fixture(autouse=True)
 def answers(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[PeerAnswer]]:
-    """Let the other nodes answer so, one after the other; the last answer stays."""
+    """Script the responses of the other nodes.
+
+    Each node returns the items of its list in order, and then repeats the last one.
+    """
     by_node = {name: [PeerAnswer({"name": name})] for name in ("ns2", "ns3")}
 
     async def ask(_self: Peers, _path: str, _replicas: object) -> dict[str, PeerAnswer]:

@@ -162,7 +162,7 @@ def test_serial_step() -> None:
 
 @dataclass
 class Log:
-    """One log for several nodes: what is proposed is applied at once, unless told otherwise."""
+    """A log shared by several nodes. It applies proposals at once, unless ``outcomes`` scripts them."""
 
     state: State = field(default_factory=State)
     proposed: list[tuple[str, Command]] = field(default_factory=list)

@@ -75,7 +75,7 @@ OWNER = '"heritage=external-dns,external-dns/owner=default,external-dns/resource
 
 
 def as_go_reads(zone: dict[str, Any]) -> dict[str, Any]:
-    """Check that a zone fits what the client's types hold."""
+    """Check that a zone's fields fit the types of the Go client, and return the zone."""
     for key, kind in GO_ZONE.items():
         assert type(zone[key]) is kind, key
     assert 0 < zone["serial"] <= INT32_MAX
@@ -88,7 +88,10 @@ def as_go_reads(zone: dict[str, Any]) -> dict[str, Any]:
 
 
 def external_dns(api: Api, *changes: dict[str, Any], status: int = 204) -> Any:
-    """Change records as it does: list the zones, then send a whole zone back with the changes as its RRsets."""
+    """Change records as external-dns does.
+
+    It lists the zones, and then sends a whole zone back with the changes as its RRsets.
+    """
     (zone,) = (as_go_reads(each) for each in ask(api, "GET", ZONES))
     assert zone["name"] == "example.org."
     sent = {key: value for key, value in zone.items() if value and key in GO_ZONE}  # what is empty is left out
@@ -231,7 +234,7 @@ EMPTY = {"content": "", "account": ""}
 
 
 def page(api: Api, zone: str) -> list[dict[str, Any]]:
-    """Return the RRsets as its table of records has them: a comment beside each record, without times."""
+    """Return the RRsets as PowerDNS-Admin shows them: one comment per record, without timestamps."""
     rrsets = [each for each in ask(api, "GET", f"{ZONES}/{zone}")["rrsets"] if each["records"]]
     for each in rrsets:
         assert set(each) == {"name", "type", "ttl", "records", "comments"}
@@ -244,7 +247,10 @@ def page(api: Api, zone: str) -> list[dict[str, Any]]:
 
 
 def save(api: Api, zone: str, wanted: list[dict[str, Any]]) -> list[str]:
-    """Save the table as it does: what differs is replaced, what is gone deleted, SOA apart; return what was sent."""
+    """Save the table of records as PowerDNS-Admin does, and return the changes sent.
+
+    Changed RRsets are replaced. Missing ones are deleted, except for the SOA.
+    """
     present = page(api, zone)
     replaced = [each | {"changetype": "REPLACE"} for each in wanted if each not in present]
     keys = {(each["name"], each["type"]) for each in wanted}
@@ -262,7 +268,7 @@ def save(api: Api, zone: str, wanted: list[dict[str, Any]]) -> list[str]:
 
 
 def row(name: str, type_: str, *contents_: str, comment: str = "", ttl: int = 60) -> dict[str, Any]:
-    """Return an RRset as its table has it."""
+    """Return an RRset in the form that ``page`` returns."""
     comments = [{"content": comment, "account": ""}, *(dict(EMPTY) for _ in contents_[1:])]
     records = [{"content": each, "disabled": False} for each in contents_]
     return {"name": name, "type": type_, "ttl": ttl, "records": records, "comments": comments}

@@ -46,7 +46,7 @@ def cluster() -> FakeCluster:
 
 
 class Watched:
-    """The monitor of one node; ``answers`` are the other nodes."""
+    """The problem monitor of one node; ``answers`` holds the responses of the other nodes."""
 
     def __init__(self, cluster: FakeCluster, **fields: Any) -> None:
         self.answers = peers(cluster)

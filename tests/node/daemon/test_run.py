@@ -97,7 +97,10 @@ def test_pending_requests_are_answered_at_shutdown() -> None:
 
 @pytest.fixture(autouse=True, scope="module")
 def _collect_frozen_garbage() -> Iterator[None]:
-    """These tests freeze the garbage of earlier ones, too. All else stays frozen, as ``conftest.py`` wants."""
+    """Collect the garbage that a test has frozen, which includes that of earlier tests.
+
+    All live objects are then frozen again, as ``conftest.py`` expects.
+    """
     yield
     gc.unfreeze()
     gc.collect()

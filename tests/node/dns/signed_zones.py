@@ -33,7 +33,7 @@ def signer(apex: Name, *, is_hashed: bool) -> Signer:
 
 @dataclass(frozen=True)
 class Elsewhere:
-    """How another signer signs a zone; with ``iterations`` it uses NSEC3."""
+    """A signer outside the cluster; with ``iterations`` it uses NSEC3."""
 
     keys: int = 1
     iterations: int | None = None

@@ -125,7 +125,7 @@ class Player(TimedState):
         self.do(CastVotes(node, votes))
 
     def all(self, letters: str, word: str) -> None:
-        """``all a down``: every node says so"""
+        """``all a down``: every node casts this vote"""
         for member in self.state.members:
             self.vote(member.name, letters, word)
 
@@ -172,7 +172,7 @@ class Player(TimedState):
         self.do(SetMaintenance(WWW, word == "on", from_ms, until_ms))
 
     def wait(self, seconds: str) -> None:
-        """``wait 30``: the leader looks at what is due, before and after"""
+        """``wait 30``: advance the clock by 30 s, applying the schedule before and after"""
         self.do(ApplySchedule(self.now_ms))
         self.now_ms += int(seconds) * 1000
         self.do(ApplySchedule(self.now_ms))
@@ -197,7 +197,7 @@ class Player(TimedState):
         ]
 
     def reason(self, letters: str, *words: str) -> None:
-        """``reason a forced up``: the word for why"""
+        """``reason a forced up``: check why an endpoint is published or withdrawn"""
         reasons = dict(current_selection(self.known).reasons)
         assert [" ".join(words)] * len(letters) == [reasons[LETTERS[letter]] for letter in letters]
 
@@ -208,7 +208,7 @@ class Player(TimedState):
         assert text in text_, text_
 
     def ttl(self, seconds: str) -> None:
-        """``ttl 300``: of every record that stands in DNS"""
+        """``ttl 300``: check the TTL of every published record"""
         node = self.state.zones[ZONE].node(WWW)
         assert node is not None
         assert {int(seconds)} == {rrset.ttl for rrset in node.rrsets}
@@ -217,7 +217,7 @@ class Player(TimedState):
         assert (word == "on") == self.known.fail_open
 
     def told(self, kind: str, count: str = "1") -> None:
-        """``told service.down 1``: so many events of a kind since the last time this was asked"""
+        """``told service.down 1``: check the number of events of this kind since the last such check"""
         assert int(count) == self.kinds.count(kind)
         self.kinds = [each for each in self.kinds if each != kind]
 

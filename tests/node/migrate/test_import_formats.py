@@ -75,7 +75,7 @@ CASES = {
 
 
 def read(source: str) -> tuple[Preview, str]:
-    """Return the preview before the cluster is asked, and all that is said of what is not imported."""
+    """Read a source without a cluster; return the preview, and its notes, skips and losses as text."""
     preview = read_zones(read_source(source, SourceOptions()), ())
     lines = [*preview.notes, *(f"{zone.name}: {zone.reason}" for zone in preview.skipped)]
     for losses in preview.losses.values():

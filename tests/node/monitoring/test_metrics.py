@@ -35,12 +35,12 @@ def read(text: str) -> dict[tuple[str, Labels], float]:
 
 
 def at(found: dict[tuple[str, Labels], float], name: str, **labels: str) -> float:
-    """Return one sample of ours."""
+    """Return the value of the metric ``qdns_NAME`` with these labels."""
     return found[f"qdns_{name}", frozenset(labels.items())]
 
 
 def answers() -> dict[str, Any]:
-    """Return what a DNS server has counted."""
+    """Return example counters of a DNS server."""
     counted = Counters()
     counted.queries.update({("udp", "A"): 7, ("tcp", "TXT"): 2})
     counted.responses.update({"NOERROR": 8, "NXDOMAIN": 1})
@@ -51,7 +51,7 @@ def answers() -> dict[str, Any]:
 
 @pytest.fixture(name="busy")
 def _busy(cluster: FakeCluster) -> Api:
-    """Give a node something of everything."""
+    """Return the API of a node that has data for every kind of metric."""
     cluster.vote("192.0.2.10", True)
     cluster.vote("192.0.2.11", False, "ns1", "ns2")
     cluster.do(ReportPush("knot", "ns2", 2, True))

@@ -21,5 +21,5 @@ def small_trust_store(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def _use_small_trust_store(monkeypatch, small_trust_store):
-    """Loading the system's CAs takes longer than most of these tests."""
+    """Use the small trust store, as loading the system's CAs takes longer than most of these tests."""
     monkeypatch.setenv("SSL_CERT_FILE", str(small_trust_store))

@@ -48,7 +48,7 @@ CHANGES = st.one_of(
 
 
 def definitions(state: State) -> dict[str, Any]:
-    """Return what operators decide."""
+    """Return the parts of a State that operators define, such as zones, records and overrides."""
     services = state.services.values()
     managed = {each.service.fqdn for each in services}
     return {

@@ -46,7 +46,7 @@ def new_memory(fd_user: Callable[[int], object] = lambda _: None) -> CaptureMemo
 
 
 class Answerer:
-    """The compiled reader or the main process, with its memory."""
+    """Answers queries with the compiled reader or the main process, and captures them in ``memory``."""
 
     def __init__(self, *, is_compiled: bool) -> None:
         self._is_compiled = is_compiled

@@ -67,7 +67,7 @@ UNUSED: dict[str, list[tuple[Any, str]]] = {
 
 
 def forbidden(part: str) -> ExitStack:
-    """Let every call of a part fail."""
+    """Patch an unused part of PySyncObj so that any call to it fails the test."""
 
     def fail(*_arguments: object, **_keywords: object) -> None:
         raise AssertionError(f"the library's {part} are used")

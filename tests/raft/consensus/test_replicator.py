@@ -34,7 +34,7 @@ def entries_of(sent: list[tuple[str, dict[str, Any]]], name: str) -> list[list[t
 
 
 def recorded_before_sync(harness: CoreHarness, value: Callable[[], int]) -> list[int]:
-    """Return what fills with something recorded whenever the journal is about to wait for the disk."""
+    """Return a list to which ``value()`` is appended whenever the journal is about to sync."""
     recorded: list[int] = []
     sync = harness.journal.sync
 

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.usefixtures("both_event_loops")
 
 @pytest.fixture(autouse=True)
 def _keep_silent_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only the limit on their number may close them, however slowly the test opens them."""
+    """Extend the handshake timeout, so that only the connection limit closes silent connections."""
     monkeypatch.setattr("raft.network.connection.HANDSHAKE_MAX_S", 120.0)
 
 

@@ -66,7 +66,7 @@ class Writer:
         return list(self.entries), self.term, self.vote
 
     def work(self, journal: WalJournal) -> None:
-        """Go on until the power is lost."""
+        """Apply random operations to the journal until the disk raises ``PowerLost``."""
         self.possible = [self.contents]
         operations = (
             [self.add] * 8

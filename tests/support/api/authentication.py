@@ -10,11 +10,11 @@ SECRET = "qdns_ci_0123456789"
 
 
 def with_token(cluster: FakeCluster, *scopes: str, **fields: Any) -> Api:
-    """Return an API that asks everybody for a token, and one token it knows."""
+    """Return an API that requires authentication and accepts one token."""
     token = Token("ci", hashlib.sha256(SECRET.encode()).hexdigest(), scopes)
     return Api(cluster, tokens=(token,), trusted_loopback=False, **fields)
 
 
 def bearer(secret: str = SECRET) -> dict[str, str]:
-    """Return the headers that show a secret."""
+    """Return the headers that send a secret as a bearer token."""
     return {"Authorization": f"Bearer {secret}"}

@@ -50,7 +50,7 @@ SETTINGS = ZoneSettings(nameservers=(from_text("ns1.example.org"),), contact=fro
 
 @dataclass(frozen=True)
 class Peer(PeerStatus):
-    """Another member as the log sees it."""
+    """The Raft status of another member, which is connected by default."""
 
     name: str
     address: str = "127.0.0.2:7300"
@@ -63,7 +63,7 @@ class Peer(PeerStatus):
 
 @dataclass(frozen=True)
 class Replica(RaftStatus):
-    """What the log says of itself."""
+    """The Raft status of this node; by default it is ns1, the leader of three healthy voters."""
 
     node: str = "ns1"
     role: str = "leader"
@@ -89,7 +89,10 @@ class Replica(RaftStatus):
 
 @dataclass
 class FakeCluster:
-    """The State, the commands that were proposed, and what the next proposal comes to."""
+    """A cluster without Raft that applies each command at once.
+
+    ``entries`` records the commands. Set ``refusal`` to make proposals and linearizable reads fail.
+    """
 
     state: State = field(default_factory=lambda: State(format=FORMAT))
     replica: Replica = field(default_factory=Replica)
@@ -147,7 +150,7 @@ class FakeCluster:
         allow_empty: bool = False,
         check_rights: Callable[[], None] = lambda: None,
     ) -> Outcome:
-        """Apply at once, or fail as told."""
+        """Apply the command at once, or return ``refusal`` if the test has set it."""
         check_rights()
         if self.refusal is not None:
             return self.refusal
@@ -168,11 +171,11 @@ class FakeCluster:
         return Committed(self.state.index, result)
 
     async def read_index(self, timeout_s: float) -> Outcome:
-        """Everything is applied already."""
+        """Return ``refusal`` if it is set, or else the current index without waiting."""
         return self.refusal or Committed(self.state.index, None)
 
     async def wait_applied(self, index: int, timeout_s: float) -> bool:
-        """Nothing is ever on its way."""
+        """Return at once whether the index is applied; this fake never has pending entries."""
         return self.state.index >= index
 
     def subscribe(self, listener: Listener) -> Callable[[], None]:
@@ -181,7 +184,7 @@ class FakeCluster:
         return lambda: self.listeners.remove(listener)
 
     def vote(self, address: str, up: bool, *nodes: str, fqdn: Name = WWW, evidence: str = "") -> None:
-        """Let nodes say what they think of an endpoint."""
+        """Cast a health vote on an endpoint for each of these nodes, by default for all three."""
         for node in nodes or ("ns1", "ns2", "ns3"):
             self.do(
                 CastVotes(

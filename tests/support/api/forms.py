@@ -18,12 +18,12 @@ def fields(page: httpx.Response, **more: str) -> dict[str, str]:
 
 
 def send(api: Api, path: str, /, **more: str) -> httpx.Response:
-    """Fill in and send a form that stands on a page."""
+    """Load a page, fill in its form, and submit it."""
     return api.call("POST", path, data=fields(api.get(path), **more))
 
 
 def hidden(page: httpx.Response) -> dict[str, str]:
-    """Return what the form of a preview sends by itself."""
+    """Return the values of the hidden inputs and text areas of a preview page."""
     found = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)"', page.text)
     found += re.findall(r'<textarea name="(\w+)"[^>]*>([^<]*)<', page.text)
     return {name: html.unescape(value) for name, value in found}

@@ -4,5 +4,5 @@ import re
 
 
 def text(html: str) -> str:
-    """Return what a reader sees, with single blanks."""
+    """Return the visible text of a page, with whitespace collapsed."""
     return " ".join(re.sub(r"<[^>]*>", " ", html).split())

@@ -13,5 +13,5 @@ WIDER = msgspec.structs.replace(FILE, zones=(msgspec.structs.replace(SEED.zones[
 
 
 def post(api: Api, path: str, desired: DesiredState = WIDER, headers: Any = None, **more: Any) -> Any:
-    """Send what a file says."""
+    """POST the desired state of a configuration file."""
     return api.call("POST", path, content=encode(desired, **more), headers=headers)

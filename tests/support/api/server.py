@@ -22,7 +22,7 @@ def serve(
     limit_s: float = 20,
     **fields: Any,
 ) -> Any:
-    """Run work against a started server and stop it, within a time."""
+    """Start an API server, run ``work`` against it for at most ``limit_s``, and stop it."""
 
     async def go() -> Any:
         server = ApiServer(settings, cluster.context(**fields))
@@ -48,7 +48,7 @@ async def stop_without_pauses(server: ApiServer) -> None:
 
 
 async def until(is_so: Callable[[], bool]) -> None:
-    """Wait until something is so, at most 20 s."""
+    """Wait up to 20 s for a condition to hold."""
     async with asyncio.timeout(20):
         while not is_so():  # noqa: ASYNC110
             await asyncio.sleep(0.005)

@@ -13,10 +13,10 @@ def digest_of(secret: str) -> str:
 
 
 def body(*scopes: str, secret: str = SECRET, **more: Any) -> dict[str, Any]:
-    """Return what creates a token."""
+    """Return the body of a request that creates a token."""
     return {"sha256": digest_of(secret), "scopes": list(scopes), **more}
 
 
 def bearer(secret: str) -> dict[str, str]:
-    """Return the headers that show a secret."""
+    """Return the headers that send a secret as a bearer token."""
     return {"Authorization": f"Bearer {secret}"}

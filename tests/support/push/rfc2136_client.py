@@ -21,7 +21,7 @@ def desired(*texts: str, known: tuple[str, ...] = (), name: str = "www", ttl: in
 
 
 async def no_guard() -> None:
-    """Let everything pass."""
+    """A guard that never stops an update."""
 
 
 def push(client: Any, *rrsets: DesiredRRset, **options: Any) -> tuple[PushReplacement, ...]:

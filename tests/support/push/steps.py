@@ -215,7 +215,10 @@ class Steps:
         server.is_tampered = False
 
     async def check_outage(self) -> None:
-        """It is noticed although nothing is due. Each node may need two attempts of 4 seconds."""
+        """Check that an unreachable target is reported although no push is due, and recovers.
+
+        Each node may need two attempts of 4 seconds to notice the outage.
+        """
         if self.server.reported_state == "idle":
             return
         self.server.unreachable_for = set(NODES)

@@ -13,7 +13,7 @@ def _damaged_files(incident: Incident, node: int) -> str:
 
 
 def _write_snapshots(incident: Incident, *nodes: int) -> None:
-    """A quiet node takes a snapshot after entries of 1 MiB."""
+    """Write until these nodes have a snapshot, which an idle node takes after 1 MiB of entries."""
     rdatas = [f'"{number:03}{"x" * 240}"' for number in range(200)]
     for number in range(25):
         incident.put(nodes[0], "/v1/zones/example.org/rrsets/big.example.org/TXT", {"rdatas": rdatas[number:]})

@@ -17,7 +17,7 @@ from tests.support.nodes import ask
 
 @contextlib.contextmanager
 def start(folder: Path) -> Iterator[SimpleNamespace]:
-    """The commands create the nodes, so ``Incident`` gets none."""
+    """Start two machines without nodes; the scenario's commands create the nodes."""
     with started_machines(folder, 2) as machines, machines.lab.entered():
         yield SimpleNamespace(machines=machines, nodes=SimpleNamespace(folder=machines.home(1), numbers=()))
 

@@ -125,7 +125,7 @@ def main_process_stopped(incident: Incident) -> None:
 
 
 def _empty(directory: Path) -> None:
-    """The directory itself is a mount point."""
+    """Delete the contents of a directory. The directory itself stays, as it is a mount point."""
     for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path)

@@ -62,7 +62,7 @@ def _edit_config(nodes: Nodes, old: str, new: str) -> None:
 
 
 def _cert(nodes: Nodes, *words: str) -> subprocess.CompletedProcess[str]:
-    """All nodes share one folder, so there is nothing to copy afterwards."""
+    """Run ``qdns cert`` in the folder that all nodes share, so that nothing needs copying."""
     command = [sys.executable, "-m", "node", "cert", *words, "--directory", str(nodes.folder)]
     return subprocess.run(command, check=False, capture_output=True, text=True, cwd=ROOT, timeout=PATIENCE_S)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Says that it is ready, and that ns1 leads."""
+    """Reports that the node is ready and that ns1 is the leader."""
 
     def do_GET(self) -> None:
         body = json.dumps({"name": "stub", "leader": "ns1"}).encode()
@@ -26,7 +26,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Stay quiet."""
+        """Suppress the request log."""
 
 
 def main() -> None:

@@ -32,7 +32,7 @@ OTHER_ZONE = dns.message.make_query("www.two.", "NSEC").to_wire()
 
 @pytest.fixture(autouse=True)
 def without_pings(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pings make a worker clear its backlog from time to time."""
+    """Turn off the supervisor's pings, which would make a worker clear its backlog."""
     monkeypatch.setattr(supervisor, "_PING_INTERVAL_S", math.inf)
     monkeypatch.setattr(supervisor, "_HUNG_S", math.inf)
 

@@ -122,7 +122,7 @@ def test_connection_with_transfer_is_not_idle() -> None:
 
 
 def use_table(server: DnsServer) -> AnswerTable:
-    """Answer from a table what it has; the caller keeps it."""
+    """Let the server answer TCP queries from an answer table, which the caller must keep alive."""
     if load_library() is None:
         pytest.skip("the compiled reader was not built")
     table = AnswerTable(server.view().zones)

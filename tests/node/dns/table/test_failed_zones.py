@@ -52,7 +52,10 @@ def address(last: int) -> RRset:
 
 
 def assert_fails_alone(table: AnswerTable) -> None:
-    """``is_answered`` also compares the responses: the alias has the bad zone's address, or its serial."""
+    """Check that the table answers for the good zone, and only the bad zone has failed.
+
+    ``is_answered`` also compares the responses: the alias has the bad zone's address, or its serial.
+    """
     assert failed_zones() == ["bad.good"]
     assert not is_answered(table, "www.bad.good.", A)
     assert not is_answered(table, "missing.bad.good.", A)

@@ -46,7 +46,10 @@ def main(path: Path) -> None:
     publish = table.writer.heap.publish
 
     def publish_and_wait(word: int, value: int) -> None:
-        """Let the reader see each state, before a later store could make up for a missing order."""
+        """Publish a value, and wait until the reader has seen it.
+
+        Otherwise a later store could hide a missing memory barrier.
+        """
         publish(word, value)
         library.await_round()
 

@@ -254,7 +254,10 @@ def test_address_in_use_error(tmp_path: Path) -> None:
 
 
 def open_files() -> set[tuple[str, Path]]:
-    """Return numbers and targets: files of earlier tests may be closed at any time."""
+    """Return the number and the target of each open file descriptor.
+
+    A count would not do, because files of earlier tests may be closed at any time.
+    """
     gc.collect()
     return {(each.name, each.resolve()) for each in list(Path("/proc/self/fd").iterdir()) if each.exists()}
 

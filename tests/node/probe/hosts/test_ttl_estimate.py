@@ -28,7 +28,10 @@ def reported(resolver: Resolver, lookups: int, former: int | None = None) -> lis
 
 
 def busy_cache(ttl_s: int, age_s: float = 0, period_s: int | None = None) -> Resolver:
-    """Other clients make it fetch the record again as soon as it has expired. Its clock has whole seconds."""
+    """Return a resolver whose cached TTL counts down in whole seconds, and then starts over.
+
+    This models a cache whose other clients make it fetch the record again as soon as it has expired.
+    """
     return lambda now_s: ttl_s - int(now_s + age_s) % (period_s or ttl_s)
 
 

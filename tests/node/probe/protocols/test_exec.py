@@ -106,7 +106,7 @@ def test_process_group_is_killed(ending, tmp_path, monkeypatch):
         return reading.called and pid_file.exists() and len(pid_file.read_text().split()) == 2
 
     def expire_after_start(deadline):
-        """On a busy machine, the start may take longer than the timeout."""
+        """Postpone the deadline until the program has started, which can take long on a busy machine."""
         if has_started():
             expire(deadline)
         else:

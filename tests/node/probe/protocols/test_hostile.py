@@ -175,7 +175,7 @@ def test_redirects_proxies_and_netrc_are_ignored(authority, monkeypatch, tmp_pat
 
 
 class AlreadyRead:
-    """A reader after its request was read."""
+    """A stream reader that has nothing left, because the request was already read."""
 
     async def readuntil(self, _):
         return b""

@@ -1,4 +1,4 @@
-"""Every command of the documents is one that there is, with the options that it has; every configuration is TOML of ours."""
+"""The documentation uses only existing commands and options, and valid configurations."""
 
 from pathlib import Path
 

@@ -1,4 +1,7 @@
-"""docs/reference/dns.md: its configurations load, and its list of RFCs is complete. tests/live/docs/test_dns.py runs the rest."""
+"""The configurations in docs/reference/dns.md load, and its list of RFCs is complete.
+
+tests/live/docs/test_dns.py runs the rest of the page.
+"""
 
 import re
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""docs/reference/integrations.md: converted configurations. tests/live/docs/test_integrations.py runs the other programs."""
+"""Check the converted configurations in docs/reference/integrations.md.
+
+tests/live/docs/test_integrations.py runs the other programs.
+"""
 
 from pathlib import Path
 

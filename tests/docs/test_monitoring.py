@@ -1,4 +1,7 @@
-"""The reference lists all metrics, alerts, problems and events. tests/live/docs/test_monitoring.py runs its commands."""
+"""The reference lists all metrics, alerts, problems and events.
+
+tests/live/docs/test_monitoring.py runs its commands.
+"""
 
 import re
 import time

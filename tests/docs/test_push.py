@@ -1,4 +1,7 @@
-"""docs/reference/push.md: its configurations load, and it lists all providers. tests/live/docs/test_push.py runs the rest."""
+"""The configurations in docs/reference/push.md load, and it lists all providers.
+
+tests/live/docs/test_push.py runs the rest of the page.
+"""
 
 import re
 from pathlib import Path

@@ -1,4 +1,7 @@
-"""The formula of docs/reference/health.md for the time in which a failed server leaves, apart from the product's code."""
+"""The time within which a failed server must be withdrawn.
+
+This is the formula of docs/reference/health.md, written independently of the product's code.
+"""
 
 from collections.abc import Collection
 

@@ -279,7 +279,10 @@ class FailoverRun:
     # --- waiting -----------------------------------------------------------------------------------
 
     async def _wait_until_all_are_up(self) -> None:
-        """Wait until each running node votes up on everything, and end the holds. Then the promise covers all servers."""
+        """Wait until each running node votes up on everything, and end the holds.
+
+        Then the promise covers all servers.
+        """
         cluster = self._cluster
 
         def is_up(row: Row) -> bool:

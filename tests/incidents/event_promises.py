@@ -80,7 +80,10 @@ def is_calm(cluster: IncidentCluster, from_s: float, until_s: float) -> bool:
 class Outage:
     is_muted: bool = False
     is_confirmed: bool = True
-    """False while the receiver need not know of an outage that began muted, as before the first probes after a drain."""
+    """Whether the receiver must know of the outage by now.
+
+    It can be False for an outage that began muted, for example until the first probes after a drain.
+    """
     awaits_probes: bool = False
     """Whether the verdict is only left over: a drain has just ended, or the host name has a new address."""
     is_held: bool = False
@@ -162,7 +165,10 @@ class AlertBook:
         self._implied: set[AlertKey] = set()
         """Fail-open of which people have not heard, because the service was down."""
         self._failed_hosts: set[str] = set()
-        """Host names that have lost a failed address in this entry. That counts even if the remaining ones are drained."""
+        """Host names that have lost a failed address in this entry.
+
+        That counts even if the remaining ones are drained.
+        """
         self._outages: dict[AlertKey, Outage] = {}
         self._maintenance_starts: dict[str, tuple[int, int]] = {}
         """The position of the event that began the latest maintenance of each service."""

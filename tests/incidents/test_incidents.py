@@ -1,4 +1,7 @@
-"""Receivers hear of every outage and of its end. ``QDNS_INCIDENTS_SEEDS=100-199`` runs other seeds, and ``=7`` only one."""
+"""Receivers are notified of every outage and of its end.
+
+Set ``QDNS_INCIDENTS_SEEDS`` to a range such as ``100-199`` to run other seeds, or to ``7`` to run only one.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -34,7 +37,8 @@ FILTERS = (
 SERVICE_SEEDS = (*range(8), 50, 70)
 """In seed 1, a host name goes down in the entry that leaves it with only drained addresses.
 
-In 50, an endpoint is reported again in the entry that removes it. In 70, one entry ends a drain and starts a maintenance.
+In 50, an endpoint is reported again in the entry that removes it. In 70, one entry ends a drain and
+starts a maintenance.
 """
 NODE_SEEDS = (*range(9), 57)
 """In the last one, a critical problem returns as a warning before the pager has accepted its end."""

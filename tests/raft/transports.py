@@ -19,7 +19,10 @@ DEADLINE_S = 60.0
 
 
 class TransportNode:
-    """A transport and a record of its callbacks. ``settings`` are fields of ``RaftSettings``, the rest of ``LocalIdentity``."""
+    """A transport and a record of its callbacks.
+
+    ``settings`` holds fields of ``RaftSettings``. Unknown keywords are fields of ``LocalIdentity``.
+    """
 
     def __init__(
         self, name: str, *, security: bytes | TlsFiles | None = SECRET, cluster: str = "c1", **more: Any

@@ -87,7 +87,8 @@ class ClusterChecker:
     def _check_count(self, command: bytes) -> None:
         if self.places[command] > self.tries[command]:
             raise Violation(
-                f"{describe(command)} is applied {self.places[command]} times, of {self.tries[command]} tries not refused"
+                f"{describe(command)} is applied {self.places[command]} times, "
+                f"of {self.tries[command]} tries not refused"
             )
 
     # --- who belongs to the cluster -------------------------------------------------------------------

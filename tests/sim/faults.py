@@ -94,7 +94,10 @@ class FaultInjector:
     # --- machines -------------------------------------------------------------------------------------
 
     def _must_run(self, name: str) -> bool:
-        """Return whether a node has data only in memory. Its end would be the loss of a disk, which needs an operator."""
+        """Return whether a node has data only in memory.
+
+        Stopping such a node would amount to losing a disk, which needs an operator.
+        """
         return bool(self._cluster.machines[name].disk.damaged)
 
     def _damage_files(self) -> None:

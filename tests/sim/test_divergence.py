@@ -395,7 +395,10 @@ def test_late_digest_of_an_upgraded_node_starts_no_repair(monkeypatch: pytest.Mo
 
 
 def test_second_digest_for_one_comparison_does_not_make_the_source_repair_itself() -> None:
-    """A node takes its state twice if another node's digest overtakes the leader's request. A repair may lie between."""
+    """A node captures its state twice if another node's digest overtakes the leader's request.
+
+    A repair may happen between the two.
+    """
     with cluster_to_damage(snapshot_entries=20) as cluster:
         disagree_after_upgrade(cluster)
         sent = cluster.sent_by("n1")

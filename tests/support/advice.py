@@ -10,17 +10,22 @@ ROOT = Path(__file__).parents[2]
 
 _VERBS = r"delete|remove|empty|wipe|erase|clear|purge|discard|drop|reset|move|rename|replace|overwrite|recreate"
 _DATA = (
-    r"data(?: director(?:y|ies))?|director(?:y|ies)|folders?|volumes?|disks?|journal|snapshots?|checkpoint|nodes?|voters?"
+    r"data(?: director(?:y|ies))?|director(?:y|ies)|folders?"
+    r"|volumes?|disks?|journal|snapshots?|checkpoint|nodes?|voters?"
     r"|replicas?|machines?|pods?|PVCs?|away|aside|/var/lib\S*|\{[\w.]*(?:dir|directory|root|folder|path)\}"
 )
 _COMMANDS = (
     r"node (?:replace|delete|remove|set-aside)\b|force-new-cluster|qdns restore|\brm -\w*r|\bmv [-/]"
-    r"|create a new cluster from|node repair --from|(?<![\w.-])(?:delete|remove) (?:the|this|that|its) (?:\w+ )?files?\b"
+    r"|create a new cluster from|node repair --from"
+    r"|(?<![\w.-])(?:delete|remove) (?:the|this|that|its) (?:\w+ )?files?\b"
     r"|down (?:-v|--volumes)|volume (?:rm|prune)|kubectl delete|\{(?:recovery|rejoin|start_over)_advice\b"
     r"|#(?:lost-data-directory|damaged-data-directory|use-a-machine-again)\)|\[(?:create a new cluster|restore)\]"
 )
 _ADVICE = re.compile(
-    rf"(?<![\w.-])(?<!\ban )(?<!three )(?<!leave )(?:{_VERBS}) (?:[^\s.;:|,]+ ){{0,4}}?[`(]?(?:{_DATA})(?![\w'-])|{_COMMANDS}",
+    (
+        rf"(?<![\w.-])(?<!\ban )(?<!three )(?<!leave )(?:{_VERBS}) "
+        rf"(?:[^\s.;:|,]+ ){{0,4}}?[`(]?(?:{_DATA})(?![\w'-])|{_COMMANDS}"
+    ),
     re.IGNORECASE,
 )
 _DESTRUCTION = re.compile(
@@ -69,7 +74,10 @@ def find_advice() -> Iterator[Text]:
 
 
 def _strings(tree: ast.AST, name: str, *, has_public_docstrings: bool) -> Iterator[tuple[str, str]]:
-    """Yield each string with the name of its function or constant. Docstrings count only as --help or in the API's schema."""
+    """Yield each string with the name of its function or constant.
+
+    Docstrings count only if they appear in --help or in the API's schema.
+    """
     for node in ast.iter_child_nodes(tree):
         if isinstance(node, ast.JoinedStr):
             parts = (part.value if isinstance(part, ast.Constant) else _field(part) for part in node.values)

@@ -100,7 +100,12 @@ class Nodes:
         more: str = "",
         **health: Any,
     ) -> None:
-        """``raft`` and ``dns`` are lines of these tables, ``more`` is further configuration, ``grant`` the grant of the TSIG key. ``around`` returns words before the command of a node."""
+        """Write the configuration of the cluster.
+
+        ``raft`` and ``dns`` are lines for the tables of these names, ``more`` is further configuration, and
+        ``grant`` is the grant of the TSIG key. ``around`` takes the number of a node and returns a prefix
+        for its command.
+        """
         self.lab = lab
         self.folder = folder
         self._raft = raft
@@ -138,7 +143,8 @@ class Nodes:
             for number in self.numbers
         )
         push = "".join(
-            f'[[push]]\nname = "{name}"\ntype = "rfc2136"\nserver = "{server}"\nzones = ["example.org"]\ntsig = "push"\n\n'
+            f'[[push]]\nname = "{name}"\ntype = "rfc2136"\n'
+            f'server = "{server}"\nzones = ["example.org"]\ntsig = "push"\n\n'
             for name, server in targets.items()
         )
         text = CONFIG.format(
@@ -157,7 +163,11 @@ class Nodes:
         (self.folder / "cluster.toml").write_text(text)
 
     def start(self, *numbers: int, program: Sequence[str] = ("-m", "node"), code: Path = ROOT) -> None:
-        """Start some nodes, or all; ``program`` are the arguments of Python that run ``qdns``, ``code`` is its folder."""
+        """Start these nodes, or all of them.
+
+        ``program`` holds the arguments with which Python runs ``qdns``, and ``code`` is the folder
+        of its source.
+        """
         for number in numbers or self.numbers:
             self._processes[number] = self._run(number, code, *program, "run")
 
@@ -243,7 +253,10 @@ class Nodes:
         return dict(answer.json())
 
     def leader(self, among: set[int] | None = None) -> int:
-        """Wait until a node calls itself leader; return its number. A busy machine can cause an election at any time."""
+        """Wait until a node calls itself leader; return its number.
+
+        A busy machine can cause an election at any time.
+        """
         number = None
 
         def is_elected() -> bool:
@@ -280,7 +293,10 @@ class Nodes:
         self.leader()
 
     def wait_connected(self, *numbers: int) -> None:
-        """Wait until these nodes, or all, have had a reply from every other node. A ready node may know only the leader."""
+        """Wait until these nodes, or all, have had a reply from every other node.
+
+        A ready node may know only the leader.
+        """
 
         def has_all_replies(number: int) -> bool:
             metrics = self.api("GET", number, "/metrics", timeout_s=START_S).text
@@ -350,7 +366,10 @@ def three_nodes(
     link: Link | None = None,
     code: Path = ROOT,
 ) -> Iterator[Nodes]:
-    """Start three nodes and wait until they are ready; ``link`` connects each two. This thread is in the lab's network meanwhile."""
+    """Start three nodes and wait until they are ready.
+
+    ``link`` applies between each pair of nodes. During the block, this thread is in the lab's network.
+    """
     folder.chmod(0o755)
     lab = Lab(3)
     nodes = Nodes(

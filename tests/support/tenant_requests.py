@@ -1,7 +1,7 @@
 """Requests of a tenant over every way to write, and a cluster in this process that serves them.
 
-``requests(size)`` generates them, ``TenantCluster.send`` sends one. The handlers, the transfer client and the state machine
-are the real ones. ``TenantCluster.entries`` has the log entries that were made.
+``requests(size)`` generates them, ``TenantCluster.send`` sends one. The handlers, the transfer client and the
+state machine are the real ones. ``TenantCluster.entries`` has the log entries that were made.
 """
 
 import asyncio
@@ -306,7 +306,10 @@ def _records(draw: st.DrawFn, zone: str, size: int) -> Records:
 
 @st.composite
 def _rrsets(draw: st.DrawFn, zone: str, size: int) -> tuple[Records, ...]:
-    """Draw an RRset with up to ``size`` records. Up to ``size`` single records follow, at the same name or at others."""
+    """Draw an RRset with up to ``size`` records.
+
+    Up to ``size`` single records follow, at the same name or at others.
+    """
     first = draw(_records(zone, size))
     count = draw(_counts(size))
     shape = draw(st.sampled_from(("alone", "same name", "other names")))

@@ -46,7 +46,10 @@ class Client:
     def request(
         self, method: str, path: str, body: Any = None, headers: Mapping[str, str] = NONE
     ) -> tuple[str, Any]:
-        """Return ``ok`` or an error code, and the response. The code is ``unsent`` without a connection and ``outcome_unknown`` without a response."""
+        """Return ``ok`` or an error code, and the response.
+
+        The code is ``unsent`` without a connection and ``outcome_unknown`` without a response.
+        """
         if not self.connect():
             return "unsent", None
         assert self._connection is not None

@@ -287,7 +287,10 @@ class Observer:
         responses, explained = self._nodes.explain(resolver, name, type_)
         answered = {record for response in responses for record in response.records}
         if explained.records != answered or {response.rcode for response in responses} != {explained.rcode}:
-            detail = f"{resolver} has {sorted(map(str, answered))}, explain {explained.rcode} {sorted(map(str, explained.records))}"
+            detail = (
+                f"{resolver} has {sorted(map(str, answered))}, "
+                f"explain {explained.rcode} {sorted(map(str, explained.records))}"
+            )
             raise BrokenPromise("explain differs", detail)
 
     def _check_signatures(self, resolver: Resolver, name: str, type_: str) -> None:

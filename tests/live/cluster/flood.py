@@ -1,4 +1,7 @@
-"""Open many connections: ``python flood.py COUNT ADDRESS:PORT ...``. The number of connections is printed at the end of the input."""
+"""Open many connections: ``python flood.py COUNT ADDRESS:PORT ...``.
+
+The number of connections is printed at the end of the input.
+"""
 
 import asyncio
 import os

@@ -139,7 +139,10 @@ class HealthCluster:
 
     @contextlib.contextmanager
     def follow_events(self, kind: str) -> Iterator[Callable[[], list[tuple[int, int]]]]:
-        """Run ``qdns event list --follow``; yields a function that returns the index and number of the events so far."""
+        """Run ``qdns event list --follow`` during the block.
+
+        Yield a function that returns the index and number of each event printed so far.
+        """
         urls = ",".join(f"http://{self.lab.address(number)}:{API_PORT}" for number in self.nodes.numbers)
         words = [sys.executable, "-m", "node", "event", "list", "--follow", "--kind", kind, "-o", "jsonl"]
         path = self.nodes.folder / "followed"

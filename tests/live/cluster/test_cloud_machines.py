@@ -51,7 +51,7 @@ class Cloud:
                 chain from {{ type nat hook postrouting priority 100; ip saddr {PRIVATE} snat to {PUBLIC}; }}
                 chain own {{ type filter hook input priority 0; ip daddr {PUBLIC} {"drop" if inside == "drops" else "accept"}; }}
             }}
-        """
+        """  # noqa: E501
         self.lab.inside(lambda: subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True))
 
     def qdns(self, line: str) -> subprocess.CompletedProcess[str]:

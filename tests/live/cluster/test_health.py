@@ -45,7 +45,11 @@ def _cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HealthCluster
 
 @contextlib.contextmanager
 def only_expected_answers(cluster: HealthCluster, **allowed: list[set[str]]) -> Iterator[None]:
-    """Record every DNS answer during the block, and wait until all endpoints are up again. ``allowed`` are additional answers by service."""
+    """Check that the nodes give only expected DNS answers during the block.
+
+    The recording continues until all endpoints are up again. A service may always answer with all its
+    addresses; ``allowed`` lists further answers by the first label of the service.
+    """
     may = {fqdn: [set(addresses(fqdn)), *allowed.get(fqdn.partition(".")[0], [])] for fqdn in PORTS}
     with AnswerRecorder(cluster).recording() as seen:
         yield
@@ -62,7 +66,10 @@ def evidence(cluster: HealthCluster, fqdn: str, address: str, asked: int = 2) ->
 
 
 def wait_evidence(cluster: HealthCluster, fqdn: str, address: str, reason: str) -> None:
-    """Wait until all down votes have this reason. If the web server was slow, one names a timeout until the next probe."""
+    """Wait until all down votes give this reason.
+
+    If the web server was slow, a vote may report a timeout until the next probe.
+    """
     wait_until(lambda: evidence(cluster, fqdn, address) == {reason}, f"{address} is down: {reason}", PATIENCE_S)
 
 

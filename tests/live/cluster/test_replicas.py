@@ -126,7 +126,8 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
     wait_metric(cluster, REPLICA, "qdns_raft_halted 1")
     wait_metric(cluster, VOTER, f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1')
     assert reason in put(cluster, "after", "?wait=all").json()["unconfirmed"][REPLICA]
-    # After a slow restart of the voter, the replica's news of a majority can run out just now. It then answers for a while.
+    # After a slow restart of the voter, the replica's news of a majority can run out just now. It then answers
+    # for a while.
     wait_until(
         lambda: cluster.ask(REPLICA, "before.example.org").rcode() == dns.rcode.SERVFAIL,
         "it answers SERVFAIL",

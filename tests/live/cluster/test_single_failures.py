@@ -1,4 +1,7 @@
-"""Each node, server and link between them fails in turn. Either DNS stays right, or the status had said so beforehand."""
+"""Each node, each server and each link between them fails in turn.
+
+Either DNS stays correct, or the status has warned of that failure beforehand.
+"""
 
 import contextlib
 import time

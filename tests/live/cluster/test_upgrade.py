@@ -1,4 +1,7 @@
-"""Three nodes are upgraded one by one, and go back, as docs/guides/upgrade.md says. Clients query and write meanwhile."""
+"""Upgrade three nodes one by one and roll them back, as docs/guides/upgrade.md says.
+
+Clients query and write meanwhile.
+"""
 
 import contextlib
 import math

@@ -137,7 +137,10 @@ def _copy_as_next_version(folder: Path) -> None:
 
 
 def _mark_workers(folder: Path) -> None:
-    """Add a comment to the code of the workers. A node keeps those with equal code, and the test wants them replaced."""
+    """Add a comment to the code of the workers, so that a node replaces them.
+
+    A node keeps running workers whose code has not changed.
+    """
     with (folder / "node/dns/worker/udp_worker.py").open("a") as code:
         code.write(f"# {folder.name}\n")
 

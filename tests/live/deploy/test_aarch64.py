@@ -45,7 +45,10 @@ unset PYTHONPATH
 exec qemu-aarch64-static $trace -p {page_bytes} -R 512G -L {root} -0 "$0" {root}/usr/bin/python3 "$@"
 """
 """Python takes this script for itself, so its child processes are emulated, too. 512 GiB are 39 bits."""
-PYTEST = "import pytest; from node.dns.table import layout; layout.MAPPED_BYTES = 2**28; raise SystemExit(pytest.main())"
+PYTEST = (
+    "import pytest; from node.dns.table import layout; "
+    "layout.MAPPED_BYTES = 2**28; raise SystemExit(pytest.main())"
+)
 """These tests make hundreds of tables, and the emulator needs 100 MB for each one of full size."""
 
 

@@ -1,7 +1,8 @@
 """The container image, started as the guides and the manifests say.
 
-Buildah runs it without control groups, so that works in a container, too. Podman adds the read-only root, published ports,
-the health check and the pods' security context. The base is a minimal Debian with an optimized Python, like the official one.
+Buildah runs it without control groups, so that works in a container, too. Podman adds the read-only root,
+published ports, the health check and the pods' security context. The base is a minimal Debian with an optimized
+Python, like the official one.
 """
 
 import base64

@@ -42,7 +42,10 @@ CLUSTER = [f"{Lab.address(number)}@{DNS_PORT}" for number in (1, 2, 3)]
 
 
 class StrictUnbound(Unbound):
-    """Wants a signature for each algorithm of the DS records, and can be sent to other servers without losing its cache."""
+    """An Unbound that requires a signature for each algorithm of the DS records.
+
+    It can be pointed at other servers without losing its cache.
+    """
 
     def write(self) -> None:
         super().write()

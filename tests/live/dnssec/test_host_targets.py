@@ -119,7 +119,10 @@ class World:
         (folder / "tsig").chmod(0o600)
         (folder / "keys").mkdir()
         tables = f'{encryption_table(folder / "keys")}[[tsig]]\nname = "{TSIG_NAME}"\nsecret = "file:{folder}/tsig"\n'
-        dns_lines = f'allow_transfer = ["key:{TSIG_NAME}"]\n[settings]\nalso_notify = ["{self.named.address}:{self.named.port}"]\n'
+        dns_lines = (
+            f'allow_transfer = ["key:{TSIG_NAME}"]\n[settings]\n'
+            f'also_notify = ["{self.named.address}:{self.named.port}"]\n'
+        )
         for name, resolver in self.resolvers.items():
             checks = f'[checks]\nresolvers = ["{resolver.server_address[0]!s}:{PORT}"]\n'
             self.cluster.configure(name, *NODES, more=tables + checks, dns=dns_lines)

@@ -1,4 +1,7 @@
-"""Signed zones move here with their keys, as docs/guides/move-signed-zone.md describes it: their DS stays valid all the time."""
+"""Move signed zones here with their keys, as docs/guides/move-signed-zone.md describes.
+
+Their DS records stay valid throughout.
+"""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -143,7 +143,8 @@ def delv(address: str, port: int, anchor: Path, zone: str, name: str, type_: str
 def dnsviz(servers: Mapping[str, str], zone: str, names: Iterable[str]) -> list[str]:
     """Return the errors and warnings of DNSViz about a zone and names in it.
 
-    It asks each of the ``servers``, which are ``address:port`` by name. It checks signatures and denial of existence, not the DS.
+    ``servers`` maps the name of each server to query to its ``address:port``. DNSViz checks signatures and
+    denial of existence, but not the DS.
     """
     listed = ",".join(f"{name}={place}" for name, place in servers.items())
     output = ""

@@ -67,7 +67,8 @@ class Bind(Named):
         (etc / "named.conf.options").write_text(
             'options { directory "/var/cache/bind"; pid-file none; session-keyfile none; listen-on-v6 { none; };\n'
             "allow-transfer { key move; };\n"
-            f"listen-on port {self.port} {{ {self.address}; }}; recursion no; notify no; dnssec-validation no; }};\ncontrols {{ }};\n"
+            f"listen-on port {self.port} {{ {self.address}; }}; recursion no; "
+            f"notify no; dnssec-validation no; }};\ncontrols {{ }};\n"
         )
         for name in BIND_ZONES:
             (zones / f"db.{name}").write_text(ZONE)

@@ -1,4 +1,7 @@
-"""Dynamic updates in both directions, as the README and docs/reference/migration.md show them, with nsupdate and BIND."""
+"""Dynamic updates in both directions, with nsupdate and BIND.
+
+The tests follow the README and docs/reference/migration.md.
+"""
 
 from pathlib import Path
 

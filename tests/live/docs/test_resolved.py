@@ -1,4 +1,7 @@
-"""Port 53 beside a real systemd-resolved, as docs/reference/dns.md describes it. It has its own network, /etc and /run."""
+"""Use port 53 beside a real systemd-resolved, as docs/reference/dns.md describes.
+
+systemd-resolved gets its own network, /etc and /run.
+"""
 
 import contextlib
 import socket

@@ -36,7 +36,10 @@ def wait_for(condition: Callable[[], Any], what: str) -> None:
 
 
 class Incident:
-    """Compares a cluster with one row of the table. Create it before the failure: earlier notifications do not count."""
+    """Compares a cluster with one row of the table.
+
+    Create it before the failure: earlier notifications do not count.
+    """
 
     def __init__(self, cluster: LoadedCluster, reports: list[Report]) -> None:
         self.cluster = cluster

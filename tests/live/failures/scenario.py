@@ -13,7 +13,10 @@ Steps = list[list[Scenario]]
 SCENARIOS: dict[str, Scenario] = {}
 """By the text of the first column."""
 VERSIONS_DISAGREE = "two versions apply a change differently"
-"""This row has no scenario: tests/live/cluster/test_upgrade.py has the cluster with two versions, and checks it there."""
+"""The row that has no scenario here.
+
+tests/live/cluster/test_upgrade.py checks it, because it has a cluster with two versions.
+"""
 
 
 def scenario(failure: str) -> Callable[[Scenario], Scenario]:

@@ -264,7 +264,9 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
         "nsd.conf": NSD.format(port=old[1], folder=tmp_path),
         "body.conf": "zonefile: other\nallow-query: 0.0.0.0/0 NOKEY\n",
         "conf.d/more.conf": "zone:\n  name: more.nsd\n  zonefile: other\n",
-        "zones/zone.list": "# NSD zone list\n# name pattern\nadd added.nsd plain\ndel gone.nsd plain\nadd staff.nsd staff\n",
+        "zones/zone.list": (
+            "# NSD zone list\n# name pattern\nadd added.nsd plain\ndel gone.nsd plain\nadd staff.nsd staff\n"
+        ),
         "zones/db": ZONE,
         "zones/other": f"{OTHER}www 5 A 192.0.2.98\nwww 9 A 192.0.2.97\n",
         "zones/nsd/so/sorted-.-sorted.nsd": OTHER,

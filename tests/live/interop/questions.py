@@ -19,13 +19,16 @@ cname-ns x.cname-ns child www.child x.child up.child grand.child x.grand.child c
 tree x.tree y.tree alias.tree x.y.tree faraway host.faraway gone.faraway alias.faraway outside x.outside grow x.grow
 toolong x.toolong indeleg x.indeleg orphan www.orphan x.orphan orphanage deep.orphanage www.deep.orphanage
 mxcut mxwild mxalias mxfar mxnull mxmany nsdata svc svc2 svc3 svc4 zero mixed MIXED a\\.b sp\\032ace nul\\000l high\\255 under_score
-""".split()
-_RARE = "HINFO RP LOC SSHFP TLSA NAPTR URI CERT OPENPGPKEY EUI48 EUI64 CDS TYPE65280 TYPE65281 PTR KX AFSDB CAA HTTPS SVCB DNAME RRSIG NSEC DNSKEY".split()
+""".split()  # noqa: E501
+_RARE = (
+    "HINFO RP LOC SSHFP TLSA NAPTR URI CERT OPENPGPKEY EUI48 EUI64 CDS "
+    "TYPE65280 TYPE65281 PTR KX AFSDB CAA HTTPS SVCB DNAME RRSIG NSEC DNSKEY"
+).split()
 _SIGNED = """
 @ www nothing x.www alias gone out towild ent b.ent a.b.ent x.ent q.wild r.q.wild *.wild host.wild x.host.wild blocked.wild
 q.blocked.wild q.cwild secure x.secure ns.secure insecure x.insecure cut deep.insecure2.cut insecure2.cut x.insecure2.cut x.deep.insecure2.cut x.cut tree x.tree
 host.tree intosecure intoinsecure zzz 0
-""".split()
+""".split()  # noqa: E501
 _SERVICES = ("_sip", "_none", "_far", "_cut", "_alias", "_wild", "_gone")
 _SIZES = ("six TXT", "thirty A", "seventy A", "ninety A", "mxmore MX", "heavy NS", "x.heavy A")
 _LONG = ".".join(["l" * 60] * 3)
@@ -95,8 +98,10 @@ def _sizes() -> list[Query]:
 
 def _other_zones() -> list[Query]:
     names = (
-        "other.test. ns.other.test. alias.other.test. back.other.test. q.any.other.test. dname.test. www.dname.test. alias.dname.test. "
-        "q.wild.dname.test. x.y.z.dname.test. 2.0.192.in-addr.arpa. 1.2.0.192.in-addr.arpa. 3.2.0.192.in-addr.arpa. 99.2.0.192.in-addr.arpa. "
+        "other.test. ns.other.test. alias.other.test. back.other.test. "
+        "q.any.other.test. dname.test. www.dname.test. alias.dname.test. "
+        "q.wild.dname.test. x.y.z.dname.test. 2.0.192.in-addr.arpa. "
+        "1.2.0.192.in-addr.arpa. 3.2.0.192.in-addr.arpa. 99.2.0.192.in-addr.arpa. "
         "0/28.2.0.192.in-addr.arpa. 3.0/28.2.0.192.in-addr.arpa."
     ).split()
     return [

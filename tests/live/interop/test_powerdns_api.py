@@ -1,6 +1,7 @@
 """The same generated requests go to PowerDNS and to a node: status, what is read back, and DNS answers must be equal.
 
-The generator leaves out the differences that docs/reference/powerdns-api.md lists. For a long run, set ``QDNS_POWERDNS_REQUESTS``.
+The generator leaves out the differences that docs/reference/powerdns-api.md lists. For a long
+run, set ``QDNS_POWERDNS_REQUESTS``.
 """
 
 import contextlib

@@ -1,4 +1,7 @@
-"""Real name servers break while nothing is due. The status and the metric name the cause, and clear after the repair."""
+"""Real name servers break while no push is due.
+
+The status and the metric name the cause, and clear after the repair.
+"""
 
 import contextlib
 import os
@@ -165,7 +168,7 @@ services = [
   {{ fqdn = "www.example.org", zone = "example.org", healthcheck = "none", endpoints = ["192.0.2.1", "2001:db8::1"] }},
   {{ fqdn = "cdn.example.org", zone = "example.org", healthcheck = "none", answer = "cname", endpoints = ["www.example.org"] }},
 ]
-"""
+"""  # noqa: E501
     )
     program = ["-m", "node"] if os.environ.get("QDNS_REAL_TIMERS") else ["-c", FAST_NODE]
     words = [sys.executable, *program, "run", "-c", str(folder / "cluster.toml")]

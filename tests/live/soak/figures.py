@@ -35,7 +35,8 @@ class Sample:
 def compare_samples(samples: Sequence[Sample]) -> list[tuple[bool, str]]:
     """Return for each figure whether it is flat, and a line that says so.
 
-    Medians of the first and last third after the warm-up are compared, so that a snapshot or a busy minute does not count.
+    Medians of the first and last third after the warm-up are compared, so that a snapshot or a busy minute
+    does not count.
     """
     warm = [sample for sample in samples if sample.writes >= WARM_UP_WRITES]
     if len(warm) < SAMPLES_MIN:

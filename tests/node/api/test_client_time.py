@@ -154,7 +154,10 @@ def test_quick_steps_of_administrators_stay_in_the_loop(api: Api, monkeypatch: p
 
 
 class SlowLog:
-    """Puts the real proposer before the API's cluster, with one quick entry at a time, which waits for ``may_commit``."""
+    """Routes the API's writes through the real proposer and write queue.
+
+    The queue admits one quick entry at a time, and each entry waits for ``may_commit``.
+    """
 
     def __init__(self, api: Api, monkeypatch: pytest.MonkeyPatch, wait_s_max: float) -> None:
         monkeypatch.setattr(write_queue, "WAIT_S_MAX", wait_s_max)

@@ -91,7 +91,10 @@ ALL_OF_IPV6 = "new.cloud.test gets 100% of the AAAA answers, but 5% of the A ans
         ),
         (
             {"mode": "active-standby", "endpoints": ["old.cloud.test", "new.cloud.test"]},
-            "AAAA queries get no address: no published endpoint has IPv6, and 2001:db8::2 of new.cloud.test is not published",
+            (
+                "AAAA queries get no address: "
+                "no published endpoint has IPv6, and 2001:db8::2 of new.cloud.test is not published"
+            ),
         ),
         ({"endpoints": ["old.cloud.test", "new.cloud.test"]}, ""),
     ],

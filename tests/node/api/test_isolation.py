@@ -81,7 +81,10 @@ QUESTIONS = list(iter_questions(TenantCluster().state))
 
 
 def seen_by_others(state: State) -> dict[object, object]:
-    """Return the records, services and answers of the zones of others. The tenant, as its parent, decides the DS of one."""
+    """Return the records, services and answers of the zones that the tenant does not own.
+
+    One of these zones has the tenant's zone as its parent, so the tenant decides its DS.
+    """
     others = [from_text(zone) for zone in OTHER_ZONES]
     seen: dict[object, object] = {zone: records_of(state.zones[zone]) for zone in others}
     seen["services"] = [fqdn for fqdn, value in state.services.items() if value.service.zone in others]

@@ -1,4 +1,7 @@
-"""Where a page may lead when its node dies: only to addresses of nodes, never from https to http, and told to the browser."""
+"""The links to other nodes that a page offers when its own node dies.
+
+They lead only to addresses of nodes, never from https to http, and are declared to the browser.
+"""
 
 from dataclasses import replace
 from typing import Any

@@ -125,7 +125,10 @@ def test_close() -> None:
 
 
 def test_pools_are_separate(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """While one request about it is at work everything else is answered; those of its kind wait, one too many is told so."""
+    """A slow request for the details of an event does not delay other kinds of requests.
+
+    Requests of the same kind wait, and are refused if there are too many.
+    """
     past = "/v1/events/1"
     begun = threading.Event()
     gate = threading.Event()

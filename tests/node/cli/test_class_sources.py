@@ -129,7 +129,10 @@ OLD_IPINFO = (
 IP2LOCATION = '"0","3221225983","-","-"\n"3221225984","3221226111","US","United States of America"\n'
 _MAPPED = int(ipaddress.ip_address("::ffff:192.0.2.0"))
 _IPV6 = int(ipaddress.ip_address("2001:db8::"))
-IP2LOCATION_IPV6 = f'"0","{_MAPPED - 1}","-","-"\n"{_MAPPED}","{_MAPPED + 9}","US","USA"\n"{_IPV6}","{_IPV6 + 9}","DE","Germany"\n'
+IP2LOCATION_IPV6 = (
+    f'"0","{_MAPPED - 1}","-","-"\n"{_MAPPED}","{_MAPPED + 9}","US","USA"\n'
+    f'"{_IPV6}","{_IPV6 + 9}","DE","Germany"\n'
+)
 
 
 @pytest.mark.parametrize(

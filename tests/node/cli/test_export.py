@@ -187,7 +187,8 @@ def test_file_has_no_defaults_and_a_fixed_layout() -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_random_zones_make_the_round_trip(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    # The model writes to the log directly, so its services have settings without effect. The API and files refuse those.
+    # The model writes to the log directly, so its services have settings without effect. The API and files
+    # refuse those.
     monkeypatch.setattr("node.config.services.find_conflicts", lambda *_: ())
     run = Run(seed)
     run.play()

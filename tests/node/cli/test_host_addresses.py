@@ -220,7 +220,10 @@ def test_new_address_that_no_node_checks_is_a_problem_with_the_reason(
     assert before == problems(cluster)
     cluster.do(WithdrawVotes("ns1", (WithdrawnVote(FQDN, "10.0.0.1", "it is forbidden"),)))
     cluster.now_ms += 60_000
-    expected = f"{NAME}: no majority yet for 10.0.0.1; until then, such endpoints stay out of DNS (ns1: it is forbidden)"
+    expected = (
+        f"{NAME}: no majority yet for 10.0.0.1; "
+        "until then, such endpoints stay out of DNS (ns1: it is forbidden)"
+    )
     assert problems(cluster) == [*before, expected]
 
 

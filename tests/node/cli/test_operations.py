@@ -116,7 +116,8 @@ def test_maintenance(qdns: Qdns, serve: Serve) -> None:
     node = serve({f"PUT {WWW}/maintenance": on, f"DELETE {WWW}/maintenance": reply | {"maintenance": None}})
     result = qdns("service", "maintenance", "www.example.com", "on", "--for", "1h", "--start", "2h")
     assert result.out == (
-        "www.example.com: in maintenance until 15:12:00 (2 of 3 in DNS); dead servers stay in DNS, and no alerts are sent"
+        "www.example.com: in maintenance until 15:12:00 (2 of 3 in DNS); "
+        "dead servers stay in DNS, and no alerts are sent"
         "\nundo: qdns undo 48230\n"
     )
     assert node.writes[0].body == {"for_s": 3600.0, "from_at": "2026-11-22T16:12:03Z"}

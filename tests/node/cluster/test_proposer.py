@@ -38,7 +38,11 @@ class FakeReplica:
     """A log that follows a script for each proposal."""
 
     def __init__(self, *script: tuple[str, Outcome | None]) -> None:
-        """Each step: ``now``, ``late`` (applied only by ``arrive``) or ``never``; and what is told, None for the truth."""
+        """Take one pair of delivery and outcome for each proposal.
+
+        The delivery is ``now``, ``late`` (applied only by ``arrive``) or ``never``. The outcome is reported to
+        the proposer; None reports what really happened.
+        """
         self.state: State = seeded().state
         self.script = list(script)
         self.attempts: list[Entry] = []

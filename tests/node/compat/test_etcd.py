@@ -110,7 +110,10 @@ def test_values(api: Api, key: str, value: str, shown: str) -> None:
 
 def test_srv_and_soa_are_json(api: Api) -> None:
     """SRV values are a JSON list, protocol before service in the key; SOA values are a JSON object."""
-    value = '[{"Priority":10,"Weight":60,"Port":5060,"Target":"sip.example.org."},{"priority":20,"weight":0,"port":5060,"target":"b.example.org."}]'
+    value = (
+        '[{"Priority":10,"Weight":60,"Port":5060,"Target":"sip.example.org."},'
+        '{"priority":20,"weight":0,"port":5060,"target":"b.example.org."}]'
+    )
     assert set_(api, "/org/example/_tcp/_sip/SRV", value).status_code == 201
     assert api.cluster.state.zones[ZONE].get(from_text("_sip._tcp.example.org"), 33) is not None
     shown = json.loads(api.get(f"{KEYS}/org/example/_tcp/_sip/SRV").json()["node"]["value"])

@@ -66,7 +66,8 @@ RESTORING = apply_entry(
             STARTING,
             DEFAULT_TAGS,
             (
-                "the restore of the backup of prod from 2023-11-14 has stopped, 0 pieces so far: no connected node has the file; "
+                "the restore of the backup of prod from 2023-11-14 has stopped, 0 pieces so far: "
+                "no connected node has the file; "
                 "start the node that had it with qdns restore again"
             ),
         ),

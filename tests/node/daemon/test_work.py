@@ -1,10 +1,11 @@
 """The work of a write, a health vote and a status call does not grow with the audit log or the zones.
 
-A whole node runs in this process, so the count includes HTTP, Raft, the state machine, and all who follow the State.
-Times would depend on the machine. Executed lines of Python do not, and allocated bytes reveal a copy or a sort in C.
+A whole node runs in this process, so the count includes HTTP, Raft, the state machine, and all who follow the
+State. Times would depend on the machine. Executed lines of Python do not, and allocated bytes reveal a copy or
+a sort in C.
 
-Periodic tasks add to a count, on a busy machine to most counts. They never lower it, so one count within the limit is proof.
-The exceptions are in ``LINES_PER_ZONE_MAX``.
+Periodic tasks add to a count, on a busy machine to most counts. They never lower it, so one count within the
+limit is proof. The exceptions are in ``LINES_PER_ZONE_MAX``.
 """
 
 import asyncio
@@ -46,9 +47,11 @@ ZONES = 1_000
 LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
 """One line for each zone or entry exceeds these, and so does a list of the entries."""
 LINES_PER_ZONE_MAX = {"local status": 40, "status": 240}
-"""These responses have a digest of all zones, and the second one also lists them. Nodes do not ask for them on their own.
+"""The lines of Python that a status call may execute for each zone.
 
-The second one takes about 210 lines, including the search for problems of zones, which is cached until the next change.
+Both responses have a digest of all zones, and "status" also lists them. Nodes do not request them on
+their own. "status" takes about 210 lines, including the search for problems of zones, which is cached
+until the next change.
 """
 OPERATIONS = ("write", "vote", "monitor status", "local status", "status")
 STATUS_SCOPES = {"monitor status": "monitor", "local status": "local", "status": "cluster"}

@@ -14,7 +14,8 @@ from tests.support.dns.zones import zones
 
 ZONES = zones(
     {
-        "example.": "www A 192.0.2.1\nwww A 192.0.2.2\n*.wild A 192.0.2.3\nalias CNAME www\nloop CNAME loop\ntree DNAME wild\n"
+        "example.": "www A 192.0.2.1\nwww A 192.0.2.2\n*.wild A 192.0.2.3\n"
+        "alias CNAME www\nloop CNAME loop\ntree DNAME wild\n"
         "grow DNAME b.grow\nsub NS ns.sub\nns.sub A 192.0.2.9\nmx MX 1 www\n_s._tcp SRV 1 1 1 www\n"
         + "".join(f"big TXT {'z' * 200}{number}\n" for number in range(60)),
         "a.": "@ A 192.0.2.4\n",

@@ -144,7 +144,10 @@ def test_response_above_the_rate_needs_no_hashes(library: ctypes.PyDLL) -> None:
 
 
 def names_with_equal_crc(suffix: bytes, count: int) -> list[Name]:
-    """Return names of one length and one CRC-32. Flipped bits add up in a CRC, so elimination finds sets that cancel out."""
+    """Return names that have the same length and the same CRC-32.
+
+    A CRC is linear, so Gaussian elimination finds sets of bit flips that cancel out.
+    """
     letters = 60
 
     def name_with(flips: int) -> Name:

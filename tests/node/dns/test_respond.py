@@ -20,7 +20,8 @@ from tests.support.dns.zones import TCP, UDP, exchange, flags, query, texts, vie
 
 ZONES = zones(
     {
-        "example.": "www A 192.0.2.1\nwww A 192.0.2.2\nwww A 192.0.2.3\nmx MX 1 www\nsub NS ns.sub\nns.sub A 192.0.2.9\n"
+        "example.": "www A 192.0.2.1\nwww A 192.0.2.2\nwww A 192.0.2.3\n"
+        "mx MX 1 www\nsub NS ns.sub\nns.sub A 192.0.2.9\n"
         'long TXT "'
         + "x" * 250
         + '" "'

@@ -46,8 +46,13 @@ def fixture_bind() -> None:
     files = {
         "etc/named.conf": NAMED_CONF,
         "etc/named.zones": "",
-        "var/named/more/a.conf": 'zone "127.in-addr.arpa" { type master; file "db.127"; };\nzone "." { type hint; file "root"; };',
-        "var/named/more/b.conf": 'zone "example.edu" { type slave; file "edu"; masters { 192.0.2.1; }; };\nzone "example.info" { type master; file "info"; };',
+        "var/named/more/a.conf": (
+            'zone "127.in-addr.arpa" { type master; file "db.127"; };\nzone "." { type hint; file "root"; };'
+        ),
+        "var/named/more/b.conf": (
+            'zone "example.edu" { type slave; file "edu"; masters { 192.0.2.1; }; };\n'
+            'zone "example.info" { type master; file "info"; };'
+        ),
         "var/named/com": ZONE + "$INCLUDE shared/mail\n",
         "var/named/shared/mail": "mail A 192.0.2.25\n@ MX 10 mail\n",
         "var/named/net": ZONE.replace("\n", "\r\n") + "old LUA A 'x'\nbad A 192.0.2.300\n; caf\xe9\n",

@@ -144,7 +144,7 @@ def test_powerdns_sqlite() -> None:
                 (1, 'example.org', 'ALIAS', 'x.example.net', 60, 0, 0);
             CREATE TABLE comments (domain_id INTEGER, name TEXT, type TEXT, comment TEXT); INSERT INTO comments VALUES (1, 'a.example.org', 'A', 'rack 4');
             CREATE TABLE cryptokeys (domain_id INTEGER); INSERT INTO cryptokeys VALUES (1);
-        """)
+        """)  # noqa: E501
     preview, told = read("pdns.sqlite3")
     assert "a 60 IN A 192.0.2.1 ; rack 4" in preview.files["example.org"]
     assert "@ 60 IN ALIAS x.example.net." in preview.files["example.org"]

@@ -240,11 +240,17 @@ def test_endpoints_have_the_keys_of_the_file(cluster: FakeCluster) -> None:
 
 
 def test_probe_problems(cluster: FakeCluster) -> None:
-    """A share of probes that begin late is told with how late and how loaded; a node that is isolated or cannot probe is told of."""
+    """The status reports late probes with their share, their delay and the cause.
+
+    It also reports a node that is isolated or cannot probe.
+    """
     decided(cluster)
     behind = ProbeSummary(endpoints=3, late_percent=12.5, schedule_delay_ms=340, load_factor=1.25)
     (problem,) = read_status(cluster.context(prober__summary=lambda: behind), peers(cluster))["problems"]
-    expected = "12.5% of the probes of ns1 start late, by up to 340 ms, because it has too many probes; its health votes are delayed"
+    expected = (
+        "12.5% of the probes of ns1 start late, by up to 340 ms, because it has too many probes; "
+        "its health votes are delayed"
+    )
     assert problem["code"] == "probes_late"
     assert problem["severity"] == "warning"
     assert problem["text"] == expected
@@ -314,7 +320,10 @@ def test_readiness(api: Api) -> None:
 def test_health_of_components(
     cluster: FakeCluster, sick: str, worth_keeping: str, ready: str, well: int
 ) -> None:
-    """Each part that stands still is told where it counts: late probes are no reason to restart or to be passed over."""
+    """A stalled component fails only the health endpoints for which it matters.
+
+    For example, late probes are no reason to restart a node or to take traffic away from it.
+    """
 
     async def liveness(**_options: bool) -> dict[str, str]:
         return {part: "why" if part == sick else "" for part in ("raft", "dns", "probes")}

@@ -239,7 +239,10 @@ def python_script(code: str, *words: str) -> Script:
 def test_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OUR_SECRET", "hunter2")
     out = tmp_path / "out"
-    code = "import os,sys,json; json.dump([dict(os.environ), json.load(sys.stdin), sys.argv[1:]], open(sys.argv[1],'w'))"
+    code = (
+        "import os,sys,json; json.dump([dict(os.environ), "
+        "json.load(sys.stdin), sys.argv[1:]], open(sys.argv[1],'w'))"
+    )
     assert asyncio.run(run_script(python_script(code, str(out), "$(touch x); *"), NOTIFICATION)) == "exit 0"
     environment, body, words = json.loads(out.read_text())
     assert "OUR_SECRET" not in environment

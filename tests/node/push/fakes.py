@@ -513,7 +513,10 @@ class FakeRoute53(Fake):
         return status, {"Retry-After": "7"}, body
 
     def error(self, status: int, code: str, text: str) -> Answer:
-        xml = f"<ErrorResponse xmlns='{AWS}'><Error><Code>{code}</Code><Message>{text}</Message></Error></ErrorResponse>"
+        xml = (
+            f"<ErrorResponse xmlns='{AWS}'><Error>"
+            f"<Code>{code}</Code><Message>{text}</Message></Error></ErrorResponse>"
+        )
         return status, {}, xml.encode()
 
     def answer(self, method: str, path: str, query: dict[str, str], body: Any) -> Answer:

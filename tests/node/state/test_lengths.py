@@ -1,7 +1,8 @@
 """Every text and list of a command has a limit where the command is applied, and so for every API.
 
-The test finds the fields by the types of the commands. It makes each one very long in a command that is accepted otherwise.
-Commands that only the nodes propose are left out: refusing one of those could stop a failover.
+The test finds the fields by the types of the commands. It makes each one very long in a command
+that is accepted otherwise. Commands that only the nodes propose are left out: refusing one of those
+could stop a failover.
 """
 
 from collections.abc import Iterator

@@ -46,9 +46,9 @@ def test_event_has_reason_for_withdrawal() -> None:
     assert tuple(ended[key] for key in ("before", "author", "why")) == ("started", "alice", "work")
     cluster.do(DeleteService(WWW))
     event = newest(cluster, "service.records_changed")
-    assert (
-        event_text(event)
-        == f"{TWO} withdrawn (no longer an endpoint), {THREE} withdrawn (no longer an endpoint); no addresses are in DNS"
+    assert event_text(event) == (
+        f"{TWO} withdrawn (no longer an endpoint), {THREE} withdrawn (no longer an endpoint); "
+        "no addresses are in DNS"
     )
 
 

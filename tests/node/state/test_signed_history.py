@@ -1,4 +1,7 @@
-"""Random histories of signed zones: each version is valid, and nodes agree whether they began with the log or a snapshot."""
+"""Random histories of signed zones.
+
+Each version of a zone is valid, and nodes agree whether they started from the log or from a snapshot.
+"""
 
 import os
 import random

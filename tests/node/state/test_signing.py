@@ -567,7 +567,10 @@ def test_keys_that_strangers_wrote_are_never_signed(is_signed_elsewhere: bool) -
 
 @pytest.mark.parametrize("count", [3, SIGNED_NAMES_MAX])
 def test_a_zone_with_two_keys_moves_in_with_its_ksk(count: int) -> None:
-    """Knot and older versions of BIND sign like this. The ZSK stays valid until the cluster's signatures replace its own."""
+    """Knot and older versions of BIND sign with a KSK and a ZSK.
+
+    The ZSK stays valid until the cluster's signatures replace its own.
+    """
     hosts = "".join(f"h{number} A 192.0.2.2\n" for number in range(count))
     text = f"$TTL 300\n@ SOA ns1 h 1 3600 600 604800 60\n@ NS ns1\n{hosts}"
     foreign = dns.zone.from_text(text, "example.org.", relativize=False)

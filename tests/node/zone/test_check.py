@@ -41,7 +41,10 @@ def test_valid_zone_has_no_problems() -> None:
         ("@ NS a.ns", "error: example.com. NS: a.ns.example.com. has no address"),
         (
             "x HTTPS 1 w.example.org",
-            "warning: x.example.com. HTTPS: w.example.org.example.com. is probably w.example.org. without its final dot",
+            (
+                "warning: x.example.com. HTTPS: "
+                "w.example.org.example.com. is probably w.example.org. without its final dot"
+            ),
         ),
         ("sub TXT x", "warning: sub.example.com. TXT: is at a delegation and is never served"),
         (
@@ -54,7 +57,10 @@ def test_valid_zone_has_no_problems() -> None:
         ),
         (
             "d DNAME example.org.\na.d A 192.0.2.1",
-            "warning: a.d.example.com. A: lies below the DNAME d.example.com. and is never answered; secondaries with Knot DNS or NSD refuse the zone",
+            (
+                "warning: a.d.example.com. A: lies below the DNAME d.example.com. and is never answered; "
+                "secondaries with Knot DNS or NSD refuse the zone"
+            ),
         ),
         (
             "a_b A 192.0.2.1",
@@ -62,7 +68,10 @@ def test_valid_zone_has_no_problems() -> None:
         ),
         (
             '@ TXT "v=spf1 a -all"',
-            "error: example.com. TXT: there are several SPF records, which fails all mail (RFC 7208); merge them into one",
+            (
+                "error: example.com. TXT: there are several SPF records, which fails all mail (RFC 7208); "
+                "merge them into one"
+            ),
         ),
         (
             "*.z NS ns1",

@@ -152,7 +152,10 @@ def test_power_loss_keeps_synced_contents(seed: int) -> None:
 
 
 def test_power_loss_keeps_what_a_start_has_read() -> None:
-    """A killed process leaves writes that are not synced. The next one reads them, and acknowledges them to the leader."""
+    """A killed process leaves writes that are not synced.
+
+    The next process reads them and acknowledges them to the leader, so they must survive a power loss.
+    """
     for seed in range(100):
         rng = random.Random(seed)
         disk = PowerLossDisk(rng)

@@ -178,6 +178,9 @@ async def eventually(condition: Callable[[], bool], timeout_s: float = PATIENCE_
 
 
 def timeout_for(evidence: str) -> float:
-    """Return the timeout in seconds that an expected evidence names, as in "no answer within 400 ms"; else ``PATIENCE_S``."""
+    """Return the timeout in seconds that an expected evidence text mentions.
+
+    For example, "no answer within 400 ms" gives 0.4. A text without a timeout gives ``PATIENCE_S``.
+    """
     named = re.search(r"within (\d+) ms", evidence)
     return int(named[1]) / 1000 if named else PATIENCE_S

@@ -131,7 +131,10 @@ def record_types() -> Recorder:
 
 
 def record_quotas() -> Recorder:
-    """Record writes up to each limit of a zone's quota and beyond it, and then with a quota that is already exceeded."""
+    """Record writes up to and beyond each limit of a zone's quota.
+
+    Then record writes with a quota that is already exceeded.
+    """
     log = Recorder()
     log.require(Seed(_MEMBERS), KINDS["class"].put(EXAMPLES["class"].spec))
     log.take_snapshot()

@@ -77,7 +77,10 @@ def describe(record: bytes, applied: Applied) -> str:
 
 
 def _beside_digest(applied: Applied) -> bytes:
-    """Return what an entry stored that the digest leaves out: events, indexes of names, changes for IXFR, and derived tables."""
+    """Return the effects of an entry that the digest leaves out.
+
+    These are events, indexes of names, changes for IXFR, and derived tables.
+    """
     state = applied.state
     changed = applied.changed
     events = [(event.kind, event.subject, event.zone, sorted(event.data.items())) for event in changed.events]

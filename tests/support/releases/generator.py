@@ -320,7 +320,11 @@ class Generator:
     # --- values that fit the State ----------------------------------------------------------------
 
     def _field_makers(self) -> dict[Any, Callable[[], Any]]:
-        """Return functions by struct, by ``field``, and by ``Struct.field``. The last kind of field is seldom left out."""
+        """Return the functions that generate values.
+
+        A key is a struct, a ``field`` name, or ``Struct.field``. Fields that are listed in the last way are
+        seldom left out of a command.
+        """
         pick = self._pick
         some = self._some
 

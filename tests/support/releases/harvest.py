@@ -1,7 +1,7 @@
 """Collect the entries that the tests of the state machine apply: ``python -m tests.support.releases.harvest FILE``.
 
-People wrote them to reach each rule, also those that random commands hardly reach. Only the entries are used, so it does
-not matter whether a test passes, or is stopped because it is slow.
+People wrote them to reach each rule, also those that random commands hardly reach. Only the entries are used,
+so it does not matter whether a test passes, or is stopped because it is slow.
 """
 
 import gc

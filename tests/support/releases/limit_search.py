@@ -1,8 +1,9 @@
 """Search for entries at the limits of the rules, as a fuzzer does.
 
-Random entries seldom lie on a limit, so their replay misses ``>`` becoming ``>=``. This search watches the comparisons
-while it varies the entries of the histories. If the code compares 7 with 200, and the command has a text of 7 characters,
-it tries one of 200. It keeps a variation if some mutation of the code changes its effect, and no earlier entry showed that.
+Random entries seldom lie on a limit, so their replay misses ``>`` becoming ``>=``. This search watches the
+comparisons while it varies the entries of the histories. If the code compares 7 with 200, and the command has a
+text of 7 characters, it tries one of 200. It keeps a variation if some mutation of the code changes its effect,
+and no earlier entry showed that.
 
 What it keeps are plain entries. Their replay does not depend on the code that was watched.
 """
@@ -36,7 +37,10 @@ from tests.support.releases.tracer import Mutation, Tracer
 from tests.support.releases.variations import Part, can_be_numbered, iter_parts, numbered, replaced, resized
 
 TRIALS = 18_000
-"""Variations that each process tries; a large one counts as several. They are not timed, so a slow machine finds as much."""
+"""The number of variations that each process tries; a large one counts as several.
+
+There is no time limit, so a slow machine finds as much as a fast one.
+"""
 _TRIALS_OF_SITE_MAX = 60
 _BYTES_PER_TRIAL = 1_500
 _STEPS_PER_TRIAL = 1_000
@@ -182,7 +186,11 @@ class _Search:
         return applied, operands
 
     def _is_worth_trying(self, triggered: list[Mutation]) -> bool:
-        """A mutation that many entries have triggered without an effect probably has none, so it is tried less often."""
+        """Count these mutations as triggered, and decide at random whether to try them.
+
+        A mutation that many entries have triggered without an effect probably has none, so it is
+        tried less often.
+        """
         self._trigger_counts.update(triggered)
         return any(
             self._random.random() * self._trigger_counts[mutation] < _SURE_TRIES for mutation in triggered
@@ -272,7 +280,10 @@ class _Search:
                 self._values[part.field].setdefault(msgspec.msgpack.encode(part.value), part.value)
 
     def try_limits_of_keys(self) -> None:
-        """Keep both sides of each limit of a ``Key``. One comparison checks them all, so no mutation tells them apart."""
+        """Keep entries on both sides of each limit of a ``Key``.
+
+        One comparison checks all these limits, so no mutation tells them apart.
+        """
         done = set()
         for case in self._accepted:
             for part in iter_parts(case.entry.command):
@@ -369,7 +380,10 @@ class _Search:
             self._run_resized(case, part, gap // slope, varied)
 
     def _repeat(self, mutation: Mutation, case: _Case, gap: int) -> None:
-        """Repeat an entry with another name each time, as long as that narrows the gap: 1,000 users reach their limit."""
+        """Repeat an entry with another name each time, as long as that narrows the gap.
+
+        For example, this reaches the limit of 1,000 users.
+        """
         entry = msgspec.structs.replace(case.entry, request_id=None)
         parts = [part for part in iter_parts(entry.command) if can_be_numbered(part.value)]
         varied = self._pick(parts[: self._pick((2, 4, 20))])

@@ -66,7 +66,10 @@ def backup_commands(state: State) -> list[Command]:
 
 
 def run_new_commands() -> list[Outcomes]:
-    """Check that each way to write the new things needs the new format, and works with it. Return logs of the old format."""
+    """Check that each way to write the new things needs the new format, and works with it.
+
+    Return the outcomes of the logs under the old format.
+    """
     label = KINDS["label"]
     members = (Member("ns1"),)
     zones = (PutZone(ZONE, SETTINGS),)

@@ -84,7 +84,10 @@ def _insert(path: Path, next_line: str, code: str, also_used: str = "") -> None:
 
 
 def _imports(path: Path, code: str, source: str) -> str:
-    """Return the imports that the page leaves out. The nearest module that imports or defines a name tells its origin."""
+    """Return the imports that the page leaves out.
+
+    The origin of a name is taken from the nearest module that imports or defines it.
+    """
     nodes = list(ast.walk(ast.parse(code)))
     used = {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load)}
     bound = {

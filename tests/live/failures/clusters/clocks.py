@@ -71,7 +71,10 @@ def _cut_off(incident: Incident, node: int) -> Iterator[None]:
 
 @scenario("all signatures of a node that is cut off have expired")
 def signatures_expire(incident: Incident) -> None:
-    """Follows ``update_refused``, which signs the zone. All machines are 100 days later, so the certificate has expired, too."""
+    """Move all clocks 100 days ahead while ns3 is cut off, so that its signatures expire.
+
+    The certificate expires, too. This runs after ``update_refused``, which signs the zone.
+    """
     incident.write("before-suspension")
     with _cut_off(incident, 3):
         assert "[-]signatures" not in _readiness(incident, 3)

@@ -402,9 +402,9 @@ def test_logs(qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
 def test_unknown_node(qdns: Qdns) -> None:
     result = qdns("cluster", "kill", "ns9")
     assert result.code == 6
-    assert (
-        result.err
-        == 'error: no node "ns9" on this machine\nhint: name one of: ns1, ns2; or run the command on the machine of that node\n'
+    assert result.err == (
+        'error: no node "ns9" on this machine\n'
+        "hint: name one of: ns1, ns2; or run the command on the machine of that node\n"
     )
 
 

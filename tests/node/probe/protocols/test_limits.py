@@ -108,7 +108,10 @@ def test_status_429_passes_unless_a_status_is_given(options, up, evidence):
 
 
 def probe_site(authority, locations, path="/"):
-    """Probe a proxy that redirects to HTTPS, where ``locations`` has the redirect of each path. Return both ports, too."""
+    """Probe a proxy that redirects to an HTTPS server; return the result and both ports.
+
+    ``locations`` maps paths of the HTTPS server to further redirects.
+    """
 
     async def main():
         async def application(reader, writer):

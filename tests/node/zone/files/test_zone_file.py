@@ -291,7 +291,10 @@ def test_parse_comment_and_disabled_rrset():
 
 
 def test_each_record_keeps_its_comment():
-    text = "; about\nw A 192.0.2.1\nw A 192.0.2.2 ; first\nw A 192.0.2.3 ; second\nm MX ( 10 ; no\n m )\nl LOC 1 N 1 E 1m ; slow\n"
+    text = (
+        "; about\nw A 192.0.2.1\nw A 192.0.2.2 ; first\n"
+        "w A 192.0.2.3 ; second\nm MX ( 10 ; no\n m )\nl LOC 1 N 1 E 1m ; slow\n"
+    )
     rrsets = parse(text, ORIGIN, 5).rrsets
     comments = [rrset.comment_of(rdata) for rrset in rrsets for rdata in rrset.rdatas]
     assert comments == ["", "first", "second", "", "slow"]

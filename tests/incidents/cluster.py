@@ -21,8 +21,10 @@ from tests.support.state.hosts import NODES, ORG, SETTINGS
 
 EPOCH_MS = 1_700_000_000_000
 NO_QUORUM = ("no_quorum", "")
-OBSERVER, OBSERVED = "ns3", ("lookup_failed", "lb.example.net")
-"""A node, and a problem that no other node sees."""
+OBSERVER = "ns3"
+"""The only node that sees the problem ``OBSERVED``."""
+OBSERVED = ("lookup_failed", "lb.example.net")
+"""A problem that only ``OBSERVER`` sees."""
 ProblemKey = tuple[str, str]
 
 

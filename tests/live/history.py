@@ -16,8 +16,12 @@ from tests.support.writers import Client, put_text
 OPERATIONS_PER_REGISTER = 40
 """A long history of one register takes the checker too long."""
 PAUSE_S = 0.15
-ABSENT, COMPARE_FAILED, NO_LEADER = "100", "101", "301"
-"""Error codes of the etcd API."""
+ABSENT = "100"
+"""The error code of the etcd API for a missing key."""
+COMPARE_FAILED = "101"
+"""The error code of the etcd API for a failed comparison."""
+NO_LEADER = "301"
+"""The error code of the etcd API for a cluster without a leader."""
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 Kind = Literal["write", "read", "swap"]

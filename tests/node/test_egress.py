@@ -69,7 +69,8 @@ def test_allowed_network_does_not_open_the_nodes_in_it() -> None:
 
 def test_listeners_follow_members_and_their_names() -> None:
     async def run() -> None:
-        egress, state = policy("127.0.0.0/8"), State()
+        egress = policy("127.0.0.0/8")
+        state = State()
         listeners = NodeListeners(egress, ["ns1.test:7300"], {"ns1.test": ["198.51.100.1"]}, lambda: state)
         assert egress.refusal("198.51.100.1", 7300)
         listeners = NodeListeners(egress, [], {}, lambda: state)

@@ -131,7 +131,8 @@ def test_replica_does_not_depose_the_leader() -> None:
         add_replica(cluster, "n4")
         leader = cluster.find_leader()
         core = cluster.driver(leader).core
-        term, (replica,) = core.engine.term, core.members.learners
+        term = core.engine.term
+        (replica,) = core.members.learners
         message = acknowledgement(term + 1000, 0, 1) | {"granted": True, "asked": 1, "commit_index": 1}
         message |= {"last_log_index": 999, "last_log_term": term, "transfer": True}
         with cluster.in_turn(leader):

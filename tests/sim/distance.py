@@ -9,8 +9,10 @@ from tests.sim.network import NetworkConditions
 
 JITTER = 0.1
 """Deviation of a delay, as a share of it."""
-OUTAGE_EVERY_S, OUTAGE_S = 120.0, 5.0
-"""One link at a time fails so often, for so long."""
+OUTAGE_EVERY_S = 120.0
+"""Seconds between link failures. Only one link fails at a time."""
+OUTAGE_S = 5.0
+"""Seconds that a link failure lasts."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +47,8 @@ def measure(conditions: NetworkConditions, length_s: float, failovers: int, seed
         before = _elections(cluster)
         _run_with_outages(cluster, length_s)
         elections = _elections(cluster) - before
-        leader, (other, _) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        other, _ = cluster.followers()
         writes = [[_write_s(cluster, name) for _ in range(20)] for name in (leader, other)]
         return Distance(
             elections, mean(writes[0]), mean(writes[1]), tuple(_failover_s(cluster) for _ in range(failovers))

@@ -55,7 +55,8 @@ def test_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_others() -> N
 
 def test_two_voters_that_disagree_keep_the_last_agreed_time() -> None:
     with fault_free_cluster() as cluster:
-        leader, (follower, lost) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        follower, lost = cluster.followers()
         cluster.crash(lost, power=False)
         cluster.wait(
             lambda: all(lost not in clock_of(cluster, name).offsets_s for name in (leader, follower)), 10

@@ -112,7 +112,8 @@ def test_node_halts_while_its_disk_fails_and_then_catches_up(fault: str, is_lead
 
 def test_halted_node_does_not_vote() -> None:
     with fault_free_cluster() as cluster:
-        leader, (full, other) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        full, other = cluster.followers()
         cluster.machines[full].disk.is_full = True
         cluster.write(leader)
         wait_for_halt(cluster, full)
@@ -132,7 +133,8 @@ def test_halted_node_does_not_vote() -> None:
 @pytest.mark.parametrize("fault", ["is_full", "is_broken", "is_read_only"])
 def test_node_starts_with_its_committed_data_while_its_disk_fails(fault: str) -> None:
     with fault_free_cluster(snapshot_entries=20) as cluster:
-        leader, (name, _) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        name, _ = cluster.followers()
         cluster.write(leader, 30)
         cluster.run_until(cluster.now_s + 2.0)
         cluster.crash(name, power=True)
@@ -157,7 +159,8 @@ def test_single_node_goes_on_when_it_has_space_again() -> None:
 def test_leader_that_cannot_commit_has_no_quorum_and_names_the_lost_entries() -> None:
     """One follower is down. The other one has an old disk and replies, but its snapshot does not arrive."""
     with fault_free_cluster(snapshot_entries=25) as cluster:
-        leader, (old, down) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        old, down = cluster.followers()
         cluster.run_until(cluster.now_s + 2.0)
         old_disk = deepcopy(cluster.machines[old].disk)
         cluster.write(leader, 60)
@@ -186,7 +189,8 @@ def test_leader_that_cannot_commit_has_no_quorum_and_names_the_lost_entries() ->
 
 
 def stop_follower_until_it_needs_a_snapshot(cluster: FaultFreeCluster) -> str:
-    leader, (name, _) = cluster.find_leader(), cluster.followers()
+    leader = cluster.find_leader()
+    name, _ = cluster.followers()
     cluster.run_until(cluster.now_s + 2.0)
     cluster.crash(name, power=True)
     cluster.write(leader, 30)

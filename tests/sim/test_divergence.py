@@ -167,7 +167,8 @@ def test_nobody_repairs_without_a_majority() -> None:
 def test_wrong_leader_sends_no_snapshot_before_it_is_found_out() -> None:
     """With the follower that got its snapshot, it would outvote the only right node."""
     with cluster_to_damage(snapshot_entries=20) as cluster:
-        leader, (right, lagging) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        right, lagging = cluster.followers()
         cluster.crash(lagging, power=False)
         damage(cluster, leader)
         cluster.write(leader, 30)
@@ -200,7 +201,8 @@ def test_permanent_fault_is_repaired_less_and_less_often() -> None:
 
 def test_stalled_repair_commits_entries_and_tries_another_source() -> None:
     with cluster_to_damage() as cluster:
-        leader, (name, source) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        name, source = cluster.followers()
         drop_messages(cluster, "repair_chunk", source)
         damage(cluster, name)
         cluster.wait(lambda: cluster.driver(name).status.repair.is_running, FOUND_S)
@@ -212,7 +214,8 @@ def test_stalled_repair_commits_entries_and_tries_another_source() -> None:
 
 def test_diverged_voter_leads_if_no_other_can() -> None:
     with cluster_to_damage() as cluster:
-        leader, (name, other) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        name, other = cluster.followers()
         drop_messages(cluster, "repair_request", name)
         damage(cluster, name)
         cluster.wait(lambda: cluster.driver(name).status.is_diverged, FOUND_S)

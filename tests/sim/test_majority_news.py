@@ -15,7 +15,8 @@ def informed_nodes(cluster: FaultFreeCluster) -> set[str]:
 
 def test_follower_passes_on_the_news_until_the_leader_is_gone() -> None:
     with fault_free_cluster() as cluster:
-        leader, (left_out, other) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        left_out, other = cluster.followers()
         cluster.network.block(leader, left_out)
         cluster.network.block(left_out, leader)
         assert left_out in informed_nodes(cluster)
@@ -26,7 +27,8 @@ def test_follower_passes_on_the_news_until_the_leader_is_gone() -> None:
 
 def test_halted_node_hears_of_a_majority_until_the_next_disk_is_full() -> None:
     with fault_free_cluster() as cluster:
-        leader, (first, second) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        first, second = cluster.followers()
         cluster.machines[first].disk.is_full = True
         cluster.write(leader)
         assert first in informed_nodes(cluster)
@@ -38,7 +40,8 @@ def test_halted_node_hears_of_a_majority_until_the_next_disk_is_full() -> None:
 
 def test_majority_of_witnesses_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     with fault_free_cluster() as cluster:
-        leader, (left_out, other) = cluster.find_leader(), cluster.followers()
+        leader = cluster.find_leader()
+        left_out, other = cluster.followers()
         core = cluster.driver(leader).core
         witnesses = {other}
         monkeypatch.setattr(core.majority_news, "_is_witness", True)

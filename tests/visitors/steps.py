@@ -426,7 +426,8 @@ class Steps:
         return Step(f"service create {name} {endpoints} {settings}", command, create)
 
     def delete_publisher(self, name: str = "") -> Step | None:
-        name, world = name or self._rng.choice(PUBLISHERS), self._world
+        name = name or self._rng.choice(PUBLISHERS)
+        world = self._world
         if name in world.pools:
             return Step(f"service delete {name}", DeleteService(from_text(name)), lambda: world.pools.pop(name))
         if name in world.aliases:
@@ -523,7 +524,8 @@ class Steps:
         if not inner:
             return None
         name = self._rng.choice(inner)
-        pool, until_ms = pools[name], self._world.now_ms + 100_000
+        pool = pools[name]
+        until_ms = self._world.now_ms + 100_000
         return Step(
             f"endpoint drain {name}/* --for 100s",
             SetOverrides(tuple(EndpointKey(pool.service.fqdn, key) for key in pool.keys), "drain", until_ms),

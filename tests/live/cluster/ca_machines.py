@@ -96,7 +96,8 @@ class Machines:
     def served(self, name: str, server_name: str | None = None) -> x509.Certificate:
         """Return the certificate that the API shows to a client that asks for this name."""
         context = ssl.create_default_context()
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         with (
             socket.create_connection((self.address(name), 7380), 30) as plain,
             context.wrap_socket(plain, server_hostname=server_name) as connection,

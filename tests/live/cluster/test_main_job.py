@@ -108,7 +108,8 @@ def check_single_down_vote(setup: Setup) -> None:
 
 
 def check_leader_failure(setup: Setup) -> None:
-    nodes, (one, two, _) = setup.nodes, setup.addresses
+    nodes = setup.nodes
+    one, two, _ = setup.addresses
     leader = nodes.leader()
     others = [number for number in nodes.numbers if number != leader]
     nodes.kill(leader)

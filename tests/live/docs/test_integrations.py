@@ -168,7 +168,8 @@ def names_of(certificate_pem: str) -> set[str]:
 def served_names(port: int) -> set[str]:
     """Return the names in the certificate that a web server has for www.example.com; none if TLS fails."""
     context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     try:
         with (
             socket.create_connection(("127.0.0.1", port), 30) as plain,

@@ -29,7 +29,8 @@ def test_a_key_from_its_first_to_its_last_day(api: Api) -> None:
     assert api.get(PATH).status_code == 404
     assert api.put(PATH, json={}).status_code == 200
     signed = api.get(PATH).json()
-    (key,), (ds,) = signed["keys"], signed["ds"]
+    (key,) = signed["keys"]
+    (ds,) = signed["ds"]
     assert ds.startswith(f"{key['tag']} 13 2 ")
     page = api.get("/v1/dnssec").json()
     assert page["items"] == [signed]

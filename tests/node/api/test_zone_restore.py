@@ -180,7 +180,8 @@ def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent
 def test_zone_that_does_not_fit_into_memory(api: Api) -> None:
     saved = back_up(api)
     delete(api)
-    api.cluster.memory, index = MemoryUse(100_000_000, 100_001_000, "ns2"), api.cluster.state.index
+    api.cluster.memory = MemoryUse(100_000_000, 100_001_000, "ns2")
+    index = api.cluster.state.index
     assert "not enough memory" in restore(api, saved, 409)["detail"]
     assert index == api.cluster.state.index
 

@@ -44,8 +44,10 @@ from tests.support.running_node import running_node
 
 ENTRIES = 4_000
 ZONES = 1_000
-LINES_TOLERANCE, BYTES_TOLERANCE = 900, 25_000
-"""One line for each zone or entry exceeds these, and so does a list of the entries."""
+LINES_TOLERANCE = 900
+"""One more line for each zone or entry exceeds this."""
+BYTES_TOLERANCE = 25_000
+"""A list of the entries exceeds this."""
 LINES_PER_ZONE_MAX = {"local status": 40, "status": 240}
 """The lines of Python that a status call may execute for each zone.
 

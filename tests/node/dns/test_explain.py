@@ -55,7 +55,10 @@ from tests.support.state.machine import rrset
 from tests.support.state.strategies import NODES, WWW, ZONE, TimedState, interventions, votes
 
 API = from_text("api.example.org")
-ONE, TWO, SIX = ADDRESSES = ("192.0.2.1", "192.0.2.2", "2001:db8::3")
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+SIX = "2001:db8::3"
+ADDRESSES = (ONE, TWO, SIX)
 SETTINGS = ZoneSettings((from_text("ns.example.org"),), from_text("host.example.org"))
 
 

@@ -107,7 +107,9 @@ def test_state_metrics_equal_status(busy: Api) -> None:
     """Zones, verdicts, votes and pushes are those of the status document."""
     found = read(busy.get("/metrics").text)
     status = read_status(busy.context, {})
-    (zone,), (service,), (push,) = status["zones"], status["services"], status["pushes"]
+    (zone,) = status["zones"]
+    (service,) = status["services"]
+    (push,) = status["pushes"]
     assert (zone["serial"], zone["rrsets"]) == (
         at(found, "zone_serial", zone="example.org"),
         at(found, "zone_rrsets", zone="example.org"),

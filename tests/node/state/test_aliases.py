@@ -324,7 +324,8 @@ def test_an_alias_without_addresses_gives_a_signed_nodata(owner: str, asked: str
     def respond(name: Name, type_: int) -> dns.message.Message:
         return dns.message.from_wire(table.answer(packet(name, type_, edns=1232, dnssec=True)))
 
-    name, keys = from_text(asked, ZONE), respond(ZONE, DNSKEY).answer[0]
+    name = from_text(asked, ZONE)
+    keys = respond(ZONE, DNSKEY).answer[0]
     for type_ in (A, AAAA, ALIAS):
         response = respond(name, type_)
         assert validate(response, response.question[0].name, type_, keys.name, keys, signing.TIME_S) == "nodata"

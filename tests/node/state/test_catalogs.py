@@ -104,7 +104,8 @@ def test_refusals(cluster: MemoryCluster, command: Command, words: str) -> None:
 
 
 def test_a_signed_zone_does_not_delegate_a_catalog(cluster: MemoryCluster) -> None:
-    cluster.keyring, name = KEYRING, from_text("catalog", ZONE)
+    cluster.keyring = KEYRING
+    name = from_text("catalog", ZONE)
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), CATALOG.put(Catalog(name, ("*",))))
     assert cluster.state.zones[ZONE].node(name) is None
 

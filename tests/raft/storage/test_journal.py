@@ -142,7 +142,8 @@ OPERATIONS = st.lists(
 @given(OPERATIONS)
 def test_same_contents_as_the_memory_journal_of_pysyncobj(operations: list[tuple[str, Any]]) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        journal, model = open_journal(Path(folder)), MemoryJournal()
+        journal = open_journal(Path(folder))
+        model = MemoryJournal()
         index = term = prepared = commit = 0
         for what, value in operations:
             if what == "add":

@@ -151,7 +151,8 @@ class History:
             journal.close()
             node = Machine(lambda _: None, keyring=KEYRING)
             node.install(snapshot_state)
-            index, voters = snapshot_state.index, tuple(member.name for member in snapshot_state.members)
+            index = snapshot_state.index
+            voters = tuple(member.name for member in snapshot_state.members)
             membership = next(record for record in reversed(records[:index]) if record.startswith(MEMBERSHIP))
             meta = SnapshotMeta(index, TERM, index - 1, TERM, voters, membership)
             SnapshotStore(folder / "snapshot", CLUSTER).write(meta, node.snapshot())

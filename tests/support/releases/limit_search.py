@@ -56,8 +56,10 @@ _DEPTH_MAX = 60
 _SAMPLE_SIZE = 12
 _SURE_TRIES = 8
 _SURE_VALUES = 30
-_MUTATED_S_MAX, _STEP_S_MAX = 0.15, 30e-6
-"""A mutation that takes longer, for the entry and for each of its steps, loops for ever."""
+_MUTATED_S_MAX = 0.15
+"""Seconds that mutated code may take for an entry before it counts as an endless loop."""
+_STEP_S_MAX = 30e-6
+"""Seconds added to ``_MUTATED_S_MAX`` for each step of the entry."""
 _YEAR_2001_S = 10**9
 
 _logs: dict[str, Recorder] = {}

@@ -8,7 +8,10 @@ from node.health.service import Endpoint, Service
 from node.state.model.command import Member, PutService, Seed
 from tests.support.state.strategies import NODES, WWW, ZONE, TimedState
 
-ONE, TWO, THREE = ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+ONE = "192.0.2.1"
+TWO = "192.0.2.2"
+THREE = "192.0.2.3"
+ADDRESSES = (ONE, TWO, THREE)
 
 
 class ServiceCluster(TimedState):

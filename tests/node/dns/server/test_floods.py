@@ -200,7 +200,8 @@ def test_pings_free_places_only_when_nothing_waits(tmp_path: Path, monkeypatch: 
         async with running(node, tmp_path) as client:
             await fill_places(node, client)
             assert node.workers
-            pinging, (slot,) = node.workers._supervisor, node.workers.slots
+            pinging = node.workers._supervisor
+            (slot,) = node.workers.slots
 
             async def ping_and_ask() -> None:
                 """Ping often, and then send one more query."""

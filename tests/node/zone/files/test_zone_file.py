@@ -319,7 +319,8 @@ def test_any_text_is_parsed_or_rejected(text):
         keys = set(parse(text, ORIGIN, 5).places)
         problems = ()
     except BadZoneFile as bad:
-        keys, problems = set(), bad.problems
+        keys = set()
+        problems = bad.problems
     assert not (keys and problems)
 
 

@@ -143,7 +143,8 @@ def test_pods_have_the_host_names_of_the_nodes(monkeypatch: pytest.MonkeyPatch) 
         pod = f"ns-{number}"
         monkeypatch.setattr("socket.gethostname", lambda pod=pod: pod)
         config = load(DEPLOY / "kubernetes/cluster.toml", {}, None)
-        assert (f"{pod}.{spec['serviceName']}:7300", spec["replicas"]) == (config.node.raft, len(config.nodes))
+        assert f"{pod}.{spec['serviceName']}:7300" == config.node.raft
+        assert spec["replicas"] == len(config.nodes)
         assert list(by_name["Service", f"dns-{number}"]["spec"]["selector"].values()) == [pod]
 
 

@@ -16,7 +16,8 @@ from tests.support.documents import ROOT, blocks
 
 def run(line: str) -> None:
     program, *words = shlex.split(line)
-    assert (program, main(words)) == ("qdns", 0), line
+    assert program == "qdns", line
+    assert main(words) == 0, line
 
 
 def test_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -56,11 +56,9 @@ def restart_all(cluster: FaultFreeCluster) -> None:
         cluster.start(name)
     for name, before in journals.items():
         after = cluster.driver(name).core.engine.log
-        assert (before.data_dir_id, before.getCurrentTerm(), before.getVotedForNodeId()) == (
-            after.data_dir_id,
-            after.getCurrentTerm(),
-            after.getVotedForNodeId(),
-        )
+        assert before.data_dir_id == after.data_dir_id
+        assert before.getCurrentTerm() == after.getCurrentTerm()
+        assert before.getVotedForNodeId() == after.getVotedForNodeId()
     cluster.wait(lambda: all(has_all(cluster, name) for name in cluster.names))
 
 

@@ -193,9 +193,7 @@ def test_validators_accept_a_changing_zone(world: World, tmp_path: Path) -> None
             if label.count(".") and is_delegated(found[0], label):
                 continue  # the child zone does not exist
             for type_ in types:
-                assert (name, type_, world.unbound.ask(name, type_)) == (name, type_, "secure"), (
-                    file.read_text()
-                )
+                assert world.unbound.ask(name, type_) == "secure", f"{name} {type_}\n{file.read_text()}"
         name = f"{numbers.choice(DENIED)}.{ZONE}"
         if not is_delegated(found[0], name.removesuffix(f".{ZONE}")):
             node = numbers.choice(world.nodes.numbers)

@@ -211,7 +211,8 @@ def test_knot_conf(node: Process, tmp_path: Path) -> None:
     public = in_zone("knot", "plain sorted 0/25 including more")
     with running("knotd -c knot.conf", tmp_path, old, [*public, "ttls.knot"]):
         done = run_import(node, tmp_path / "knot.conf")
-        assert (public, in_zone("knot", "private synthetic ttls")) == (done.zones, done.losses.keys()), done
+        assert public == done.zones, done
+        assert in_zone("knot", "private synthetic ttls") == done.losses.keys(), done
         assert done.skipped == {"secondary.knot"}
         wait_for_refusal(old, ["private.knot"], "NOTAUTH")
         assert "www.ttls.knot. 9 A 192.0.2.1" in ask(old, ("www.ttls.knot", "A")).records
@@ -277,6 +278,8 @@ def test_nsd_conf(node: Process, tmp_path: Path) -> None:
     private = in_zone("nsd", "private staff")
     with running("nsd -d -c nsd.conf", tmp_path, old, public):
         done = run_import(node, tmp_path / "nsd.conf")
-        assert (done.zones, done.losses.keys(), done.skipped) == (public, private, {"secondary.nsd"}), done
+        assert done.zones == public, done
+        assert done.losses.keys() == private, done
+        assert done.skipped == {"secondary.nsd"}, done
         wait_for_refusal(old, private)
         assert find_differences(old, node, questions_for(public, LABELS, TYPES)) == []

@@ -147,7 +147,8 @@ def test_all_kinds_of_rows(node: Process, tmp_path: Path, way: str) -> None:
         zones["serial.api.example"] = []
     with powerdns(tmp_path, zones, []) as old:
         done = run_import(node, *old.sources[way])
-        assert (0, zones.keys()) == (done.code, done.zones), done
+        assert done.code == 0, done
+        assert done.zones == zones.keys(), done
         questions = questions_for([f"{way}.test"], f"{LABELS} unrectified.w", TYPES)
         questions = [question for question in questions if not question[0].startswith("stale.")]
         assert find_differences(old.address, node, questions + questions_for(zones, "@", "SOA")) == []
@@ -165,7 +166,8 @@ def test_generated_zones(node: Process, tmp_path: Path, way: str) -> None:
             records.append(row(name, type_, content, ttl=ttl, disabled=number == seed))
     with powerdns(tmp_path, zones, list(zones)[:: 1 if way == "api" else 4]) as old:
         done = run_import(node, *old.sources[way])
-        assert (0, zones.keys()) == (done.code, done.zones), done
+        assert done.code == 0, done
+        assert done.zones == zones.keys(), done
         assert find_differences(old.address, node, questions_for(zones, TREE_NAMES, "A TXT")) == []
 
 
@@ -173,7 +175,10 @@ def test_losses_refuse_their_zones(node: Process, tmp_path: Path) -> None:
     zones = {f"{name}.test": records for name, records in LOSSES.items()}
     with powerdns(tmp_path, {"fine.test": [], **zones}, []) as old:
         done = run_import(node, *old.sources["database"])
-        assert (3, {"fine.test"}, zones.keys()) == (done.code, done.zones, done.losses.keys())
+        assert done.code == 3
+        assert done.zones == {"fine.test"}
+        assert done.losses.keys() == zones.keys()
         assert done.losses["alias.test"].startswith(f"{tmp_path}/db, table records, id 5: ")
         done = run_import(node, *old.sources["api"])
-        assert (done.code, done.zones) == (3, {"fine.test", "serial.test", "auth.test", "stale.test"}), done
+        assert done.code == 3, done
+        assert done.zones == {"fine.test", "serial.test", "auth.test", "stale.test"}, done

@@ -69,7 +69,8 @@ def test_two_queries_over_one_tls_connection(world: tuple[Log, ServerThread]) ->
         "www.example.",
         "AAAA",
     )
-    assert (code, len(re.findall(r"status: NOERROR", text))) == (0, 2), text
+    assert code == 0, text
+    assert len(re.findall(r"status: NOERROR", text)) == 2, text
     assert sum(ours.server.counters.queries[("tls", type_)] for type_ in ("A", "AAAA")) == 2
 
 

@@ -96,7 +96,8 @@ def test_update_outside_the_grant_is_refused(node: tuple[Process, trustme.CA]) -
     assert "token" in str(ask(process, "_acme-challenge.example.org.", "TXT").answer[0])
     refused = update(process, "www")
     sentence = "no grant of the key certbot covers www.example.org. TXT"
-    assert (dns.rcode.REFUSED, [sentence]) == (refused.rcode(), [option.text for option in refused.options])
+    assert refused.rcode() == dns.rcode.REFUSED
+    assert [option.text for option in refused.options] == [sentence]
     wait_until(lambda: sentence in [row["reason"] for row in process.events("request.refused")], "it is logged")
 
 

@@ -131,7 +131,8 @@ def test_idempotency_key(api: Api) -> None:
     first = post(api, put("a.example.org", "192.0.2.1"), headers=key)
     api.call("DELETE", RECORD.format("example.org", "a.example.org"))
     again = post(api, put("a.example.org", "192.0.2.1"), headers=key)
-    assert (200, first.json()) == (again.status_code, again.json())
+    assert again.status_code == 200
+    assert again.json() == first.json()
     assert api.get(RECORD.format("example.org", "a.example.org")).status_code == 404
     assert post(api, put("b.example.org", "192.0.2.1"), headers=key).status_code == 422
 

@@ -85,7 +85,8 @@ def test_writer_sees_paths_and_the_names_of_changed_options(api: Api, scopes: tu
     index = api.put(PATH, json=definition, headers=headers).json()["index"]
     for path in ("/v1/audit", "/audit", "/audit/export", "/zones/example.org/history", f"/undo/{index}"):
         shown = api.get(path, headers=headers).text
-        assert ("/signin?(hidden)" in shown, "s3cret" in shown) == (True, False), path
+        assert "/signin?(hidden)" in shown, path
+        assert "s3cret" not in shown, path
 
 
 @pytest.mark.parametrize("scopes", READERS)

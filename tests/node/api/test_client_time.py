@@ -356,10 +356,8 @@ def test_calls_into_the_main_loop_return_raise_and_end_with_their_caller() -> No
 
     async def serve(main_loop: MainLoop, main_thread: int) -> None:
         assert threading.get_ident() != main_thread
-        assert (main_thread, main_thread) == (
-            await main_loop.run(name_thread()),
-            main_loop.call(threading.get_ident),
-        )
+        assert main_thread == await main_loop.run(name_thread())
+        assert main_thread == main_loop.call(threading.get_ident)
         with pytest.raises(KeyError):
             await main_loop.run(fail())
         hanging = asyncio.create_task(main_loop.run(hang()))

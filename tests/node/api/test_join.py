@@ -113,7 +113,8 @@ def test_responses_match_openapi(voter: Api) -> None:
         ),
     }
     for (method, path), response in responses.items():
-        assert (response.status_code, described.faults(method, path, response.json())) == (200, []), path
+        assert response.status_code == 200, path
+        assert described.faults(method, path, response.json()) == [], path
     state = voter.cluster.state
     assert state.join_tokens["valid"].node == "ns9"
     entry = state.audit.entries[max(state.audit.entries)]

@@ -33,7 +33,8 @@ def test_list_and_get(api: Any, kind: Kind[Any]) -> None:
     headers = log_in(api, "admin")
     path = f"{kind.path}/{name_of(kind)}"
     missing = api.get(path, headers=headers)
-    assert (404, kind.list_command) == (missing.status_code, missing.json()["hint"])
+    assert missing.status_code == 404
+    assert missing.json()["hint"] == kind.list_command
     api.cluster.do(put(kind, EXAMPLES[kind.name].spec))
     shown = api.get(path, headers=headers)
     assert f'"{api.cluster.state.index}"' == shown.headers["ETag"]
@@ -53,7 +54,8 @@ def test_put_and_delete(api: Any, kind: Kind[Any]) -> None:
 
     body = to_data(example.spec)
     stale = api.put(path, json=body, headers={"If-Match": '"1"'})
-    assert (412, api.get(path).json()) == (stale.status_code, stale.json()["present"])
+    assert stale.status_code == 412
+    assert stale.json()["present"] == api.get(path).json()
     for wrong_key, value in (("name", "other"), ("unknown", 1), ("force", "yes")):
         refused = api.put(path, json=body | {wrong_key: value})
         assert [error["pointer"] for error in refused.json()["errors"]] == [f"/{wrong_key}"]

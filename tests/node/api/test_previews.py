@@ -28,7 +28,8 @@ def test_zone_file(api: Api) -> None:
     refusal = api.put(path, content=DELEGATED_SERVICE)
     dry_run = api.put(f"{path}?dry_run=true", content=DELEGATED_SERVICE)
     assert refusal.is_client_error
-    assert (refusal.status_code, refusal.json()["detail"]) == (dry_run.status_code, dry_run.json()["detail"])
+    assert refusal.status_code == dry_run.status_code
+    assert refusal.json()["detail"] == dry_run.json()["detail"]
     page = send(api, "/zones/example.org/settings", action="import", file=DELEGATED_SERVICE)
     assert refusal.status_code == page.status_code
     line = json.dumps({"zone": "example.org", "file": DELEGATED_SERVICE})
@@ -48,4 +49,5 @@ def test_plan(api: Api) -> None:
     planned = post(api, "/v1/plan", desired)
     applied = post(api, "/v1/apply", desired)
     assert applied.is_client_error
-    assert (applied.status_code, applied.json()["detail"]) == (planned.status_code, planned.json()["detail"])
+    assert applied.status_code == planned.status_code
+    assert applied.json()["detail"] == planned.json()["detail"]

@@ -45,7 +45,8 @@ def apply(api: Api, **change: Any) -> int:
     plan = post(api, "plan", **change).json()
     assert before is api.cluster.state
     reply = post(api, "apply", **change, plan=plan["plan"])
-    assert (200, before.index + 1) == (reply.status_code, api.cluster.state.index), reply.text
+    assert reply.status_code == 200, reply.text
+    assert api.cluster.state.index == before.index + 1, reply.text
     return int(reply.json()["index"])
 
 

@@ -36,7 +36,8 @@ def test_repeated_request(api: Api, cluster: FakeCluster) -> None:
     api.put(RECORD, json={"rdatas": ["192.0.2.9"]})
     before = (serial(cluster), len(cluster.entries))
     again = Api(cluster, node="ns2").put(RECORD, json=BODY, headers=KEY)
-    assert (200, told(first)) == (first.status_code, told(again))
+    assert first.status_code == 200
+    assert told(again) == told(first)
     assert first.headers["Qdns-Index"] == again.headers["Qdns-Index"]
     assert before == (serial(cluster), len(cluster.entries))
 
@@ -87,7 +88,8 @@ def test_repeated_condition(api: Api) -> None:
     first, again = (
         api.put("/v1/zones/new.test", json={"nameservers": ["ns.new.test"]}, headers=headers) for _ in range(2)
     )
-    assert (200, told(first)) == (first.status_code, told(again))
+    assert first.status_code == 200
+    assert told(again) == told(first)
 
 
 def test_repeated_refusal(api: Api, cluster: FakeCluster) -> None:
@@ -124,7 +126,8 @@ def test_repeated_on_node_that_is_behind(cluster: FakeCluster) -> None:
         return next(states, cluster.state)
 
     again = Api(cluster, state=lagging).put(path, json=BODY, headers=KEY)
-    assert (200, told(done)) == (done.status_code, told(again))
+    assert done.status_code == 200
+    assert told(again) == told(done)
 
 
 def test_refusal_blocks_delayed_attempt(api: Api, cluster: FakeCluster) -> None:

@@ -281,7 +281,8 @@ def test_stream(cluster: FakeCluster) -> None:
             assert f"{cluster.state.index}.0" == first["id"]
             assert json.loads((await next_block(lines))["data"])["kind"] == "service.records_changed"
             last = await next_block(lines)
-            assert (str(cluster.state.index), "zone.changed") == (last["id"], json.loads(last["data"])["kind"])
+            assert last["id"] == str(cluster.state.index)
+            assert json.loads(last["data"])["kind"] == "zone.changed"
         again = accept | {"Last-Event-ID": first["id"]}
         async with client.stream("GET", "/v1/events", headers=again) as stream:
             lines = stream.aiter_lines()

@@ -325,7 +325,8 @@ def test_only_servers_that_answer_are_outdated(
     for module in (nodes, secondary_monitor):
         monkeypatch.setattr(module, "ANSWER_S", 0.02)
     progress = asyncio.run(all_servers.wait_for_zones(api.context, {ZONE}))
-    assert (servers, set()) == (set(progress.unconfirmed), progress.outdated)
+    assert set(progress.unconfirmed) == servers
+    assert progress.outdated == set()
 
 
 def test_alias_of_a_tenant_does_not_delay_the_node(cluster: FakeCluster, server: SerialServer) -> None:

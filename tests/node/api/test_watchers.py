@@ -136,7 +136,8 @@ def test_future_index_wakes_nobody(cluster: FakeCluster, monkeypatch: pytest.Mon
             change(cluster)
         assert calls["mark"] == 0
         change(cluster)
-        assert (str(index + 1), 2) == ((await waiting).headers["Qdns-Index"], calls["_handle"])
+        assert (await waiting).headers["Qdns-Index"] == str(index + 1)
+        assert calls["_handle"] == 2
 
     serve(cluster, work)
 

@@ -117,7 +117,8 @@ def test_replica_gets_only_its_own_hosts() -> None:
     present = proven_certificate(CA, REPLICA, pair.certificate, request, frozenset())
     renewed = parse(renew_for_replica(CA, present, "r1", STATE, ClusterTime(NOW, is_confirmed=True)))
     assert set(hosts_in(renewed)) == {"192.0.2.9", "r1.example.net", "extra.example.net"}
-    assert ("replica", present.public_key()) == (role_in(renewed), renewed.public_key())
+    assert role_in(renewed) == "replica"
+    assert renewed.public_key() == present.public_key()
 
 
 @pytest.mark.parametrize(

@@ -96,10 +96,8 @@ def test_ca_of_configuration_is_for_its_nodes_only() -> None:
     assert ca_for(node_socket, QDNS_API=node_socket, **with_conf) == "ca.pem"
     assert ca_for(other, QDNS_API=other, **with_conf) is None
     assert api_address.ca_path(None, node_socket, (node_socket,), Path("cluster.toml"), {}) == "ca.pem"
-    assert (
-        ca_for(node_socket, node_socket),
-        ca_for(node_socket, QDNS_API=node_socket),
-    ) == (None, None)  # it only happens to lie here
+    assert ca_for(node_socket, node_socket) is None  # it only happens to lie here
+    assert ca_for(node_socket, QDNS_API=node_socket) is None
     assert None is api_address.ca_path(None, "x", (node_socket, other), Path("cluster.toml"), {})
     assert ca_for(other, other, QDNS_CA="other.pem") == "other.pem"
     assert ca_for(node_socket, flag=Path("other.pem"), QDNS_CA="ca.pem") == "other.pem"

@@ -50,7 +50,8 @@ def test_only_a_current_backup_replaces_another(qdns: Qdns, serve: Serve, tmp_pa
     path.write_bytes(b"the old one")
     assert qdns("backup", "create", "--stale", "prod.qdns").code == 7
     assert path.read_bytes() == b"the old one"
-    assert (0, small_backup()) == (qdns("backup", "create", "prod.qdns").code, path.read_bytes())
+    assert qdns("backup", "create", "prod.qdns").code == 0
+    assert path.read_bytes() == small_backup()
 
 
 def test_secret_is_mentioned_without_signed_zones(qdns: Qdns, tmp_path: Path) -> None:

@@ -46,7 +46,8 @@ def test_new_ca_does_not_sign_yet_and_is_not_overwritten() -> None:
     assert main(["cert", "new-ca"]) == 0
     new_key = Path("tls/new-ca.key").read_bytes()
     assert main(["cert", "new-ca"]) == ExitCode.CONFLICT
-    assert (old_key, new_key) == (Path("tls/ca.key").read_bytes(), Path("tls/new-ca.key").read_bytes())
+    assert old_key == Path("tls/ca.key").read_bytes()
+    assert new_key == Path("tls/new-ca.key").read_bytes()
 
 
 def test_renewal_on_the_node_itself_needs_no_copy(capsys: pytest.CaptureFixture[str]) -> None:

@@ -45,7 +45,8 @@ def test_dry_run_then_write_then_undo(run_commands: RunCommands, cluster: FakeCl
     undo = re.search(r"^undo: qdns --api \S+ (.*)$", written.out, re.MULTILINE)
     assert undo is not None, written.out
     undone, again = run_commands(f"{undo[1]} -y", f"{line} --dry-run")
-    assert (undone.code, again.code) == (ExitCode.DONE, ExitCode.DIFFERENT), (undone, again)
+    assert undone.code == ExitCode.DONE, (undone, again)
+    assert again.code == ExitCode.DIFFERENT, (undone, again)
 
 
 def test_write_without_effect_has_no_undo(run_commands: RunCommands) -> None:

@@ -129,7 +129,8 @@ def test_server_is_drained_in_its_pool_and_not_in_the_services_above(
 ) -> None:
     outer = "shop.example.org"
     run_commands(f"service create {outer} {NAME} --check none", f"endpoint drain */{ONE}")
-    assert (set(), {TWO, FAR}) == (overridden(cluster, outer), answer(cluster, outer))
+    assert overridden(cluster, outer) == set()
+    assert answer(cluster, outer) == {TWO, FAR}
     run_commands(f"endpoint undrain {NAME}/{ONE}")
     cluster.vote(ONE, True, fqdn=FQDN)
     assert ONE in answer(cluster, outer)
@@ -151,10 +152,12 @@ def test_drained_address_is_listed_after_it_has_left(run_commands: RunCommands, 
 def test_failover_to_an_address_and_to_its_host_name(run_commands: RunCommands, cluster: FakeCluster) -> None:
     for target, expected in ((FAR, {FAR}), (ONE, {ONE}), (FRA, {ONE, TWO})):
         (result,) = run_commands(f"service failover {NAME} --to {target}")
-        assert (result.code, answer(cluster)) == (0, expected), result
+        assert result.code == 0, result
+        assert answer(cluster) == expected, result
     run_commands(f"service failover {NAME} --auto")
     cluster.vote(FAR, True, fqdn=FQDN)
-    assert (set(), {ONE, TWO, FAR}) == (overridden(cluster), answer(cluster))
+    assert overridden(cluster) == set()
+    assert answer(cluster) == {ONE, TWO, FAR}
 
 
 def test_failover_to_an_address_does_not_undrain_its_host_name(

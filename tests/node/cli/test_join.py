@@ -135,7 +135,8 @@ def test_link_of_the_service_gives_it_no_folder_of_root(home: Path) -> None:
     protected.mkdir()
     (home / "tls/api").symlink_to(protected)
     assert run_join(home) == ExitCode.USAGE
-    assert (0, set()) == (protected.stat().st_uid, files_in(protected))
+    assert protected.stat().st_uid == 0
+    assert files_in(protected) == set()
 
 
 def test_interrupted_writing_leaves_no_files(
@@ -148,7 +149,8 @@ def test_interrupted_writing_leaves_no_files(
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", interrupt)
         assert run_join(root / "etc") != 0
-    assert ({join.ATTEMPT_NAME}, "/v1/join/cancel") == (files_in(root), voter.paths[-1])
+    assert files_in(root) == {join.ATTEMPT_NAME}
+    assert voter.paths[-1] == "/v1/join/cancel"
     assert run_join(root / "etc") == 0
 
 

@@ -49,7 +49,8 @@ def write_data(*, has_snapshot: bool = False) -> None:
 def test_request_names_a_voter(qdns: Qdns, *, has_snapshot: bool) -> None:
     write_data(has_snapshot=has_snapshot)
     result = qdns(*REPAIR, "ns2", "--yes")
-    assert (result.code, read_repair_request(DATA)) == (0, "ns2"), result.err
+    assert result.code == 0, result.err
+    assert read_repair_request(DATA) == "ns2", result.err
     check = qdns("upgrade", "check", "-c", "cluster.toml")
     assert check.code == 0, check.err
     assert "takes that of ns2" in check.out, check.err
@@ -59,7 +60,8 @@ def test_request_names_a_voter(qdns: Qdns, *, has_snapshot: bool) -> None:
 def test_other_names_are_refused(qdns: Qdns, source: str, code: int) -> None:
     write_data()
     result = qdns(*REPAIR, source, "--yes")
-    assert (result.code, read_repair_request(DATA)) == (code, None), result.err
+    assert result.code == code, result.err
+    assert read_repair_request(DATA) is None, result.err
     write_repair_request(DATA, source)
     settings = RaftSettings("ns1", {"ns1": "127.0.0.1:0"}, "127.0.0.1:0", "test", DATA, None)
     assert find_repair_source(settings) is None

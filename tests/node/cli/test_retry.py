@@ -67,7 +67,8 @@ def send_with(urls: str, *script: Any) -> tuple[Any, str, list[float]]:
 )
 def test_order_of_nodes_and_outcome(urls: str, script: list[Any], result: Any, contacted: str) -> None:
     outcome, order, _ = send_with(urls, *script)
-    assert (str(result), contacted) == (str(outcome), order)
+    assert str(result) == str(outcome)
+    assert contacted == order
 
 
 def test_pause_before_same_node() -> None:

@@ -57,7 +57,8 @@ def test_undo_is_refused_too(run_commands: RunCommands, cluster: FakeCluster) ->
     for address in (ONE, TWO, SIX, "192.0.2.13"):
         cluster.vote(address, address == "192.0.2.13")
     refused, allowed = run_commands(line, f"{line} --allow-empty")
-    assert (refused.code, allowed.code) == (ExitCode.CONFLICT, ExitCode.DONE), (refused, allowed)
+    assert refused.code == ExitCode.CONFLICT, (refused, allowed)
+    assert allowed.code == ExitCode.DONE, (refused, allowed)
     assert "--allow-empty" in refused.err
 
 
@@ -179,7 +180,8 @@ def test_import_can_allow_an_empty_service(
         cluster.vote(address, address == ONE, fqdn=from_text("www.a.test"))
     write_route53(TWO)
     refused, allowed = run_commands(command, f"{command} --allow-empty")
-    assert (refused.code, allowed.code) == (ExitCode.CONFIG, ExitCode.DONE), (refused, allowed)
+    assert refused.code == ExitCode.CONFIG, (refused, allowed)
+    assert allowed.code == ExitCode.DONE, (refused, allowed)
     assert "repair it first, or add --allow-empty" in refused.out
 
 

@@ -208,7 +208,8 @@ def test_invalid_text_on_terminal(
         "#",
     ]
     assert "invalid JSON" not in third
-    assert (result.code, len(node.writes)) == (2, 1), "saved again as it was: that ends it"
+    assert result.code == 2, "saved again as it was: that ends it"
+    assert len(node.writes) == 1, "saved again as it was: that ends it"
     assert '"fall": 0' in saved_draft(result, editor)
 
 

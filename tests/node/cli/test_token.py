@@ -28,7 +28,8 @@ def test_node_gets_only_hash_of_token(qdns: Qdns, serve: Serve) -> None:
 def test_short_secret_fits_router(qdns: Qdns, serve: Serve) -> None:
     node = serve("degraded")
     secret = qdns("token", "create", "ci", "--scope", "read", "--short").out.strip()
-    assert (31, hashlib.sha256(secret.encode()).hexdigest()) == (len(secret), node.writes[-1].body["sha256"])
+    assert len(secret) == 31
+    assert node.writes[-1].body["sha256"] == hashlib.sha256(secret.encode()).hexdigest()
 
 
 def test_json(qdns: Qdns, serve: Serve) -> None:

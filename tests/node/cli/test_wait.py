@@ -117,7 +117,8 @@ def test_wait_sleeps_for_the_rest(run_commands: RunCommands, cluster: FakeCluste
         "Resolvers may cache it for another 58 seconds: mail.example.org (TTL 60).",
         "Caches have forgotten it: it is safe to switch off.",
     ]
-    assert (12, lines[:2]) == (dry.code, dry.out.splitlines())
+    assert dry.code == 12
+    assert dry.out.splitlines() == lines[:2]
     assert result.code == 0
     assert result.out.splitlines() == lines
     assert sleeper.sleeps == [58]

@@ -188,7 +188,8 @@ def test_includes_are_below_directory_of_file(run_commands: RunCommands, cluster
     Path("example.org.zone").write_text(f"{TEXT}$INCLUDE sub/more\n")
     Path("sub/bad.zone").write_text(f"{TEXT}$INCLUDE ../example.org.zone\n$INCLUDE /etc/passwd\n")
     good, bad = run_commands("zone import example.org.zone --yes", "zone import example.org sub/bad.zone --yes")
-    assert (good.code, bad.code) == (0, 3), (good, bad)
+    assert good.code == 0, (good, bad)
+    assert bad.code == 3, (good, bad)
     assert cluster.state.zones[ORG].get(from_text("x.example.org"), A) is not None
     assert bad.err.count("it is outside of") == 2
 
@@ -318,7 +319,9 @@ def test_import_from_etcd(run_commands: RunCommands, cluster: FakeCluster) -> No
         "zone import --etcd dump.json --yes",
         "zone import --etcd dump.json --dry-run",
     )
-    assert (dry_run.code, first.code, second.code) == (12, 0, 0), (dry_run, first, second)
+    assert dry_run.code == 12, (dry_run, first, second)
+    assert first.code == 0, (dry_run, first, second)
+    assert second.code == 0, (dry_run, first, second)
     for line in (
         "# skipped: /helix/com/example/bad/A: 2001:db8::1 is not an IPv4 address",
         "# skipped: /helix/com/example/bad/note: the last part is not a record type in upper case",

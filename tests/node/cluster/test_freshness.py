@@ -241,7 +241,8 @@ def test_node_knows_which_changes_it_got_late(tmp_path: Path) -> None:
         log.do(PutService(service("192.0.2.1", ttl=ttl)))
         receive(late_ms=40_000)
     first, *others = node.find_delays(log.state)
-    assert (Delay(1, 5, 41_000), freshness.DELAYS_MAX - 1) == (first, len(others))
+    assert first == Delay(1, 5, 41_000)
+    assert len(others) == freshness.DELAYS_MAX - 1
     asyncio.run(node.save())
     restarted = Freshness(cluster, lambda: None, tmp_path / "contact")
     assert first == restarted.find_delays(log.state)[0]

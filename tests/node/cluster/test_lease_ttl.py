@@ -266,7 +266,8 @@ def test_followers_count_down_with_the_lease(label: str, key: LeaseKey) -> None:
     for _ in range(19):
         node.pass_time(1)
         assert {ttl(leased)} == {ttl(shop), ttl(apex), ttl(apex, 65)}
-    assert (1, 1 if key.type != A else 600) == (ttl(apex), ttl(other))
+    assert ttl(apex) == 1
+    assert ttl(other) == (1 if key.type != A else 600)
     assert {(ZONE, shop), (ZONE, apex)} <= {place for told in node.told[-1:] if told for place in told.names}
     node.do(register)
     node.pass_time(PERIOD_S)

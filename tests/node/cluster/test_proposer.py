@@ -92,7 +92,8 @@ def test_lost_outcome_is_resolved_by_retry() -> None:
     assert isinstance(outcome, Committed)
     assert Accepted(before.index + 1, True, serial(before) + 1) == outcome.result
     assert before.index + 1 == outcome.index
-    assert (3, serial(before) + 1) == (len(replica.attempts), serial(replica.state))
+    assert len(replica.attempts) == 3
+    assert serial(replica.state) == serial(before) + 1
     assert len({each.request_id for each in replica.attempts}) == 1
 
 
@@ -180,7 +181,8 @@ def test_request_id_of_client_deduplicates_between_nodes() -> None:
     state = replica.state
     (outcome,) = propose_all(replica, put("192.0.2.2"), request_id=request_id)
     assert isinstance(outcome, Committed)
-    assert (state.index, serial(state)) == (outcome.index, serial(replica.state))
+    assert state.index == outcome.index
+    assert serial(state) == serial(replica.state)
 
 
 def test_evicted_result_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -175,7 +175,8 @@ def test_compare_and_swap(api: Api) -> None:
     assert error(set_(api, key, "192.0.2.9", prevExist="false")) == (412, 105)
     assert set_(api, key, "192.0.2.2", prevExist="true").json()["action"] == "update"
     lost = set_(api, key, "192.0.2.9", prevValue="192.0.2.1")
-    assert (*error(lost), lost.json()["cause"]) == (412, 101, "[192.0.2.1 != 192.0.2.2]")
+    assert error(lost) == (412, 101)
+    assert lost.json()["cause"] == "[192.0.2.1 != 192.0.2.2]"
     assert error(set_(api, key, "192.0.2.9", prevValue="two")) == (412, 101)
     assert set_(api, key, "192.0.2.3", prevValue="192.0.2.2").json()["action"] == "compareAndSwap"
     index = api.get(FOO).json()["node"]["modifiedIndex"]
@@ -388,7 +389,8 @@ def test_keys_round_trip(parts: list[bytes], type_: str) -> None:
     number = type_from_text(type_)
     raw = "/".join(quote(step, safe="") for step in key_text(name, number).split("/"))
     key = read_key(raw.removeprefix("/"))
-    assert (to_text(name), number) == (to_text(key.name), key.type)
+    assert to_text(name) == to_text(key.name)
+    assert number == key.type
 
 
 @given(st.text(max_size=60))
@@ -457,7 +459,8 @@ def test_compare_failed_shows_value(api: Api) -> None:
     name = from_text("foo.example.org")
     api.overtake(ChangeZone(ZONE, (PutRRset(make_rrset(name, A, 60, [b"\xc0\0\2\7"])),)))
     lost = api.put(FOO, data={"value": "192.0.2.9", "prevValue": "192.0.2.7"})
-    assert (*error(lost), lost.json()["cause"]) == (412, 101, "[192.0.2.7 != 192.0.2.1]")
+    assert error(lost) == (412, 101)
+    assert lost.json()["cause"] == "[192.0.2.7 != 192.0.2.1]"
 
 
 def test_concurrent_posts(api: Api) -> None:
@@ -491,7 +494,8 @@ def test_members(api: Api) -> None:
     machines = api.get("/v2/machines").text
     assert machines == ", ".join(f"http://127.0.0.{number}:{CLOSED_PORT}" for number in (1, 2, 3))
     leader = api.get("/v2/stats/self").json()["leaderInfo"]["leader"]
-    assert (leader, leader) == ("ns1", api.get("/v2/members/leader").json()["id"])
+    assert leader == "ns1"
+    assert leader == api.get("/v2/members/leader").json()["id"]
     api.cluster.replica = replace(api.cluster.replica, leader=None)
     assert error(api.get("/v2/members/leader")) == (503, 301)
 

@@ -393,4 +393,5 @@ def test_external_dns_creates_before_it_deletes(api: Api, old: str, new: str) ->
     replies = [powerdns.patch(api, powerdns.change(word, name, type_, data[type_])) for word, type_ in steps]
     assert [reply.status_code for reply in replies] == [204, 204, 204], replies[1].text
     assert f"{old} is replaced" in replies[1].headers["Qdns-Warning"]
-    assert ([], [data[new]]) == (powerdns.records(api, name, old), powerdns.records(api, name, new))
+    assert powerdns.records(api, name, old) == []
+    assert powerdns.records(api, name, new) == [data[new]]

@@ -108,7 +108,8 @@ def log_in(
 def test_log_in(api: Api, provider: Provider) -> None:
     """The provider decides the scopes at each log-in, and the browser returns to its page."""
     response = log_in(api, provider)
-    assert (response.status_code, response.headers["refresh"]) == (200, "0; url=/zones"), response.text
+    assert response.status_code == 200, response.text
+    assert response.headers["refresh"] == "0; url=/zones", response.text
     assert api.cluster.state.users["alice"].scopes == ("write",)
     assert log_in(api, provider, groups=["x"], email="a@example.org", email_verified=True).status_code == 200
     assert api.cluster.state.users["alice"].scopes == ("read",)

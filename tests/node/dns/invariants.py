@@ -55,7 +55,8 @@ def check(packet: bytes) -> Outcome:
 def check_forwarded(packet: bytes, outcome: Forward, limit: int) -> None:
     """Check the forwarded query, and the responses after a timeout and after an upstream response."""
     asked = dns.message.from_wire(outcome.packet)
-    assert (asked.id, outcome.packet[2] & 0xF8) == (0, 0), "not a plain question"
+    assert asked.id == 0, "not a plain question"
+    assert outcome.packet[2] & 0xF8 == 0, "not a plain question"
     assert len(outcome.packet) <= len(packet), "more is asked than was"
     check_response(packet, outcome.finish(None).packet, limit)
     reply = dns.message.make_response(asked, recursion_available=True)

@@ -157,7 +157,8 @@ CASES = [
 def test_kind_and_answer(query: str, kind: AnswerKind, answer: list[str]) -> None:
     """RFC 1034 section 4.3.2, RFC 4592, RFC 6672."""
     result = ask(ZONES, query)
-    assert (kind, answer) == (result.kind, lines(result.answer))
+    assert kind == result.kind
+    assert answer == lines(result.answer)
 
 
 @pytest.mark.parametrize(

@@ -123,7 +123,8 @@ def test_addresses_rotate() -> None:
 def test_invalid_query_gets_rcode(packet: bytes, rcode: dns.rcode.Rcode) -> None:
     """RFC 1035 section 4.1.1."""
     answer = exchange(packet, VIEW)
-    assert (rcode, packet[:2]) == (answer.rcode(), answer.id.to_bytes(2, "big"))
+    assert rcode == answer.rcode()
+    assert packet[:2] == answer.id.to_bytes(2, "big")
     assert not answer.answer
 
 

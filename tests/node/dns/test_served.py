@@ -36,7 +36,9 @@ def test_transfer_has_replicated_records() -> None:
     host = make_rrset(HOST, A, 60, [b"\xc0\x00\x02\x07"])
     zone = new_zone(ZONE, [make_rrset(ZONE, SOA, 5, [b"\x00\x00" + bytes(20)]), host], 1)
     served = with_served_rrsets(zone, [Replacement(HOST, A, None)])
-    assert (zone.serial, zone.history, None) == (served.serial, served.history, served.node(HOST))
+    assert served.serial == zone.serial
+    assert served.history == zone.history
+    assert served.node(HOST) is None
     assert with_served_rrsets(served, [Replacement(HOST, A, host)]).digest == zone.digest
     view = View({ZONE: served}, True, "n1", RespondSettings(), {ZONE: zone})
     answer = respond(query("host.example. A"), QueryClient("127.0.0.1", "tcp"), view)

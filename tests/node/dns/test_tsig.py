@@ -134,7 +134,8 @@ def test_time_outside_fudge_gets_badtime(late_s: int, error: int) -> None:
         answer = dns.message.from_wire(response_to(packet, key_, now_s=now_s), keyring=False)
         assert answer.rcode() == dns.rcode.NOTAUTH
         assert answer.tsig is not None
-        assert (BADTIME, now_s) == (answer.tsig[0].error, int.from_bytes(answer.tsig[0].other, "big"))
+        assert answer.tsig[0].error == BADTIME
+        assert int.from_bytes(answer.tsig[0].other, "big") == now_s
         assert answer.tsig[0].mac
     assert message.mac
 

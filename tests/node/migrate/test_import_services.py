@@ -203,9 +203,8 @@ def test_classes_that_compete_for_clients(
     source("www A 192.0.2.1\n", classes=(table,))
     *setup, result = run_commands(*commands, IMPORT)
     assert {step.code for step in setup} == {0}, setup
-    assert (3 if is_loss else ExitCode.DEGRADED, is_loss) == (result.code, "the class office" in result.out), (
-        result
-    )
+    assert (3 if is_loss else ExitCode.DEGRADED) == result.code, result
+    assert is_loss == ("the class office" in result.out), result
     assert is_loss == (from_text("shop.test") not in cluster.state.zones)
 
 
@@ -299,7 +298,8 @@ def test_undo(source: Source, run_commands: RunCommands, cluster: FakeCluster) -
         assert code == run_commands(IMPORT)[0].code
         assert before != contents()
         (undone,) = run_commands(f"undo {cluster.state.index} --yes")
-        assert (undone.code, contents()) == (0, before), (text, undone)
+        assert undone.code == 0, (text, undone)
+        assert contents() == before, (text, undone)
         assert code == run_commands(IMPORT)[0].code
 
 

@@ -37,7 +37,9 @@ def test_export_gets_default_name_servers(
     *_, preview, done, again = run_commands(
         *SET_DEFAULT, f"{command} export --dry-run", f"{command} export --yes", "zone diff export"
     )
-    assert (preview.code, done.code, again.code) == (12, 0, 0), (preview, done, again)
+    assert preview.code == 12, (preview, done, again)
+    assert done.code == 0, (preview, done, again)
+    assert again.code == 0, (preview, done, again)
     assert "# the name servers will be ns1.example.net, ns2.example.net: new.test" in preview.out
     assert "undo: " in done.out
     assert servers_of(cluster) == ["ns1.example.net", "ns2.example.net"]

@@ -291,10 +291,8 @@ def test_index_of_a_status_is_that_of_its_content(cluster: FakeCluster) -> None:
         return ()
 
     answer = Api(cluster, notifier__status=apply_entry).get("/v1/status")
-    assert (str(index), ["knot"]) == (
-        answer.headers["Qdns-Index"],
-        [each["name"] for each in answer.json()["pushes"]],
-    )
+    assert answer.headers["Qdns-Index"] == str(index)
+    assert [each["name"] for each in answer.json()["pushes"]] == ["knot"]
 
 
 def test_readiness(api: Api) -> None:

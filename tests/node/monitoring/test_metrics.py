@@ -94,10 +94,8 @@ def test_raft_metrics_equal_status(busy: Api) -> None:
     assert at(found, "raft_peer_last_contact_seconds", peer="ns2") == 0.01
     assert row["commit_index"] - 3 == at(found, "raft_peer_lag_entries", peer="ns2")
     assert not [key for key in found if "_peer_last" in key[0] and ("peer", "ns3") in key[1]]
-    assert (row["probes"]["endpoints"], row["probes"]["late"]) == (
-        at(found, "probe_endpoints"),
-        at(found, "probe_late_endpoints"),
-    )
+    assert row["probes"]["endpoints"] == at(found, "probe_endpoints")
+    assert row["probes"]["late"] == at(found, "probe_late_endpoints")
     assert at(found, "build_info", cluster="prod", node="ns1", version="1.0.0") == 1
     assert found["process_start_time_seconds", frozenset()] == (NOW_MS - 3_600_000) / 1000
     assert at(found, "certificate_expiry_timestamp_seconds") == NOW_MS / 1000
@@ -110,10 +108,8 @@ def test_state_metrics_equal_status(busy: Api) -> None:
     (zone,) = status["zones"]
     (service,) = status["services"]
     (push,) = status["pushes"]
-    assert (zone["serial"], zone["rrsets"]) == (
-        at(found, "zone_serial", zone="example.org"),
-        at(found, "zone_rrsets", zone="example.org"),
-    )
+    assert zone["serial"] == at(found, "zone_serial", zone="example.org")
+    assert zone["rrsets"] == at(found, "zone_rrsets", zone="example.org")
     assert (1, zone["rrsets"], 1, 3, 1) == tuple(
         at(found, each) for each in ("zones", "rrsets", "services", "endpoints", "push_targets")
     )

@@ -121,7 +121,8 @@ def test_explain_has_reason_for_missing_vote():
     async def script(prober):
         await until(lambda: sum(len(each.votes) for each in withdrawals(world)) == 2, 130)
         await asyncio.sleep(600)
-        assert (2, UNTRIED.evidence) == (prober.summary().stale, prober.summary().why_stale)
+        assert prober.summary().stale == 2
+        assert prober.summary().why_stale == UNTRIED.evidence
 
     run_probers(world, script)
     (service_,) = world.state.services.values()

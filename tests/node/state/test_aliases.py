@@ -243,7 +243,8 @@ def test_the_quota_holds_for_the_parts_of_an_import(cluster: MemoryCluster) -> N
 def test_a_leased_address_replaces_an_alias(aliased: MemoryCluster) -> None:
     lease = LeaseRequest(LeaseKey(ZONE, SHOP, A), 60)
     accept(aliased, ChangeZone(ZONE, (DeleteRRset(SHOP, ALIAS), PutRRset(STATIC)), leases=(lease,)))
-    assert (["192.0.2.80"], [lease.key]) == (addresses(aliased), list(aliased.state.leases))
+    assert addresses(aliased) == ["192.0.2.80"]
+    assert list(aliased.state.leases) == [lease.key]
 
 
 def transfer(cluster: MemoryCluster, *rrsets: RRset) -> Refused | Accepted:

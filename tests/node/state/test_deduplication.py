@@ -184,7 +184,8 @@ def test_results_survive_snapshot(keys: list[int], rows_max: int, restored_at: i
         reference = seeded().state
         for key in keys:
             reference = do(reference, put(f"192.0.2.{key}"), request_id(key, since=reference.index)).state
-    assert (reference, digest(reference)) == (state_, digest(state_))
+    assert reference == state_
+    assert digest(reference) == digest(state_)
 
 
 def test_text_of_a_refusal_is_not_in_the_digest() -> None:

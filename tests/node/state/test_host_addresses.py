@@ -289,7 +289,8 @@ def test_the_problem_of_an_address_ends_when_it_leaves():
     cluster.register(FRA, ONE)
     notifications = [Notification("test", event) for event in newest_events(cluster.state)]
     left, down = (row for row in notifications if row.name in ("endpoint.down", "endpoint.left"))
-    assert (down.incident, "resolved") == (left.incident, left.body()["phase"])
+    assert left.incident == down.incident
+    assert left.body()["phase"] == "resolved"
     assert left.title.endswith(f" is no longer an address of {FRA}")
 
 
@@ -499,7 +500,8 @@ def test_a_service_that_mirrors_another_does_not_answer_with_an_address_that_it_
     cluster.do(unchecked(FRA, ONE, TWO, selection="weighted"))
     cluster.do(unchecked(WWW, FRA))
     cluster.do(SetOverrides(keys(ONE), "drain"))
-    assert ([TWO], cluster.stored) == (cluster.www, answering_publisher(cluster.state, cluster.stored))
+    assert cluster.www == [TWO]
+    assert answering_publisher(cluster.state, cluster.stored) == cluster.stored
 
 
 # --- weights --------------------------------------------------------------------------------------

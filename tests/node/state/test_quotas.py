@@ -141,9 +141,9 @@ def test_usage_and_quotas_survive_snapshots_and_backups(cluster: MemoryCluster) 
     accept(cluster, SignZone(ZONE, _ZONE_KEY, 1_700_000_000), ChangeZone(ZONE, puts("b", 5)))
     for is_sorted in (True, False):
         state = snapshot.load(snapshot.dump(cluster.state, is_sorted=is_sorted))
-        assert (zone_usage(cluster.state, ZONE), QUOTA.find(cluster.state, ("zone", format_name(ZONE)))) == (
-            zone_usage(state, ZONE),
-            QUOTA.find(state, ("zone", format_name(ZONE))),
+        assert zone_usage(cluster.state, ZONE) == zone_usage(state, ZONE)
+        assert QUOTA.find(cluster.state, ("zone", format_name(ZONE))) == QUOTA.find(
+            state, ("zone", format_name(ZONE))
         )
 
 

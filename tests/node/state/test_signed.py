@@ -93,7 +93,9 @@ def test_a_whole_version_replaces_a_signed_zone(signed: MemoryCluster, is_large:
     zone = signed.state.zones[ZONE]
     soa = zone.get(ZONE, SOA)
     assert soa is not None
-    assert (90, 90, version(90)[1]) == (zone.serial, serial_of(soa), zone.get(ZONE, RRSIG))
+    assert zone.serial == 90
+    assert serial_of(soa) == 90
+    assert zone.get(ZONE, RRSIG) == version(90)[1]
     assert zone.get(HOST, A) is None
     assert restore(signed.state).state.zones[ZONE].serial == 90
 

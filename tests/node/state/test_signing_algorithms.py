@@ -168,7 +168,8 @@ def test_one_key_replaces_a_ksk_and_a_zsk() -> None:
     cluster = rsa_cluster()
     new = KEYRING.new_key(ZONE, RSASHA256)
     cluster.do(RollKey(ZONE, new, TIME_S))
-    assert (cluster.step, cluster.state.signing[ZONE].ds_key) == ("publish", rsa_pair()[0])
+    assert cluster.step == "publish"
+    assert cluster.state.signing[ZONE].ds_key == rsa_pair()[0]
     cluster.keep(TIME_S + DAY_S)
     cluster.do(NoteDs(ZONE, TIME_S + DAY_S, (new.tag,), 60))
     for day in (2, 3, 4):

@@ -156,7 +156,8 @@ def test_last_admin_token_cannot_be_removed(
 def test_concurrent_revocations_leave_one_admin() -> None:
     state, first = apply_command(state_with(a=ADMIN, b=ADMIN, c=READER), revoke("a"))
     state, second = apply_command(state, revoke("b"))
-    assert (Accepted, Refused) == (type(first), type(second))
+    assert type(first) is Accepted
+    assert type(second) is Refused
     assert sorted(state.tokens) == ["b", "c"]
 
 
@@ -213,7 +214,8 @@ def test_any_day_of_use_is_accepted_or_refused(day: int, names: list[str]) -> No
     state, result = apply_command(state, RecordTokenUses(day, ("ci", *names)))
     assert isinstance(result, Accepted) == (0 < day <= DAY_MAX)
     read = load(dump(state))
-    assert (state.tokens, digest(state)) == (read.tokens, digest(read))
+    assert state.tokens == read.tokens
+    assert digest(state) == digest(read)
 
 
 def test_sessions_of_tokens(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -76,7 +76,9 @@ def test_session_has_present_rights(state: State) -> None:
     state = run(state, PutUser("alice", ("read",)))
     user = state.users["alice"]
     assert [token_rights(user, each.spec) for each in user.tokens] == [("read",), ("read",)]
-    assert (state.users, digest(state)) == ((loaded := load(dump(state))).users, digest(loaded))
+    loaded = load(dump(state))
+    assert state.users == loaded.users
+    assert digest(state) == digest(loaded)
 
 
 @pytest.mark.parametrize(

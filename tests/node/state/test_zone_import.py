@@ -80,7 +80,9 @@ def test_import_equals_single_change(cluster: MemoryCluster) -> None:
     cluster.do(CommitImport(ZONE, "i", 2))
     one = cluster.state.zones[ZONE]
     other = replica.state.zones[ZONE]
-    assert (one.digest, one.rrset_count, contents(one)) == (other.digest, other.rrset_count, contents(other))
+    assert one.digest == other.digest
+    assert one.rrset_count == other.rrset_count
+    assert contents(one) == contents(other)
 
 
 def test_order_of_parts(cluster: MemoryCluster) -> None:

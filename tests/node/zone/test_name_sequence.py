@@ -38,7 +38,8 @@ def test_changes_and_searches(names: set[Name], changes: list[tuple[set[Name], s
     for added, removed in changes:
         sequence = sequence.with_changes(added, removed)
         names = names - removed | added
-    assert (in_order(names), len(names)) == (list(sequence), len(sequence))
+    assert in_order(names) == list(sequence)
+    assert len(names) == len(sequence)
     assert NameSequence(in_order(names)) == sequence
     if not names:
         return

@@ -42,7 +42,8 @@ class TestBothTrees:
                 SOA_RRSET
             }
             existing = existing_names(expected, visible=False)
-            assert (sorted(existing), len(existing)) == (sorted(zone.nodes), len(zone.nodes))
+            assert sorted(existing) == sorted(zone.nodes)
+            assert len(existing) == len(zone.nodes)
             assert [name in existing for name in NAMES] == [name in zone.nodes for name in NAMES]
             visible = {name for name, node in zone.nodes.items() if node.is_visible}
             assert existing_names(expected, visible=True) == visible

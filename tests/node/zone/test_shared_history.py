@@ -22,7 +22,8 @@ def test_equals_tuple() -> None:
         expected = (*expected[removed:], number)
         assert before == former
         assert history == expected
-        assert (len(history), list(reversed(history))) == (len(expected), list(reversed(expected)))
+        assert len(history) == len(expected)
+        assert list(reversed(history)) == list(reversed(expected))
         assert [history[index] for index in range(-len(expected), len(expected))] == [*expected, *expected]
         begin = rng.randrange(len(expected))
         assert history[begin:] == expected[begin:]

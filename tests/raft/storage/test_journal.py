@@ -483,7 +483,8 @@ def test_prepared_compaction_includes_later_changes(tmp_path: Path) -> None:
     expected = [*((b"old", index, 1) for index in range(5, 9)), (b"new", 9, 2)]
     journal.close()
     again = open_journal(tmp_path)
-    assert (*contents(again), again.getRaftCommitIndex()) == (expected, 2, "ns2", 9)
+    assert contents(again) == (expected, 2, "ns2")
+    assert again.getRaftCommitIndex() == 9
     again.close()
 
 

@@ -123,7 +123,8 @@ def test_datagram_is_shed_after_a_long_wait(tmp_path: Path, has_workers: bool) -
             asking = asyncio.create_task(ask(client, FLOOD))
             await until(lambda: node.share.waiting)
             node.has_time, node.now_s = True, WAIT_S_MAX + 1
-            assert (shed_response(FLOOD), 1) == (await asking, node.shed_count())
+            assert await asking == shed_response(FLOOD)
+            assert node.shed_count() == 1
 
     asyncio.run(run())
 

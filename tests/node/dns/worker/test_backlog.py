@@ -139,7 +139,8 @@ def test_compiled_reader_agrees_with_python(worker: Worker) -> None:
             continue
         flow = flow_of_ticket(worker.tickets[-1])
         expected = datagram_flow(packet, socket.inet_aton(source), lambda _: 0)
-        assert (kind_of(expected), expected % ADDRESS_GROUPS) == (kind_of(flow), flow % ADDRESS_GROUPS), packet
+        assert kind_of(expected) == kind_of(flow), packet
+        assert expected % ADDRESS_GROUPS == flow % ADDRESS_GROUPS, packet
         worker.batch.backlog.by_flow[flow] = PLACES
         assert shed_response(packet) == worker.ask(packet, source)
         assert len(shed_response(packet)) <= len(packet)
@@ -181,4 +182,5 @@ def test_ipv4_clients_stay_apart_on_a_socket_for_both_families() -> None:
         limits = LimiterSettings(responses_per_s=0, slip=0, exempt=(ipaddress.ip_network("127.0.0.2/32"),))
         worker.table.native.use_limiter(Limiter(mmap.mmap(-1, ACCOUNTS_BYTES), 1, 0, limits, bytes(16)))
         worker.fill()
-        assert (b"", shed_response(FLOOD)) == (worker.ask(FLOOD), worker.ask(FLOOD, "127.0.0.2"))
+        assert worker.ask(FLOOD) == b""
+        assert worker.ask(FLOOD, "127.0.0.2") == shed_response(FLOOD)

@@ -228,6 +228,7 @@ nav:
           - reference/backups.md
           - reference/clocks.md
           - reference/failures.md
+      - reference/compatibility.md
       - changelog.md
   - Design:
       - architecture.md
@@ -239,5 +240,13 @@ nav:
           - adr/0002-formats-of-the-log.md
           - adr/0003-pysyncobj-corrected.md
           - adr/0004-restore-through-the-log.md
-      - contributing.md
       - Report a vulnerability: vulnerabilities.md
+  - Development:
+      - contributing.md
+      - development/recipes.md
+      - development/formats.md
+      - development/testing.md
+      - development/simulations.md
+      - development/specialized-tests.md
+      - development/writing-guides.md
+      - development/releases.md

@@ -7,7 +7,7 @@ format of a cluster is part of its replicated state, and only the operator raise
 FORMAT = 1
 """The newest format. Raise it once in a release that adds a command or a field, or changes what an entry does.
 
-Some fixes need no new format: see "A fix in a patch release" in CONTRIBUTING.md.
+Some fixes need no new format: see "A fix in a patch release" in docs/development/formats.md.
 """
 OLDEST_FORMAT = 1
 """The oldest format whose rules this program still has."""

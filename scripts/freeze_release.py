@@ -1,7 +1,7 @@
 """Record the journals, snapshots and a backup of this version in ``tests/releases``.
 
 Run it as ``python -m scripts.freeze_release``. All later versions must read and apply these files alike; see
-"Files of releases" in CONTRIBUTING.md.
+"Files of releases" in docs/development/formats.md.
 """
 
 import argparse

@@ -1,4 +1,4 @@
-"""CONTRIBUTING.md: the command that repeats a simulation."""
+"""docs/development/simulations.md: the command that repeats a simulation."""
 
 import subprocess
 import sys
@@ -7,7 +7,7 @@ from tests.support.documents import ROOT, blocks
 
 
 def test_a_seed_is_repeated() -> None:
-    (command,) = blocks(ROOT / "CONTRIBUTING.md", "sh", heading="Simulation")
+    (command,) = blocks(ROOT / "docs/development/simulations.md", "sh", heading="Simulation")
     command = command.replace("python ", f"{sys.executable} ")
     done = subprocess.run(command, shell=True, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -1,6 +1,6 @@
 """Read the ``console`` blocks of a guide, and compare the output that they show with real output.
 
-CONTRIBUTING.md describes the notation, in the section "Guides".
+docs/development/writing-guides.md describes the notation, in the section "Tested examples".
 """
 
 import re

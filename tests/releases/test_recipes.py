@@ -1,4 +1,7 @@
-"""The recipes of CONTRIBUTING.md make a version that can run beside this one, and a forgotten ``since`` is noticed."""
+"""The recipes of docs/development/recipes.md.
+
+They make a version that can run beside this one, and a forgotten ``since`` is noticed.
+"""
 
 import subprocess
 import sys

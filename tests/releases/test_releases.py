@@ -33,7 +33,7 @@ from tests.support.releases.schema import list_types
 
 RELEASES = [release for release in iter_releases() if release.format >= OLDEST_FORMAT]
 HISTORIES = [history for release in RELEASES for history in release.histories]
-FREEZE = 'see "Example: a new command or a changed rule" in CONTRIBUTING.md'
+FREEZE = 'see "Example: a new command or a changed rule" in docs/development/formats.md'
 DIFFERENCE = """\
 {place} now has another effect. Nodes of this version would disagree with those of the release,
 and would change acknowledged writes when they replay their journal.

@@ -105,7 +105,7 @@ def make_version_with_fix(folder: Path) -> Path:
 
 
 def make_next_version(folder: Path) -> Path:
-    """Make a version with a new command and a changed rule, as CONTRIBUTING.md describes it."""
+    """Make a version with a new command and a changed rule, as docs/development/formats.md describes it."""
     _copy_as_next_version(folder)
     set_formats(folder, FORMAT=NEXT_FORMAT)
     _change_rule(folder, f"draft.state.format >= {NEXT_FORMAT} and ")

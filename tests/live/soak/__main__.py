@@ -1,4 +1,4 @@
-"""Run the soak test; CONTRIBUTING.md describes it."""
+"""Run the soak test; docs/development/specialized-tests.md describes it."""
 
 import argparse
 import contextlib

@@ -1,4 +1,4 @@
-"""Follow the recipes of CONTRIBUTING.md in a copy of the tree. Code and file names come from the page."""
+"""Follow docs/development/recipes.md in a copy of the tree. Code and file names come from the page."""
 
 import ast
 import builtins
@@ -11,11 +11,12 @@ from tests.support.repository import ROOT
 from tests.support.source_tree import edit
 
 NEXT_FORMAT = FORMAT + 1
+_PAGE = ROOT / "docs/development/recipes.md"
 _SINCE = r"since=2,?"
 
 
 def _section(heading: str) -> str:
-    return (ROOT / "CONTRIBUTING.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return _PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
 
 
 def _code(text: str, *, has_since: bool = True) -> str:

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.support.documents import README, blocks
+from tests.support.documents import README, blocks, titled
 from tests.support.nodes import ask
 from tests.support.repository import ROOT, list_files
 from tests.support.wait import wait_until
@@ -125,7 +125,7 @@ class NewUser:
 
     def run_tests(self) -> None:
         """Require that the tests pass; pyproject.toml turns warnings about our code into failures."""
-        (command,) = blocks(README, "", heading="Tests")
+        command = titled(README, "tests")
         self._run(command)
         print(f"{self._python}: {self._log.read_text().splitlines()[-1]}", flush=True)
 

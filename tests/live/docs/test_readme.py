@@ -137,3 +137,15 @@ def test_quick_start(shell: Shell) -> None:
     assert ADDRESSES[1:] == sorted(shell(query_apex).split())
     assert shell("dig +short mail.example.com @127.0.0.1 -p 9000") == "192.0.2.7\n"
     assert ADDRESSES[1:] == sorted(shell("dig +short www.example.com @127.0.0.1 -p 9000").split())
+
+
+def test_query_without_dig(shell: Shell, tmp_path: Path) -> None:
+    """The command finds the demo, also beside the cluster.toml of the source tree."""
+    shutil.copy(ROOT / "cluster.toml", tmp_path)
+    (command,) = re.findall(r"`(qdns query [^`]+)`", README.read_text())
+
+    def shows_all_addresses() -> bool:
+        output = shell(f"cd {tmp_path} && {command}")
+        return all(address in output for address in ADDRESSES)
+
+    wait_until(shows_all_addresses, f"{command} prints the addresses of the demo")

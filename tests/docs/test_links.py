@@ -29,3 +29,12 @@ def test_links(page: Path) -> None:
         if not target.exists() or (anchor and anchor not in anchors(target)):
             broken.append(f"{file}#{anchor}")
     assert broken == []
+
+
+def test_index_links_to_every_page() -> None:
+    """Readers without the built site have no other navigation."""
+    docs = ROOT / "docs"
+    index = docs / "index.md"
+    linked = {docs / file for file, _ in _LINK.findall(index.read_text())}
+    missing = set(docs.rglob("*.md")) - linked - {index}
+    assert missing == set()

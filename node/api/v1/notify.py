@@ -91,7 +91,9 @@ async def test_notify(context: ApiContext, request: Request) -> Response:
 async def send_test(context: ApiContext, name: str) -> ReceiverTest:
     """Send a test notification and return the reply and the filters of the receiver. Raises ``Problem``."""
     try:
-        reply = await context.main_loop.run(context.notifier.test(name, f"a test of {name} by {context.node}"))
+        reply = await context.main_loop.run(
+            context.notifier.test(name, f"Test notification from {context.node}")
+        )
     except NotificationError as error:
         raise Problem("unreachable", f"{name} rejected the test notification: {error}") from None
     if reply is None:

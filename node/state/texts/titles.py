@@ -23,6 +23,8 @@ def write_title(events: Sequence[Event], state: State | None) -> str:
     first = events[0]
     if first.kind in ("problem.started", "problem.ended"):
         return _describe_problem(first)
+    if first.kind == "notification.test":
+        return first.data.get("detail", "Test notification")  # its subject is the receiver itself
 
     # A server is mentioned once, even if its services give it different names, or only one gives it a name.
     services = [find_service(state, event) for event in events]

@@ -34,7 +34,8 @@ def test_list_receivers(cluster: FakeCluster) -> None:
 def test_notification(cluster: FakeCluster) -> None:
     """By the node that is asked; a receiver that refuses it is no bug of ours."""
 
-    async def try_it(name: str, _text: str) -> str | None:
+    async def try_it(name: str, text: str) -> str | None:
+        assert text == "Test notification from ns1"
         if name == "mail":
             raise NotificationError("the mail server said 550")
         return "HTTP 204" if name == "ops" else None

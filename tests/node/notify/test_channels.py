@@ -329,7 +329,9 @@ def test_mail() -> None:
     """An event cannot add a header."""
     evil = Notification(
         "prod",
-        local_event("notification.test", 7, 1_700_000_000_000, "x\r\nBcc: evil@test", "k", detail="a\n\n.\nb"),
+        local_event(
+            "notification.abandoned", 7, 1_700_000_000_000, "x\r\nBcc: evil@test", "k", detail="a\n\n.\nb"
+        ),
     )
     with serving(server := MailServer()):
         assert asyncio.run(send_mail(server.channel(), [evil, NOTIFICATION])) == "2 in a mail"
@@ -343,7 +345,7 @@ def test_mail() -> None:
     assert message["To"] == "ops@example.net, b@example.net"
     assert message["Auto-Submitted"] == "auto-generated"
     assert message.get_content().splitlines() == [
-        "2023-11-14T22:13:20.000+00:00  notification.test",
+        "2023-11-14T22:13:20.000+00:00  notification.abandoned",
         "",
         "www.example.com: 192.0.2.10 is down (connection refused)",
         "Decided by 2 of 3 nodes",

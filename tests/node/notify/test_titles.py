@@ -130,3 +130,8 @@ def test_mail_links_to_a_node_that_is_still_reachable() -> None:
     mail = build_message(MAIL.channel, [Notification("prod", event, link=link)])
 
     assert mail.get_content().splitlines()[-1] == "https://two/open?page=/services/www.example.org"
+
+
+def test_title_of_a_test_does_not_name_the_receiver() -> None:
+    event = local_event("notification.test", 1, 1, "night", "key", detail="Test notification from ns1")
+    assert Notification("prod", event).title == "Test notification from ns1"

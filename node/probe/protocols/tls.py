@@ -267,4 +267,4 @@ def expiry_warning(session: ssl.SSLObject, days: int) -> str:
     not_after = end_of_validity(session) if days else None
     if not_after is None or not_after - datetime.now(UTC) > timedelta(days=days):
         return ""
-    return f"certificate ends {not_after:%Y-%m-%d}"
+    return f"the certificate expires on {not_after:%Y-%m-%d}"

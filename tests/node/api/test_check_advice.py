@@ -99,7 +99,7 @@ def test_host_name_of_a_check_is_shown(api: Api, check: object, host: str) -> No
 
 def test_certificate_warning_is_a_problem_until_it_ends(api: Api) -> None:
     cluster = api.cluster
-    warning = "certificate ends 2023-11-20"
+    warning = "the certificate expires on 2023-11-20"
     decided(cluster)
     cluster.do(CastVotes("ns2", (HealthVote(WWW, "192.0.2.10", True, warning=warning),)))
     status = read_status(cluster.context(), peers(cluster))

@@ -19,9 +19,11 @@ def test_check_without_a_scheme_is_called_a_tcp_check(run_commands: RunCommands)
 
 
 def test_show_has_host_name_rate_limit_and_warning(run_commands: RunCommands, cluster: FakeCluster) -> None:
-    vote = HealthVote(WWW, "192.0.2.10", True, evidence=RATE_LIMITED, warning="certificate ends 2023-11-20")
+    vote = HealthVote(
+        WWW, "192.0.2.10", True, evidence=RATE_LIMITED, warning="the certificate expires on 2023-11-20"
+    )
     cluster.do(CastVotes("ns2", (vote,)))
     (result,) = run_commands("service show www.example.org")
     assert "host  www.example.org\n" in result.out
     assert f"▲ {RATE_LIMITED}" in result.out
-    assert "192.0.2.10: certificate ends 2023-11-20" in result.out
+    assert "192.0.2.10: the certificate expires on 2023-11-20" in result.out

@@ -222,7 +222,7 @@ def test_tls_check_verifies_name(authority):
 @pytest.mark.parametrize(("expires_in", "days", "warns"), [(10, 14, True), (20, 14, False), (10, 0, False)])
 def test_expiry_warning(authority, expires_in, days, warns):
     day = datetime.now(UTC) + timedelta(days=expires_in, minutes=5)
-    warning = f"certificate ends {day:%Y-%m-%d}" if warns else ""
+    warning = f"the certificate expires on {day:%Y-%m-%d}" if warns else ""
     handshake = probe_handshake(authority, expiring_in(authority, expires_in), warn_expiry_days=days)
     https = probe(authority, expiring_in(authority, expires_in), warn_expiry_days=days)
     assert handshake.up is True

@@ -28,14 +28,14 @@ _APEX_TYPES = GENERATED_TYPES | KEY_TYPES | {SOA, NS, NSEC3PARAM}
 _NO_ZONE = Zone(ROOT, 0)
 
 _ZONE_TEXTS = {
-    "zone.created": "the zone {cut} takes {names}; {advice}",
-    "zone.primaries_changed": "the secondary zone {cut} takes {names}; they resolve only if its primary has them",
-    "catalog.created": "the catalog {cut} takes {names}; give it another name, such as catalog.invalid",
+    "zone.created": "with the zone {cut}, {names}; {advice}",
+    "zone.primaries_changed": "with the secondary zone {cut}, {names}; they resolve only if its primary has them",
+    "catalog.created": "with the catalog {cut}, {names}; give it another name, such as catalog.invalid",
 }
 """The warnings about new zones, by the kind of their event."""
 _RECORD_TEXTS = {
-    NS: "the delegation of {cut} takes {names}; they resolve only if its name servers have them",
-    DNAME: "the DNAME at {cut} takes {names}; they resolve only if they exist below its target",
+    NS: "with the delegation of {cut}, {names}; they resolve only if its name servers have them",
+    DNAME: "with the DNAME at {cut}, {names}; they resolve only if they exist below its target",
 }
 _COPY_ADVICE = 'to keep them, follow the steps under "Names that a new zone hides" in docs/reference/zones.md'
 _WILDCARD_ADVICE = "to keep them, give both the records of the wildcard in {zone} that has answered for them"
@@ -113,13 +113,12 @@ def _iter_warnings(
             lost.setdefault(cut, []).append(format_name(name))
 
     for cut, names in sorted(lost.items()):
-        listed = (
-            f"{pluralize(len(names), 'name')} of {format_name(apex)} out of DNS: {format_some(sorted(names))}"
-        )
+        count = pluralize(len(names), "name")
+        listed = f"{count} in {format_name(apex)} would stop resolving: {format_some(sorted(names))}"
         advice = _COPY_ADVICE if old.nodes.get(cut, NO_NODE).is_visible else _WILDCARD_ADVICE
         yield cuts[cut].format(cut=format_name(cut), names=listed, advice=advice.format(zone=format_name(apex)))
     if len(below) > CHECKED_NAMES_MAX:
-        yield f"this may take more names of {format_name(apex)} out of DNS: only {CHECKED_NAMES_MAX:,} were checked"
+        yield f"more names in {format_name(apex)} may stop resolving: only {CHECKED_NAMES_MAX:,} were checked"
 
 
 def _iter_names_below(zone: Zone, cuts: Collection[Name]) -> Iterator[tuple[Name, Name]]:

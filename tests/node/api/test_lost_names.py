@@ -31,7 +31,7 @@ from tests.support.api.pages import text
 TEAM = from_text("team.example.org")
 WIKI = from_text("wiki.team.example.org")
 ELSEWHERE = from_text("ns.example.net")
-LOST_WIKI = "takes 1 name of example.org out of DNS: wiki.team.example.org;"
+LOST_WIKI = "1 name in example.org would stop resolving: wiki.team.example.org;"
 NEW_ZONE = {"nameservers": ["ns.example.net"]}
 
 
@@ -122,14 +122,14 @@ def test_a_delegation_further_down_is_lost_but_not_its_glue(cluster: FakeCluster
     server = from_text("ns.lab.team.example.org")
     cluster.do(put(make_rrset(lab, NS, 60, [server]), address(server)))
     (warning,) = losses_of(cluster, PutZone(TEAM, SETTINGS, (address(WIKI),)))
-    assert "1 name of example.org out of DNS: lab.team.example.org;" in warning
+    assert "1 name in example.org would stop resolving: lab.team.example.org;" in warning
 
 
 def test_cname_that_the_delegation_in_a_signed_zone_replaces(api: Api) -> None:
     api.cluster.do(put(make_rrset(TEAM, CNAME, 60, [ELSEWHERE])))
     assert api.put("/v1/zones/example.org/dnssec", json={}).is_success
     warnings = warnings_of(api.put("/v1/zones/team.example.org", json=NEW_ZONE | {"sign": True}))
-    assert "2 names of example.org out of DNS: team.example.org, wiki.team.example.org;" in warnings
+    assert "2 names in example.org would stop resolving: team.example.org, wiki.team.example.org;" in warnings
     assert api.cluster.state.zones[ZONE].get(TEAM, CNAME) is None
 
 
@@ -148,7 +148,8 @@ def test_many_names_are_counted_up_to_a_limit(cluster: FakeCluster, monkeypatch:
 
     monkeypatch.setattr(lost_names, "CHECKED_NAMES_MAX", 5)
     after = cluster.state
-    assert describe_lost_names(after, before, after, [], after.index)[-1].endswith("only 5 were checked")
+    warnings = describe_lost_names(after, before, after, [], after.index)
+    assert warnings[-1] == "more names in example.org may stop resolving: only 5 were checked"
 
 
 def test_only_a_new_cut_leaves_the_event_loop(cluster: FakeCluster) -> None:

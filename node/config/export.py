@@ -233,7 +233,7 @@ class _FileWriter:
                     self._add_object(kind, key, rows[key].spec)
             elif rows and kind is not FIRST_ZONE:  # the cluster chooses that zone itself
                 # Only the number, because not every client may list these objects.
-                self.lacks("objects that no file can define", pluralize(len(rows), kind.noun, kind.plural))
+                self.warnings["not exported"].append(pluralize(len(rows), kind.noun, kind.plural))
 
     def _add_object(self, kind: Kind[Any], key: Any, spec: Spec) -> None:
         # A view has the classes too, but without their networks. A catalog adds its member zones itself.

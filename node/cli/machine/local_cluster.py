@@ -205,6 +205,10 @@ REQUEST_TIMEOUT_S = 1.0
 LOG_LINES_SHOWN = 12
 
 NO_FILE = "no cluster.toml found in this directory"
+_NEEDS_ROOT = "ports below 1024 need root"
+_UNAVAILABLE_HINT = (
+    "remove the unavailable addresses from [dns] listen, or stop an older cluster: qdns cluster down"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -353,7 +357,7 @@ class LocalCluster:
                 "the nodes cannot start: some addresses cannot be used",
                 ExitCode.CONFLICT,
                 facts=unavailable,
-                hint="take a lost address out of [dns] listen, or stop an older cluster: qdns cluster down",
+                hint="" if lacks_only_permission(unavailable) else _UNAVAILABLE_HINT,
             )
         for member in members:
             member.program.start(_code_directory(), self._environ)
@@ -521,11 +525,16 @@ def unavailable_addresses(name: str, listens: Sequence[tuple[str, str]]) -> Iter
             yield f"{name}  {protocol} {address}  {_bind_reason(error)}"
 
 
+def lacks_only_permission(unavailable: Sequence[str]) -> bool:
+    """Return whether all these lines of ``unavailable_addresses`` are about ports that need root."""
+    return all(line.endswith(_NEEDS_ROOT) for line in unavailable)
+
+
 def _bind_reason(error: OSError) -> str:
     reasons = {
         errno.EADDRINUSE: "in use by another program",
         errno.EADDRNOTAVAIL: "not an address of this machine",
-        errno.EACCES: "ports below 1024 need root",
+        errno.EACCES: _NEEDS_ROOT,
     }
     return reasons.get(error.errno or 0, os.strerror(error.errno or 0).lower())
 

@@ -1,6 +1,7 @@
 """``qdns cluster`` with stub processes instead of nodes."""
 
 import dataclasses
+import errno
 import fcntl
 import json
 import os
@@ -193,8 +194,17 @@ def test_port_in_use(qdns: Qdns, cluster: LocalCluster) -> None:
         result = qdns("cluster", "up", "--detach")
     assert result.code == 7
     assert f"  ns2  tcp {address}  in use by another program\n" in result.err
-    assert "[dns] listen" in result.err
+    assert "hint: remove the unavailable addresses from [dns] listen" in result.err
     assert pids(cluster) == [None, None]
+
+
+@pytest.mark.usefixtures("cluster")
+def test_denied_port_gets_no_hint_about_addresses(qdns: Qdns, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket.socket, "bind", Mock(side_effect=OSError(errno.EACCES, "Permission denied")))
+    result = qdns("cluster", "up", "--detach")
+    assert result.code == 7
+    assert "ports below 1024 need root" in result.err
+    assert "hint:" not in result.err
 
 
 def test_all_nodes_stop_if_one_fails_to_start(qdns: Qdns, cluster: LocalCluster, folder: Path) -> None:

@@ -309,7 +309,8 @@ def nagios(status: ClusterStatus) -> tuple[str, int]:
     down = sum(endpoint.verdict == "down" for endpoint in endpoints)
     behind = sum(push.state in ("partial", "behind", "failing") for push in read_pushes(status))
     lag = max((node.lag_entries or 0 for node in nodes), default=0)
-    summary = f"{status.cluster} {cluster_health(status)}, leader {status.leader or 'none'}, {ready}/{len(nodes)} nodes"
+    ready_nodes = f"{ready}/{pluralize(len(nodes), 'node')}"
+    summary = f"{status.cluster} {cluster_health(status)}, leader {status.leader or 'none'}, {ready_nodes}"
     first_problem = f", {status.problems[0].text}" if status.problems else ""
     # The format of performance data is label=value;warning;critical;minimum;maximum.
     data = (

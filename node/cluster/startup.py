@@ -149,4 +149,5 @@ def _majority_problem(replica: RaftStatus) -> str:
         refused = [name for name in missing if name in dict(replica.refusals)]
         return "; ".join(filter(None, ("no contact with a leader yet", _connection_advice(replica, refused))))
     are = "is" if reached == 1 else "are"
-    return f"{needed} of {voters} nodes must be connected, but {reached} {are}; {_connection_advice(replica, missing)}"
+    nodes = pluralize(voters, "node")
+    return f"{needed} of {nodes} must be connected, but {reached} {are}; {_connection_advice(replica, missing)}"

@@ -21,7 +21,7 @@ from node.config.model import Node
 from node.dns.sockets import ListenFailed, read_address
 from node.state.node_tags import NodeTags
 from node.state.state import State
-from node.util.text import describe_halt
+from node.util.text import describe_halt, pluralize
 from node.util.threads import WriteQueue
 from raft.status import RaftStatus
 
@@ -191,10 +191,10 @@ def status_line(state: State, replica: RaftStatus, own: NodeTags, *, has_data: b
     if replica.halt is not None:
         return describe_halt("this node", replica.halt.reason)
     role = "replica" if replica.node in replica.replica_names else replica.role
-    nodes = f"{replica.reached_voters}/{len(replica.voters)} nodes"
+    nodes = f"{replica.reached_voters}/{pluralize(len(replica.voters), 'node')}"
     verdicts: list[str] = []
     for service in state.services.values():
         verdicts += (endpoint.verdict for _, endpoint in service.endpoints)
     up = verdicts.count("up")
     quorum = "" if replica.has_quorum else ", no quorum"
-    return f"{role}, {nodes}{quorum}, {up} of {len(verdicts)} endpoints up"
+    return f"{role}, {nodes}{quorum}, {up} of {pluralize(len(verdicts), 'endpoint')} up"

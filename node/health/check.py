@@ -15,6 +15,7 @@ import msgspec
 
 from node.util.field_types import Duration, Word
 from node.util.fields import HIDDEN, BadSpecKey, Inline, Key, Spec, Typed, find_problem, keys_of
+from node.util.text import pluralize
 from node.util.validation import Require, Text
 from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, format_name, from_text, to_text
@@ -828,7 +829,8 @@ def _parts_problem(check: Check) -> str | None:
         return "a part that must pass cannot be for observation only"
     counted = sum(not part.observe_only for part in check.parts)
     if not 0 <= check.min_passing <= counted or not counted:
-        return f"the composite check needs {check.min_passing} of {counted} parts that count"
+        parts = pluralize(counted, "part that counts", "parts that count")
+        return f"the composite check needs {check.min_passing} of {parts}"
     if check.port:
         return "a check of kind composite has no port"
     return None

@@ -8,7 +8,7 @@ from node.dns.sockets import SelfCheck
 from node.metrics.counters import ProbeSummary
 from node.probe.prober import Prober
 from node.util.faults import Fault, faults
-from node.util.text import format_seconds
+from node.util.text import format_seconds, pluralize
 from node.util.timers import next_period
 
 LOG_SILENT_S_MAX = 5.0
@@ -99,7 +99,7 @@ class LivenessChecks:
         if not self._prober.is_running:
             return "the prober is not running"
         if summary.overdue > summary.endpoints // OVERDUE_FRACTION:
-            return f"{summary.overdue} of {summary.endpoints} probes are overdue"
+            return f"{summary.overdue} of {pluralize(summary.endpoints, 'probe is', 'probes are')} overdue"
         return ""
 
 

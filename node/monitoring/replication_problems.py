@@ -187,7 +187,8 @@ def find_quorum_problems(replica: RaftStatus, own: NodeStatus) -> Iterator[Statu
         reached = replica.reached_voters
         count = len(replica.voters)
         is_late = 2 * reached > count  # a majority is connected, and still there is no quorum
-        why = "the other nodes reply too slowly" if is_late else f"this node reaches {reached} of {count} nodes"
+        nodes = pluralize(count, "node")
+        why = "the other nodes reply too slowly" if is_late else f"this node reaches {reached} of {nodes}"
         if is_late and own.state == "starting":  # such as empty nodes that the cluster refuses
             why = "this node has found no leader"
         if replica.survey.empty_voters or replica.survey.has_data_vanished:

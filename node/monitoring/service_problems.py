@@ -30,6 +30,7 @@ from node.state.wildcard_fallthrough import (
     iter_fallthroughs,
 )
 from node.util.cancellation import until_cancelled
+from node.util.text import pluralize
 from node.util.times import is_in_future
 from node.zone.name import Name, format_name
 from node.zone.zone import sort_names
@@ -109,10 +110,9 @@ def _health_problems(
         text = _describe_outage(row, stored, judged)
         yield problem_row("service_down", "critical", text, "qdns service show", fqdn, since_at=since_at)
     elif row.fail_open or dead_published(stored):  # ``when_down`` can keep dead IPv6 addresses
-        text = (
-            f"{fqdn}: {len(down)} of {len(judged)} endpoints are down; "
-            f"fail-open keeps {_list_endpoints(row, dead_published(stored))} in DNS"
-        )
+        endpoints_are = pluralize(len(judged), "endpoint is", "endpoints are")
+        kept = _list_endpoints(row, dead_published(stored))
+        text = f"{fqdn}: {len(down)} of {endpoints_are} down; fail-open keeps {kept} in DNS"
         yield problem_row("fail_open", "critical", text, "qdns service show", fqdn, since_at=since_at)
     else:
         yield from _endpoint_problems(state, row, stored, down)
@@ -140,7 +140,7 @@ def _endpoint_problems(
     for endpoint in _without_addresses_of_dead_hosts(row, down):
         against = sum(not vote.up for vote in endpoint.votes)
         voters = len(endpoint.probe_from) or len(state.members)
-        why = f"{against} of {voters} nodes voted down" if against else "it is down"
+        why = f"{against} of {pluralize(voters, 'node')} voted down" if against else "it is down"
         host = stored.hosts.get(endpoint.address)
         if host is not None and host.is_gone:
             continue  # host_unresolved says so, with the cause
@@ -249,7 +249,8 @@ def _maintenance_note(row: ServiceSummary, maintenance: MaintenanceRow) -> Statu
         text = f"{fqdn} will be in maintenance from {maintenance.from_at}{_author_text(maintenance)}"
         return problem_row("maintenance_planned", "note", text, command)
     down = sum(endpoint.verdict == "down" for endpoint in row.counted_endpoints)
-    meanwhile = f"; {down} of {len(row.counted_endpoints)} endpoints are down" if down else ""
+    endpoints_are = pluralize(len(row.counted_endpoints), "endpoint is", "endpoints are")
+    meanwhile = f"; {down} of {endpoints_are} down" if down else ""
     text = f"{fqdn} is in maintenance{_author_text(maintenance)}; automatic failover is off{meanwhile}"
     return problem_row("maintenance", "note", text, command, since_at=maintenance.from_at)
 

@@ -325,7 +325,10 @@ def _summarize_votes(up: int, down: int, voter_count: int) -> str:
     if not others:
         return f"{words} the only node" if count == 1 else f"{words} all {count} nodes"
     return ", ".join(
-        [f"{words} {count} of {voter_count} nodes", *(f"{text} {number}" for text, number in others)]
+        [
+            f"{words} {count} of {pluralize(voter_count, 'node')}",
+            *(f"{text} {number}" for text, number in others),
+        ]
     )
 
 
@@ -395,7 +398,8 @@ def _selection_lines(
 
 def _fail_open_lines(service: Service, selection: Selection, reason: Reason) -> Iterator[Line]:
     up = selection.counted - selection.down
-    share = f"{up} of {selection.counted} counted endpoints are up, fail_open is {write_fail_open(service.fail_open)}"
+    endpoints_are = pluralize(selection.counted, "counted endpoint is", "counted endpoints are")
+    share = f"{up} of {endpoints_are} up, fail_open is {write_fail_open(service.fail_open)}"
     if selection.fail_open:
         yield Line(1, f"fail-open applies: {share}")
         if reason == "down":

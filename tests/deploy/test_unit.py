@@ -100,7 +100,7 @@ def test_node_notifies_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
             notifier = ""
             while not notifier.startswith("STATUS=leader"):
                 notifier = manager.recv(512).decode()
-            assert re.fullmatch(r"STATUS=leader, 1/1 nodes, 0 of 0 endpoints up", notifier)
+            assert re.fullmatch(r"STATUS=leader, 1/1 node, 0 of 0 endpoints up", notifier)
             assert node.process is not None
             node.process.send_signal(signal.SIGHUP)
             reloading = manager.recv(512).decode()

@@ -5,7 +5,7 @@ import pytest
 from node.state.machine import apply_entry
 from node.state.model.command import Entry, Member, PutZone, Seed
 from node.state.state import State
-from node.state.texts.events import event_text
+from node.state.texts.events import event_text, verdict_details, verdict_evidence
 from node.util.text import pluralize
 from tests.support.api.fake_cluster import SETTINGS, ZONE, service
 
@@ -31,3 +31,9 @@ def test_the_events_of_a_cluster_of_one() -> None:
     texts = {event.kind: event_text(event) for event in state.events.values()}
     assert texts["cluster.seeded"] == "1 node: dev"
     assert texts["service.created"] == "1 endpoint"
+
+
+def test_verdict_of_a_single_node() -> None:
+    values = {"votes": "1", "voters": "1"}
+    assert verdict_evidence(values) == "1 of 1 node"
+    assert verdict_details(values) == "Decided by 1 of 1 node"

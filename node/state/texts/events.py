@@ -135,13 +135,13 @@ def verdict_evidence(values: Values) -> str:
         return causes.get(values["cause"], describe_host_problem(values.get("problem", values["cause"])))
     if "votes" not in values or "voters" not in values:
         return ""
-    return _with_evidence(f"{values['votes']} of {values['voters']} nodes", values)
+    return _with_evidence(f"{values['votes']} of {_count(values, 'voters', 'node')}", values)
 
 
 def verdict_details(values: Values) -> str:
     """Return what the title of a changed verdict leaves out, such as ``Decided by 2 of 3 nodes``."""
     if values.keys() >= {"votes", "voters"}:
-        return f"Decided by {values['votes']} of {values['voters']} nodes"
+        return f"Decided by {values['votes']} of {_count(values, 'voters', 'node')}"
     return verdict_evidence(values)
 
 

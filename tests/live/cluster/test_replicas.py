@@ -270,9 +270,7 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
     assert [
         OTHER_REPLICA in problem["text"] for problem in problems if problem["code"] == "node_unreachable"
     ] == [False]
-    wait_until(
-        lambda: "this node reaches 0 of 1 nodes" in str(cluster.status(REPLICA)["problems"]), "no quorum"
-    )
+    wait_until(lambda: "this node reaches 0 of 1 node" in str(cluster.status(REPLICA)["problems"]), "no quorum")
 
 
 def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:

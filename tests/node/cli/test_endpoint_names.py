@@ -81,3 +81,13 @@ def test_dashboard_confirms_a_drain_with_the_name(cluster: FakeCluster) -> None:
     api = Api(cluster)
     sent = send(api, SERVICE, action="drain", endpoint=WEB1)
     assert "web1 drained." in api.get(sent.headers["location"]).text
+
+
+def test_one_endpoint_is_counted_in_the_singular(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    cluster.do(PutService(service(WEB1)))
+    cluster.vote(WEB1, False)
+    explained, _, status = run_commands(
+        f"explain {NAME} -v", f"service maintenance {NAME} on", "status -o json"
+    )
+    assert "0 of 1 counted endpoint is up" in explained.out
+    assert "1 of 1 endpoint is down" in status.out

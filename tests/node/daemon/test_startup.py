@@ -31,6 +31,12 @@ RESTORING = apply_entry(
         (SEEDED, LEADER, DEFAULT_TAGS, ""),
         (
             EMPTY,
+            replace(STARTING, node="replica", leader=None, voters=("ns3",), peers=(AWAY,)),
+            DEFAULT_TAGS,
+            "1 of 1 node must be connected, but 0 are; start ns3",
+        ),
+        (
+            EMPTY,
             replace(
                 STARTING,
                 leader=None,

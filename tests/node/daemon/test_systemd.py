@@ -1,11 +1,12 @@
 """The one line of ``systemctl status``."""
 
 from node.daemon.systemd import status_line
+from node.state.model.command import PutService
 from node.state.node_tags import DEFAULT_TAGS
 from node.state.state import State
 from raft.membership import RaftMember
 from raft.status import PeerStatus, RaftStatus
-from tests.support.api.fake_cluster import SEED, FakeCluster
+from tests.support.api.fake_cluster import SEED, FakeCluster, service
 
 
 def replica(**fields: object) -> RaftStatus:
@@ -44,3 +45,11 @@ def test_status_line() -> None:
     assert status_line(cluster.state, of_replica, DEFAULT_TAGS).startswith("replica, 1/2 nodes")
     starting = status_line(State(), replica(ready=False), DEFAULT_TAGS)
     assert starting.startswith("starting: the leader ns2 is waiting a few seconds for ns3")
+
+
+def test_status_line_of_one_node_with_one_endpoint() -> None:
+    cluster = FakeCluster()
+    cluster.do(SEED)
+    cluster.do(PutService(service("192.0.2.10")))
+    alone = replica(role="leader", voters=("ns1",), peers=())
+    assert status_line(cluster.state, alone, DEFAULT_TAGS) == "leader, 1/1 node, 0 of 1 endpoint up"

@@ -99,7 +99,7 @@ BAD = {
     "a composite of nothing": (build(composite()), "1 to 8 parts"),
     "a composite of nine": (build(composite(*[Part(HTTP)] * 9)), "parts must have a length of at most 8"),
     "a composite of composites": (build(composite(Part(composite(Part(HTTP))))), "cannot be part"),
-    "more needed than there are": (build(composite(Part(HTTP), min_passing=2)), "needs 2 of 1"),
+    "more needed than there are": (build(composite(Part(HTTP), min_passing=2)), "2 of 1 part that counts"),
     "nothing that counts": (build(composite(Part(HTTP, observe_only=True))), "needs 0 of 0"),
     "a part that must and must not": (
         build(composite(Part(HTTP, must_pass=True, observe_only=True), Part(HTTP))),

@@ -11,7 +11,7 @@ from node.cli.decoding import decode
 from node.cli.errors import ExitCode, Failure, unconfirmed_hint
 from node.cli.session import Session
 from node.cli.times import clock
-from node.util.text import format_wait, pluralize
+from node.util.text import format_further_wait, pluralize
 
 _RECORDS_SHOWN_MAX = 3
 _GROUPS = {"ANY": "any record of {}", "SOA": "negative responses of {}"}
@@ -139,7 +139,7 @@ def describe_wait(cached: CacheWait, what: str) -> str:
     """Describe how long resolvers may still cache ``what``, and under which names."""
     records = list(dict.fromkeys(map(describe_record, cached.records)))
     names = ", ".join(records[:_RECORDS_SHOWN_MAX]) + (" and more" if len(records) > _RECORDS_SHOWN_MAX else "")
-    return f"Resolvers may cache {what} for another {format_wait(cached.left_s)}: {names}."
+    return f"Resolvers may cache {what} for {format_further_wait(cached.left_s)}: {names}."
 
 
 def describe_withdrawn(session: Session, use: ServerUse) -> str:

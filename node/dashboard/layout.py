@@ -30,7 +30,7 @@ from node.dashboard.line_chart import bar_paths, line_chart
 from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
-from node.util.text import format_duration, format_seconds
+from node.util.text import format_duration, format_further_wait, format_seconds
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 from raft.status import RaftStatus
 
@@ -382,6 +382,7 @@ def _environment() -> "jinja2.Environment":
         "static": _static_url,
         "html_attributes": html_attributes,
         "ago": time_since,
+        "format_further_wait": format_further_wait,
         "format_seconds": format_seconds,
         "line_chart": line_chart,
         "bar_paths": bar_paths,

@@ -59,6 +59,11 @@ def format_wait(seconds: int) -> str:
     return format_seconds(seconds) if seconds < 120 else format_duration(seconds, units=4, in_words=True)
 
 
+def format_further_wait(seconds: int) -> str:
+    """Write the rest of a wait: ``another 90 seconds``, ``another hour``."""
+    return "another " + re.sub(r"^1 (\w+)$", r"\1", format_wait(seconds))
+
+
 DIVERGED_TEXT = "the data of this node differs from that of the majority"
 
 

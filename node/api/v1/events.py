@@ -37,7 +37,7 @@ from node.state.explanation_types import Line
 from node.state.service_explanation import explain_address
 from node.state.state import Event, State, event_matches, has_gap, iter_events_after, oldest_event_number
 from node.util.cancellation import until_cancelled
-from node.util.text import Glob, format_wait
+from node.util.text import Glob, format_further_wait
 from node.zone.name import Name, to_text
 from node.zone.rrset import RRset
 
@@ -78,7 +78,7 @@ def explanation_row(context: ApiContext, request: Request) -> ExplanationRow:
         name, type_ = _read_question(request)
         explanation = explain(state, name, type_, client, node=context.node)
         if seconds := seconds_of_longer_ttl(context, name):
-            text = f"earlier answers had a longer TTL, so resolvers may cache them for another {format_wait(seconds)}"
+            text = f"earlier answers had a longer TTL, so resolvers may cache them for {format_further_wait(seconds)}"
             explanation = msgspec.structs.replace(explanation, lines=(*explanation.lines, Line(0, text)))
     shown = msgspec.structs.replace(explanation, name=explanation.name.removesuffix(".") or ".")
     return ExplanationRow(**as_dict(shown), node=context.node)

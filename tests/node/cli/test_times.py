@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cli import times
-from node.util.text import format_duration, format_seconds, format_wait
+from node.util.text import format_duration, format_further_wait, format_seconds, format_wait
 
 
 @pytest.mark.parametrize(
@@ -77,3 +77,16 @@ def test_sentences_have_whole_units() -> None:
         "3,600 seconds",
     ]
     assert list(map(format_wait, (90, 3600, 3541))) == ["90 seconds", "1 hour", "59 minutes 1 second"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"),
+    [
+        (1, "another second"),
+        (11, "another 11 seconds"),
+        (3600, "another hour"),
+        (3660, "another 1 hour 1 minute"),
+    ],
+)
+def test_further_wait(seconds: int, text: str) -> None:
+    assert format_further_wait(seconds) == text

@@ -742,7 +742,7 @@ def test_replace_says_when_the_old_ttl_is_forgotten(run_commands: RunCommands, c
     put(cluster, "shop", SERVER, 3600)
     (result,) = run_commands("service create shop.example.org --replace --check tcp://{}:80 --ttl 5s")
     assert "Resolvers may cache the old answers for up to 1 hour." in result.out
-    assert "may cache them for another 1 hour" in run_commands("explain shop.example.org A")[0].out
+    assert "may cache them for another hour" in run_commands("explain shop.example.org A")[0].out
 
 
 @pytest.mark.parametrize("record", ["ALIAS www.example.org.", "CNAME www.example.org."])

@@ -15,6 +15,8 @@ from node.zone.name import Name, format_name
 LISTED_MAX = 4
 """Maximum number of items of a list that events store and texts show."""
 _VALUE_CHARACTERS_MAX = 200
+_NO_VALUE = "-"
+"""What events store for an empty field."""
 
 
 def describe_changes(before: Any, after: Any) -> str:
@@ -25,8 +27,17 @@ def describe_changes(before: Any, after: Any) -> str:
 
 
 def describe_field_change(field: str, before: str, after: str) -> str:
-    """Write ``ttl 5 -> 10``. The values are equal if only hidden parts differ, such as the headers of a check."""
-    return f"{field} {before} -> {after}" if before != after else f"options of {field}"
+    """Write ``ttl 5 -> 10``, ``site set to fra``, ``site fra removed`` or ``named web1``.
+
+    The values are equal if only hidden parts differ, such as the headers of a check.
+    """
+    if before == after:
+        return f"options of {field}"
+    if before == _NO_VALUE:
+        return f"named {after}" if field == "name" else f"{field} set to {after}"
+    if after == _NO_VALUE:
+        return f"{field} {before} removed"
+    return f"{field} {before} -> {after}"
 
 
 def field_values(before: Any, after: Any, prefix: str = "") -> dict[str, str]:
@@ -85,10 +96,10 @@ def _format_value(value: Any) -> str:
     if isinstance(value, bytes):
         return format_name(Name(value))
     if isinstance(value, tuple):
-        return " ".join(map(_format_value, value)) or "-"
+        return " ".join(map(_format_value, value)) or _NO_VALUE
     if isinstance(value, msgspec.Struct):
         return "/".join(
             _format_value(field) if isinstance(field, bytes | tuple | msgspec.Struct) else str(field)
             for field in msgspec.structs.astuple(value)
         )
-    return "-" if value is None or value == "" else str(value)
+    return _NO_VALUE if value is None or value == "" else str(value)

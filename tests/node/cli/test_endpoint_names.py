@@ -66,7 +66,15 @@ def test_event_of_a_new_name_keeps_the_address(run_commands: RunCommands, cluste
 
     rows = Api(cluster).get("/v1/events").json()["items"]
     texts = [row["text"] for row in rows if row["kind"] == "service.changed"]
-    assert texts[-2:] == [f"{WEB1}: name web1 -> web3", "web2: site - -> fra"]
+    assert texts[-2:] == [f"{WEB1}: name web1 -> web3", "web2: site set to fra"]
+
+
+def test_event_of_a_first_name_and_a_removed_one(cluster: FakeCluster) -> None:
+    name_endpoints(cluster, "web1", "", "web3")
+
+    rows = Api(cluster).get("/v1/events").json()["items"]
+    texts = [row["text"] for row in rows if row["kind"] == "service.changed"]
+    assert texts[-1] == f"{WEB2}: name web2 removed, {UNNAMED}: named web3"
 
 
 def test_problem_lists_endpoints_by_name(cluster: FakeCluster) -> None:

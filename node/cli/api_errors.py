@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
+import click
 import requests
 import urllib3
 
@@ -137,6 +138,16 @@ _HINTS = {
     "no_quorum": "DNS queries are still answered. Run: qdns status",
     "outcome_unknown": "run the command again; it is safe to repeat",
 }
+_PARAMETER_NAMES = {
+    "api": "url",
+    "expires_in_s": "for_s",
+    "from_at": "begins",
+    "healthcheck": "check",
+    "lease_s": "lease",
+    "new_ttl": "ttl",
+    "type": "type_",
+}
+"""The parameters of commands by the field of the request that they fill, where the two names differ."""
 
 
 def value_of(method: str, response: requests.Response) -> Any:
@@ -174,7 +185,13 @@ def _refused(problem: Json, *, has_token: bool) -> Exception:
     if problem.get("refusals"):
         return RefusedDryRun(problem, hint)
     errors = problem.get("errors") or []
-    facts = [f"{error.get('pointer', '')} {error.get('message', '')}".strip() for error in errors]
+    facts = []
+    for error in errors:
+        pointer = error.get("pointer", "")
+        message = error.get("message", "")
+        fact = f"{_describe_pointer(pointer)} {message}".strip()
+        facts.append(fact)
+        detail = detail.replace(f"{pointer} {message}".strip(), fact)  # the detail repeats the first error
     if len(errors) == 1:
         detail = detail.removeprefix(f"{errors[0].get('pointer', '')} ")
     return _FAILURE_CLASSES.get(code, Failure)(
@@ -183,6 +200,29 @@ def _refused(problem: Json, *, has_token: bool) -> Exception:
         facts=facts if len(facts) > 1 else (),
         hint=hint,
     )
+
+
+def _describe_pointer(pointer: str) -> str:
+    """Return ``invalid value for '--for':`` for ``/for_s``, or the pointer if the user typed no option for it."""
+    options = _typed_options()
+    for field in reversed(pointer.split("/")):  # /healthcheck/host is from --host rather than from --check
+        if option := options.get(_PARAMETER_NAMES.get(field, field)):
+            return f"invalid value for '{option}':"
+    return pointer
+
+
+def _typed_options() -> dict[str | None, str]:
+    """Return the running command's own options that are on the command line, by the names of their parameters."""
+    context = click.get_current_context(silent=True)
+    if context is None:  # only the main thread has one
+        return {}
+    return {
+        param.name: param.opts[-1]
+        for param in context.command.params
+        if isinstance(param, click.Option)
+        and param.name in context.params
+        and context.get_parameter_source(param.name) is click.core.ParameterSource.COMMANDLINE
+    }
 
 
 def unknown(url: str, reason: str) -> Failure:

@@ -113,10 +113,12 @@ def _iter_warnings(
             lost.setdefault(cut, []).append(format_name(name))
 
     for cut, names in sorted(lost.items()):
-        count = pluralize(len(names), "name")
-        listed = f"{count} in {format_name(apex)} would stop resolving: {format_some(sorted(names))}"
+        # A dry run and a committed write share this warning, so it must not say "would".
+        zone = format_name(apex)
+        names_stop = pluralize(len(names), f"name in {zone} stops", f"names in {zone} stop")
+        listed = f"{names_stop} resolving: {format_some(sorted(names))}"
         advice = _COPY_ADVICE if old.nodes.get(cut, NO_NODE).is_visible else _WILDCARD_ADVICE
-        yield cuts[cut].format(cut=format_name(cut), names=listed, advice=advice.format(zone=format_name(apex)))
+        yield cuts[cut].format(cut=format_name(cut), names=listed, advice=advice.format(zone=zone))
     if len(below) > CHECKED_NAMES_MAX:
         yield f"more names in {format_name(apex)} may stop resolving: only {CHECKED_NAMES_MAX:,} were checked"
 

@@ -31,7 +31,7 @@ from tests.support.api.pages import text
 TEAM = from_text("team.example.org")
 WIKI = from_text("wiki.team.example.org")
 ELSEWHERE = from_text("ns.example.net")
-LOST_WIKI = "1 name in example.org would stop resolving: wiki.team.example.org;"
+LOST_WIKI = "1 name in example.org stops resolving: wiki.team.example.org;"
 NEW_ZONE = {"nameservers": ["ns.example.net"]}
 
 
@@ -122,14 +122,14 @@ def test_a_delegation_further_down_is_lost_but_not_its_glue(cluster: FakeCluster
     server = from_text("ns.lab.team.example.org")
     cluster.do(put(make_rrset(lab, NS, 60, [server]), address(server)))
     (warning,) = losses_of(cluster, PutZone(TEAM, SETTINGS, (address(WIKI),)))
-    assert "1 name in example.org would stop resolving: lab.team.example.org;" in warning
+    assert "1 name in example.org stops resolving: lab.team.example.org;" in warning
 
 
 def test_cname_that_the_delegation_in_a_signed_zone_replaces(api: Api) -> None:
     api.cluster.do(put(make_rrset(TEAM, CNAME, 60, [ELSEWHERE])))
     assert api.put("/v1/zones/example.org/dnssec", json={}).is_success
     warnings = warnings_of(api.put("/v1/zones/team.example.org", json=NEW_ZONE | {"sign": True}))
-    assert "2 names in example.org would stop resolving: team.example.org, wiki.team.example.org;" in warnings
+    assert "2 names in example.org stop resolving: team.example.org, wiki.team.example.org;" in warnings
     assert api.cluster.state.zones[ZONE].get(TEAM, CNAME) is None
 
 

@@ -14,7 +14,7 @@ from tests.support.cli.results import RunCommands
 from tests.support.documents import ROOT
 
 CREATE = "zone create team.example.org --ns ns.example.net"
-LOST = "with the zone team.example.org, 1 name in example.org would stop resolving: wiki.team.example.org;"
+LOST = "with the zone team.example.org, 1 name in example.org stops resolving: wiki.team.example.org;"
 TEAM = from_text("team.example.org")
 
 

@@ -77,6 +77,7 @@ class _FastNode(Node):  # type: ignore[misc]  # the library has no types
     """
 
     id = property(attrgetter("name"))
+    # The property returns the name's own ``__hash__`` method, which ``hash(node)`` calls. So no Python code runs.
     __hash__: Any = property(attrgetter("name.__hash__"))
 
 

@@ -19,7 +19,7 @@ MEMBERSHIP: Final = b"\x02"
 """PySyncObj's prefix of a membership entry; the bytes after it are ours."""
 NODES_MAX: Final = 99
 NOTE_BYTES_MAX: Final = 16 * 1024
-"""The note stays in the log and in every snapshot."""
+"""Maximum size of ``Membership.note``, which stays in the log and in every snapshot."""
 MEMBER_KEYS_MAX: Final = 16
 """Beyond this number, the oldest key of a member becomes a removed key."""
 REMOVED_KEYS_MAX: Final = 2000
@@ -101,6 +101,7 @@ class MembershipChange(msgspec.Struct, frozen=True, array_like=True):
     """A membership change. Only the leader itself uses ``promote`` and ``record``."""
 
     kind: Literal["add", "remove", "replace", "lead", "promote", "record"]
+    """``lead`` hands the leadership to the node. ``record`` stores the data directory and key of a connected node."""
     name: str
     address: str = ""
     role: MemberRole = "learner"
@@ -160,6 +161,7 @@ def _changed_member(member: RaftMember, change: MembershipChange) -> RaftMember:
     if change.kind == "record":
         key_ids = _keys_after_record(member, change.key_id)
         return RaftMember(member.name, member.address, member.role, change.data_dir_id, key_ids)
+    # The kind is "replace". The new node has no log yet, so a voter starts again as a learner.
     role: MemberRole = "replica" if member.role == "replica" else "learner"
     # The keys stay for now: the same machine may come back with an empty data directory.
     replaced = RaftMember(member.name, change.address or member.address, role, key_ids=member.key_ids)
@@ -269,19 +271,19 @@ class MembershipLog:
                 return entry_index
         return 0
 
-    def removal_of(self, name: str, directory: str, until: int) -> int | None:
+    def removal_of(self, name: str, data_dir_id: str, until_index: int) -> int | None:
         """Return the index at which the node with this data directory was removed; None if it was not.
 
-        The removal of an earlier node with the same name does not count.
+        The removal of an earlier node with the same name does not count, nor does a removal after ``until_index``.
         """
         has_joined = False
         removed_at = None
         for index, membership in self._entries:
             member = membership.member(name)
-            if member is not None and member.data_dir_id == directory:
+            if member is not None and member.data_dir_id == data_dir_id:
                 has_joined = True
                 removed_at = None
-            elif member is None and has_joined and removed_at is None and index <= until:
+            elif member is None and has_joined and removed_at is None and index <= until_index:
                 removed_at = index
         return removed_at
 

@@ -24,7 +24,7 @@ def iter_hidden_name_warnings(
     The warnings name only zones that the client who sees ``visible`` may read.
     """
     zones = readable_zones(visible, after)
-    hidden_names: dict[str, list[str]] = {}
+    names_by_cause: dict[str, list[str]] = {}
     check = SpotCheck(zones, raise_if_cancelled)
     for command in commands:
         written_for_classes = dict.fromkeys(_iter_class_rrsets(command))
@@ -35,10 +35,9 @@ def iter_hidden_name_warnings(
                 continue
             if place in written_for_classes or not _is_deletion(before, zones[apex], name, type_):
                 hider = f"the zone {format_name(subzone)}" if subzone in zones else "another zone"
-                hidden_names.setdefault(f"{hider} hides these records of {format_name(apex)}", []).append(
-                    format_name(name)
-                )
-    for cause, names in hidden_names.items():
+                cause = f"{hider} hides these records of {format_name(apex)}"
+                names_by_cause.setdefault(cause, []).append(format_name(name))
+    for cause, names in names_by_cause.items():
         yield f"{format_some(list(dict.fromkeys(names)))}: {cause}, and answers for their names itself"
 
 

@@ -10,7 +10,7 @@ UpgradeStep = Literal["none", "upgrade", "wait", "finish"]
 
 
 class UpgradeNode(Struct):
-    """The program of a node; null if the node does not answer."""
+    """The software that a node runs. Its version and format are null if the node does not answer."""
 
     name: str
     role: Literal["leader", "voter", "learner", "replica"]

@@ -110,9 +110,9 @@ class Config:
     tables_of: Callable[[str], Root] = field(compare=False, repr=False)
     """Returns the tables for the node with a given name, without zones and services."""
     ignore: tuple[tuple[Name, str], ...] = ()
-    """Each pattern of ``[[zones]] ignore``, after its zone. Only plans use them."""
+    """Pairs of a zone and a pattern from its ``[[zones]] ignore``. Only plans use them."""
     shared_hashes: Mapping[str, str] = field(default_factory=dict)
-    """12 hexadecimal digits; the same on nodes with the same shared settings."""
+    """A hash (12 hexadecimal digits) of each setting that must be the same on all nodes, by its name in the file."""
     sets_service_defaults: bool = False
     """The file has ``[health]`` or ``[dns] default_ttl``."""
     is_rrdnsd: bool = False
@@ -138,9 +138,9 @@ class Config:
         """Return the command that seeds an empty cluster."""
         members = tuple(Member(node.name, node.raft, node.api, node.site) for node in self.nodes)
         objects = self.objects
-        with_nodes = [zone.zone for zone in self.zones if any(map(follows_node, zone.rrsets))]
-        if with_nodes:
-            objects += (FIRST_ZONE.put(FirstZone(with_nodes[0])),)
+        zones_with_node_records = [zone.zone for zone in self.zones if any(map(follows_node, zone.rrsets))]
+        if zones_with_node_records:
+            objects += (FIRST_ZONE.put(FirstZone(zones_with_node_records[0])),)
         return Seed(members, self.zones, self.services, objects, self.service_defaults)
 
     @property

@@ -134,7 +134,10 @@ def is_data_of(name: str, data_dir: Path) -> bool:
 
 
 def _has_name_of_machine(node: Node) -> bool:
-    """Check whether the machine ``ns1`` or ``ns1.example.net`` is meant by the address ``ns1.example.net:7300``."""
+    """Check whether a node's Raft address has the host name of this machine.
+
+    For example, ``ns1.example.net:7300`` matches a machine called ``ns1`` or ``ns1.example.net``.
+    """
     host = host_of(node.raft)
     machine = socket.gethostname().lower()
     return is_host_name(host) and f"{host}.".startswith(f"{machine}.")
@@ -163,14 +166,14 @@ def choose(
         return nodes[0], "only"
 
     matches = [node for node in nodes if _has_name_of_machine(node)]  # first, as it needs no resolver
-    named = [node for node in nodes if is_host_name(host_of(node.raft))]
-    matches = matches or [node for node in nodes if node not in named and is_own(host_of(node.raft))]
+    with_host_name = [node for node in nodes if is_host_name(host_of(node.raft))]
+    matches = matches or [node for node in nodes if node not in with_host_name and is_own(host_of(node.raft))]
     if not matches:
         # At boot the address may come later, and the resolver may fail slowly. The node must answer DNS meanwhile.
         owners = [node for node in nodes if has_data(node)]
         if len(owners) == 1:
             return owners[0], "data"
-        matches = [node for node in named if is_own(host_of(node.raft))]
+        matches = [node for node in with_host_name if is_own(host_of(node.raft))]
 
     if len(matches) == 1:
         return matches[0], "address"
@@ -284,17 +287,17 @@ def _check_api(draft: ConfigDraft, nodes: Sequence[Node]) -> None:
             ("api", "acme"), "set either acme or public_tls: a node has one public certificate", code="https"
         )
 
-    remote = next(
+    first_remote_position = next(
         (number for number, node in enumerate(nodes) if not is_loopback(host_of(node.api_listen))), None
     )
-    if remote is None or not draft.is_whole("api"):
+    if first_remote_position is None or not draft.is_whole("api"):
         return
 
-    node = nodes[remote]
+    node = nodes[first_remote_position]
     if not api.tokens:
         paths = [(*path, "api" if table.api else "raft") for path, table in draft.tables("nodes")]
         draft.error(
-            ("api", "listen") if api.listen else paths[remote],
+            ("api", "listen") if api.listen else paths[first_remote_position],
             f"the API listens on {node.api_listen}, which is not on loopback, so [[api.tokens]] are required",
             code="tokens-required",
             suggestion='listen on loopback, or add [[api.tokens]] with name = "admin" and token = "file:..."',

@@ -175,7 +175,8 @@ def _check_ignore(draft: ConfigDraft, zone: BuiltZone) -> None:
                 suggestion=f'write the full name, such as "home.{format_name(apex)} A"',
             )
     ignored = GrantSet(zone.ignore)
-    # A zone whose records are all ignored still lists its SOA and NS. Only a pattern with that type can mean them.
+    # A zone whose records are all ignored still lists its SOA and NS. So these two RRsets get a warning only if
+    # a pattern names their type explicitly.
     with_types = GrantSet(pattern for pattern in zone.ignore if pattern.types)
     zone_settings = ((apex, SOA), (apex, NS))
     listed = [key for key in zone.places if (with_types if key in zone_settings else ignored).covers(*key)]
@@ -206,7 +207,7 @@ def _contents(draft: ConfigDraft, table: ZoneTable, path: KeyPath) -> ZoneFileCo
             text,
             table.name,
             table.default_ttl or DEFAULT_TTL,
-            holds=table.default_ttl is not None,
+            holds=table.default_ttl is not None,  # an explicit default_ttl acts like a $TTL line
             file=str(file or ""),
             include=lambda name: _read(draft, directory / name),
         )

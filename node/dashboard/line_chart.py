@@ -44,7 +44,7 @@ def line_chart(series: Mapping[str, Values], step_s: float, end_ms: int, unit: s
     if highest is None:
         return None
     series = _without_empty_start(series)
-    top = 2 * _round_up(highest / 2)
+    top = 2 * _round_up(highest / 2)  # so that the tick in the middle is a round number, too
     span_s = step_s * max(1, max(map(len, series.values())) - 1)
     texts = {
         name: [None if value is None else f"{format_value(value)} {unit}".strip() for value in values]

@@ -67,7 +67,8 @@ def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> Del
     view = checks.views.get(zone.name, ParentView("this node has not checked it yet"))
     verdict: DelegationState
     verdict, detail = ("unknown", view.error) if view.error else _compare_servers(state, zone, view)
-    for server, text in islice(_iter_server_faults(zone, view, partial(own_addresses, state)), 1):
+    faults = _iter_server_faults(zone, view, partial(own_addresses, state))
+    for server, text in islice(faults, 1):  # only the first fault is reported
         detail = f"the name server {format_name(server)} {text}; {detail}"
         if verdict == "delegated" or (verdict == "unknown" and own_addresses(state, server)):
             verdict = "lame"
@@ -75,7 +76,7 @@ def delegation_status(checks: DelegationChecks, state: State, zone: Zone) -> Del
 
 
 def _ds_state(zone: Zone, rdatas: frozenset[bytes]) -> DsState:
-    usable = [rdata for rdata in rdatas if rdata[3] in DS_DIGESTS]
+    usable = [rdata for rdata in rdatas if rdata[3] in DS_DIGESTS]  # byte 3 of a DS is its digest type
     if not usable:
         return "missing" if zone.is_signed else "none"
     return "wrong" if matches_no_key(zone, usable) else "matches"
@@ -108,8 +109,11 @@ def _leads_here(state: State, apex: Name, view: ParentView) -> bool:
     # Equal names prove nothing: an imported zone still has those of its former provider.
     defaults = reachable_name_servers(state, apex)
     addresses = view.nodes.union(*(view.addresses(state.whole, server) or () for server in defaults))
-    # With the private addresses, a client could find those of the nodes by trying.
+    # Only public addresses count. Otherwise, a client could find the nodes' private addresses by pointing its name
+    # server at one guess after another and watching the status.
     ours = {address for address in addresses if ip_address(address).is_global}
+    # A server with glue is ours if the glue has one of our addresses. A server without glue is ours if it is a
+    # default name server, or resolves to one of our addresses.
     return any(
         (server in defaults and not glue) or not ours.isdisjoint(glue or view.addresses(state, server) or ())
         for server, glue in view.glue.items()
@@ -152,8 +156,8 @@ def find_name_server_problems(
     for server, zones, text in faults:
         # What a tenant can cause in its own zone must not degrade the cluster.
         is_ours = not zones or (server in shared and source_zone(state) in zones)
-        is_warning = is_ours or not (all(map(has_tenant, zones)) or has_tenant(server))
-        texts["warning" if is_warning else "note"].setdefault(server, text)
+        tenant_can_cause = not is_ours and (all(map(has_tenant, zones)) or has_tenant(server))
+        texts["note" if tenant_can_cause else "warning"].setdefault(server, text)
     texts["note"] = {server: text for server, text in texts["note"].items() if server not in texts["warning"]}
     for severity, by_server in texts.items():
         for server in sorted(by_server, key=lambda name: (name not in shared, name))[:PROBLEMS_MAX]:
@@ -167,15 +171,18 @@ def _find_exposed_defaults(checks: DelegationChecks, state: State) -> Iterator[S
     if len(state.zones) == 1:
         return
     zones_by_server, _ = checks.name_servers(state)
-    named = named_source_zone(state)
-    # Zones keep the name servers of the first zone when the operator names another one.
-    for source in filter(None, dict.fromkeys((named, first_zone(state).zone))):
-        name = find_tenant_name(state, source, checks.has_tenant) if source == named else None
+    chosen_source = named_source_zone(state)
+    # Check the first zone, too: existing zones keep its name servers when the operator chooses another source.
+    for source in filter(None, dict.fromkeys((chosen_source, first_zone(state).zone))):
+        writable_name = find_tenant_name(state, source, checks.has_tenant) if source == chosen_source else None
         # The zone's own NS records do not count: its tenant can remove them, and still set the addresses.
-        used = (ns for ns, zones in zones_by_server.items() if is_within(ns, source) and zones != [source])
-        if name := name or next(filter(checks.has_tenant, used), None):
+        servers_of_other_zones = (
+            ns for ns, zones in zones_by_server.items() if is_within(ns, source) and zones != [source]
+        )
+        writable_name = writable_name or next(filter(checks.has_tenant, servers_of_other_zones), None)
+        if writable_name:
             text = (
-                f"a limited token, user or TSIG key may write {format_name(name)}, "
+                f"a limited token, user or TSIG key may write {format_name(writable_name)}, "
                 "and so redirect all zones with the name servers "
                 f"of {format_name(source)}; limit it to other names or types, "
                 "or give those zones other name servers with qdns zone set --ns"

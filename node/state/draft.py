@@ -160,7 +160,9 @@ class Draft:
         self._touched: dict[str, dict[Any, None]] = {"services": self._services, "aliases": self._aliases}
         """The keys that were written, by table. A dict keeps their order, which a set would not."""
         self._later: dict[Name, dict[tuple[Name, int], Replacement]] = {}
+        """The changes that ``change_later`` has queued, by zone, and then by name and type."""
         self._hint_targets: dict[tuple[Name, Name], None] = {}
+        """Zone and name of each target whose automatic SVCB and HTTPS hints ``make_later_changes`` must update."""
         self._names_left = CHANGED_NAMES_MAX if entry.command.has_signing_limit else inf
         """How many more names in signed zones this entry may change."""
         self._refusal: Refused | None = None
@@ -242,16 +244,20 @@ class Draft:
 
     @contextmanager
     def following(self) -> Iterator[None]:
-        """Make changes that follow from the command. Those in other zones are the cluster's, not the author's."""
+        """Enclose the side effects of a command, such as new addresses for an ALIAS whose target it changed.
+
+        In zones that the command itself did not touch, the events get no actor and no reason: they are attributed
+        to the cluster, not to the author of the entry.
+        """
         self._names_left = inf  # the caller has its own limit, and must not refuse the entry
         first = len(self._events)
-        asked_zones = list(self.changed_zones)
+        changed_by_command = list(self.changed_zones)
         yield
         if len(self._events) == first:
             return
-        asked = {event.zone for event in self._events[:first]}.union(map(to_text, asked_zones))
+        command_zones = {event.zone for event in self._events[:first]}.union(map(to_text, changed_by_command))
         for event in self._events[first:]:
-            if event.zone not in asked:
+            if event.zone not in command_zones:
                 self.followed_zones.add(event.zone)
                 self._events[event.number] = msgspec.structs.replace(event, actor="", reason="")
 
@@ -267,7 +273,7 @@ class Draft:
     def put_alias(self, alias: AliasState) -> None:
         """Put an ALIAS into the State, and record that it changed."""
         self.put_row("aliases", alias.definition.fqdn, alias)
-        if alias.index == self.index:
+        if alias.index == self.index:  # this entry has set its target or TTL
             self.refresh_hints(alias.zone, alias.definition.fqdn)
 
     def mark_publisher(self, fqdn: Name) -> None:
@@ -323,7 +329,8 @@ class Draft:
 
     def note_aliases(self, before: Zone, after: Zone, touched: Collection[Name] | None = None) -> None:
         """Add to ``changed_alias_records`` what differs between two versions of a zone at the names ``touched``."""
-        # The copy of an import shares its map with the zone only until a snapshot, and all nodes must charge the same.
+        # Imports (``touched`` is None) must not take this shortcut. Their copy of the zone shares the map of aliases
+        # only on nodes that have not loaded a snapshot since, so the nodes would charge different amounts.
         if touched is not None and before.aliases is after.aliases:
             return
         for name in charge_for_loop({*before.aliases, *after.aliases} if touched is None else touched):
@@ -353,9 +360,11 @@ class Draft:
                 self.signal_ds(zone, before)
 
     def delegate(self, zone: Zone, before: Zone | None = None) -> None:
-        """Add missing NS records to the parent zone if the cluster signs it: its NSEC would deny the whole zone.
+        """Add or update the NS records for a zone in its parent zone.
 
-        They follow the NS records of the zone, unless somebody changed them; ``before`` is its former version.
+        Missing records are added only if the cluster signs the parent, whose NSEC records would otherwise deny that
+        the zone exists. Records that the cluster added are kept equal to the zone's own NS records, unless somebody
+        has edited them. ``before`` is the previous version of ``zone``.
         """
         charge(5 + len(zone.name) // 2)
         parent = parent_zone(self.state, zone.name)
@@ -413,6 +422,7 @@ class Draft:
             rrsets = self.state.class_rrsets[owner]
             charge(5 + len(rrsets))
             self.put_class_rrsets(owner, (row for row in rrsets if row.zone != name))
+        # The index 0 marks records of a deleted zone, which push targets keep until the zone exists again.
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
 
     def _end_lifetime(self, name: Name) -> None:
@@ -451,8 +461,8 @@ class Draft:
             return
 
         removed_records = sorted(islice(records or (), REMOVED_RECORDS_MAX + 1))
-        is_over = records is None or len(removed_records) > REMOVED_RECORDS_MAX
-        removed = [] if is_over else [RemovedRecord(index, zone, *record) for record in removed_records]
+        are_too_many = records is None or len(removed_records) > REMOVED_RECORDS_MAX
+        removed = [] if are_too_many else [RemovedRecord(index, zone, *record) for record in removed_records]
 
         deliveries = self.state.deliveries
         charge(len(removed_records) + len(removed) * (1 + len(followers)) // 2)
@@ -462,8 +472,10 @@ class Draft:
                 for record in removed
                 if not targets[name].spec.leaves_out(zone, record.name, record.type)
             ]
-            if pushed or is_over:
-                after = _add_removed_records(deliveries.get(name, Delivery()), pushed, is_over=is_over)
+            if pushed or are_too_many:
+                after = _add_removed_records(
+                    deliveries.get(name, Delivery()), pushed, are_too_many=are_too_many
+                )
                 deliveries = deliveries.set(name, after)
         self.update(deliveries=deliveries)
 
@@ -497,7 +509,10 @@ class Draft:
         self.update(leases=leases.delete(key) if lease is None else leases.set(key, lease))
 
     def change_later(self, zone: Name, replacement: Replacement) -> None:
-        """Let ``make_later_changes`` change an RRset: thousands of services need only one version of their zone."""
+        """Queue the change of an RRset for ``make_later_changes``.
+
+        This way, an entry that changes thousands of services creates only one new version of their zone.
+        """
         self._later.setdefault(zone, {})[replacement.name, replacement.type] = replacement
 
     def make_later_changes(self) -> None:
@@ -585,11 +600,15 @@ class Draft:
             if zone.name in self.state.signing:  # signatures are being removed; new ones would stay for ever
                 replacements = [change for change in replacements if not _is_new_signature(change)]
             return with_changes(zone, replacements, self.index, serial=serial, expired=expired)
-        own = [self._with_own_records(change) for change in replacements if change.type not in GENERATED_TYPES]
+        changes = [
+            self._with_signing_records(change) for change in replacements if change.type not in GENERATED_TYPES
+        ]
         # The limit is for the whole entry: after 300 names in one zone of a batch, 200 are left for all others.
         signer.names_left = self._names_left
         try:
-            after = signer.with_changes(zone, own, self.index, serial=serial, expired=expired, renewed=renewed)
+            after = signer.with_changes(
+                zone, changes, self.index, serial=serial, expired=expired, renewed=renewed
+            )
         except TooManyNames:
             detail = (
                 f"{to_text(zone.name)} is signed: "
@@ -604,24 +623,25 @@ class Draft:
         self._names_left = signer.names_left
         return after
 
-    def _with_own_records(self, replacement: Replacement) -> Replacement:
+    def _with_signing_records(self, replacement: Replacement) -> Replacement:
         """Add the records that signing needs at the apex."""
         name = replacement.name
         type_ = replacement.type
         rrset = replacement.rrset
         signing = self.state.signing.get(name)
-        own = {} if signing is None else signing.own_records(name)
-        if type_ not in own:
+        generated = {} if signing is None else signing.own_records(name)
+        if type_ not in generated:
             return replacement
-        if rrset is None or type_ == NSEC3PARAM or set(rrset.rdatas) <= set(own[type_]):
+        if rrset is None or type_ == NSEC3PARAM or set(rrset.rdatas) <= set(generated[type_]):
             return Replacement(
-                name, type_, make_rrset(name, type_, KEY_TTL, own[type_]) if own[type_] else None
+                name, type_, make_rrset(name, type_, KEY_TTL, generated[type_]) if generated[type_] else None
             )
         if rrset.disabled or rrset.disabled_rdatas:
             detail = f"{to_text(name)} is signed: its {type_to_text(type_)} records cannot be disabled"
             self._refusal = self.refused("invalid", detail, "remove them instead")
-        # The comment is about the other operator's records, and goes with the last of them.
-        merged = make_rrset(name, type_, KEY_TTL, (*own[type_], *rrset.rdatas))
+        # The RRset also has records that the cluster did not generate, such as the DNSKEY of a second provider. Its
+        # comment describes those, so it is kept here, and dropped above when the last of them is removed.
+        merged = make_rrset(name, type_, KEY_TTL, (*generated[type_], *rrset.rdatas))
         return Replacement(
             name, type_, msgspec.structs.replace(merged, comments=rrset.comments, written=rrset.written)
         )
@@ -759,7 +779,10 @@ def _name_servers(zone: Zone) -> set[Name]:
 
 
 def services_in(draft: Draft, zone: Name) -> list[Name]:
-    """Return the names of the services in a zone, in any order. If it had none, only this entry can have added some."""
+    """Return the names of the services in a zone, in any order.
+
+    If the zone had no services before this entry, only the services that the entry has changed are searched.
+    """
     services = draft.state.services
     fqdns = services if (zone, "services") in draft.base.usage else draft.changed_services
     candidates = filter(None, map(services.get, charge_for_loop(fqdns)))
@@ -769,7 +792,7 @@ def services_in(draft: Draft, zone: Name) -> list[Name]:
 def publishers_in(draft: Draft, zone: Name) -> list[Name]:
     """Return the names of the services and ALIAS records in a zone, in any order.
 
-    ``State.aliases`` follows at the end of a command, so these are the ALIAS records from before the present one.
+    ``State.aliases`` is updated at the end of each command, so it lacks the changes of the running command.
     """
     aliases = draft.state.aliases
     before = draft.base.zones.get(zone)
@@ -853,7 +876,9 @@ def _iter_removed(before: Zone, after: Zone | None, touched: Collection[Name] | 
                 yield from ((name, rrset.type, rdata) for rdata in rrset.rdatas if rdata not in rdatas)
 
 
-def _add_removed_records(delivery: Delivery, more: Collection[RemovedRecord], *, is_over: bool) -> Delivery:
+def _add_removed_records(
+    delivery: Delivery, more: Collection[RemovedRecord], *, are_too_many: bool
+) -> Delivery:
     """Add removed records; beyond the limit only the latest half is kept."""
     removed: Collection[RemovedRecord] = (*delivery.removed_records, *more)
     charge(len(removed) // 50)
@@ -866,7 +891,7 @@ def _add_removed_records(delivery: Delivery, more: Collection[RemovedRecord], *,
     return msgspec.structs.replace(
         delivery,
         removed_records=_halve_fairly(removed) if is_full else tuple(removed),
-        forgotten=delivery.forgotten or is_over or is_full,
+        forgotten=delivery.forgotten or are_too_many or is_full,
     )
 
 

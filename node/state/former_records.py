@@ -4,7 +4,8 @@ Example: www has 192.0.2.7 with TTL 3600. At 10:00 the TTL falls to 5, and at 10
 two rows, which end at 11:00 and at 10:01:05. Readers take the latest end, so an end never moves back.
 
 Writing never drops a row, as the time of an entry may come from a wrong clock. Rows that do not fit are folded into
-one, and the leader drops those of a zone by the time that a majority agrees on. ``node.state.exposure`` reads them.
+one. The leader drops a zone's rows when they have expired according to the clocks of a majority.
+``node.state.exposure`` reads the rows.
 """
 
 import zlib
@@ -78,7 +79,10 @@ _NO_ROWS = FormerRecords()
 _end_of = attrgetter("until_ms")
 
 _Loss = tuple[Name, int, bytes, int]
-"""Name, type, server and TTL; see ``FormerRecord``."""
+"""Name, type, server and TTL of a record that resolvers may still have; see ``FormerRecord``.
+
+``(apex, ANY, b"", ttl)`` stands for any record of the zone. It is used if the records are unknown or too many to list.
+"""
 
 
 def servers_in(rrset: RRset) -> Collection[bytes]:
@@ -95,7 +99,7 @@ def servers_in(rrset: RRset) -> Collection[bytes]:
 
 
 def servers_outside_zone(state: State, publisher: Publisher) -> list[tuple[int, bytes]]:
-    """Return type and server of what a service or ALIAS publishes, as far as our zones do not show it.
+    """Return ``(type, server)`` for each answer of a service or ALIAS that is not stored in our zones.
 
     These are CNAME targets that are chosen for each query, and records that only a push target has. Host names
     whose addresses are published have the type ALIAS.
@@ -294,6 +298,7 @@ def _iter_losses_outside_zones(
                 wildcard_rows[new.zone] += 1
                 yield new.zone, loss
 
+        # Skip new publishers, and those with only plain addresses in one of our zones: ``_zone_losses`` finds these.
         if old is None or (not old.hosts and old.zone in before.zones and old.definition.answer != "cname"):
             continue
         servers = set(servers_outside_zone(before, old))
@@ -317,7 +322,7 @@ def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int
         row = FormerRecord(name, type_, server, cached_s, index, at_ms + 1000 * cached_s)
         until_ms = max(until_ms, row.until_ms)
         if type_ == ANY:
-            folded = _fold(apex, (row, folded or row), at_ms)
+            folded = _fold(apex, (row, folded or row), at_ms)  # ``row`` stands in if nothing is folded yet
         else:
             added.append(row)
     recent = former.recent + tuple(added)
@@ -331,7 +336,11 @@ def with_rows(former: FormerRecords, apex: Name, losses: list[_Loss], index: int
 
 
 def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord:
-    """Return one row that covers these. One that has ended must not prolong later waits, by TTL or unknown servers."""
+    """Merge rows into one row of the type ANY, which ends when the last of them does.
+
+    Rows that have already ended must not prolong later waits. So their TTL is ignored while another row is still
+    running, and they do not mark the servers of the result as unknown.
+    """
     last = max(rows, key=_end_of)
     ttl = max([row.ttl for row in rows if row.until_ms > now_ms], default=last.ttl)
     filters = (int.from_bytes(row.server) if row.type == ANY else _filter_of(row.server) for row in rows)
@@ -341,8 +350,10 @@ def _fold(apex: Name, rows: Sequence[FormerRecord], now_ms: int) -> FormerRecord
 
 
 def _filter_of(server: bytes) -> int:
-    first, second = divmod(zlib.crc32(server), 1 << 16)
-    return 1 << first % (8 * _FILTER_BYTES) | 1 << second % (8 * _FILTER_BYTES)
+    """Return the Bloom filter of a single server. Each half of its CRC-32 selects one bit."""
+    high_half, low_half = divmod(zlib.crc32(server), 1 << 16)
+    filter_bits = 8 * _FILTER_BYTES
+    return (1 << (high_half % filter_bits)) | (1 << (low_half % filter_bits))
 
 
 def has_server(folded: FormerRecord, server: bytes) -> bool:
@@ -375,4 +386,5 @@ def after_expiry(former: FormerRecords, now_ms: int) -> FormerRecords | None:
 def longest_cached_s(state: State, zone: Name, longest_ttl: int, now_s: int) -> int:
     """Return for how many seconds resolvers may keep present or former records of a zone with this longest TTL."""
     rows = state.former_records.get(zone, _NO_ROWS).rows
-    return max([longest_ttl, *(min(row.ttl, -(-row.until_ms // 1000) - now_s) for row in rows)])
+    remaining_s = (min(row.ttl, (row.until_ms + 999) // 1000 - now_s) for row in rows)  # rounded up
+    return max([longest_ttl, *remaining_s])

@@ -60,7 +60,7 @@ def replacing(path: Path, mode: int = PUBLIC) -> Iterator[BinaryIO]:
             yield file
         return
     target = Path(os.path.realpath(path))
-    if target.is_symlink():  # only a loop of links leaves one
+    if target.is_symlink():  # ``realpath`` returns a link only if the links form a loop
         raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
     # A rename is atomic only within one file system, so the temporary file is beside the target.
     temporary = target.with_name(f".qdns-{secrets.token_hex(8)}")

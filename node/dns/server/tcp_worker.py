@@ -39,7 +39,10 @@ _RELAY_SHARE = 0.75 * SHARE
 
 
 class _Relay(asyncio.Protocol):
-    """The stream to the main process for one client. Neither side is read faster than the other one reads."""
+    """The stream to the main process for one client.
+
+    If the client or the main process reads too slowly, the worker pauses reading from the other one.
+    """
 
     def __init__(self, client: "_Client", first: bytes) -> None:
         self._client = client
@@ -47,6 +50,7 @@ class _Relay(asyncio.Protocol):
         self._received = bytearray()
         self.transport: asyncio.Transport | None = None
         self.is_full = True
+        """Whether further messages must wait: the stream is not connected yet, or its write buffer is full."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -101,7 +105,11 @@ class _Client(StreamConnection):
         return super()._must_wait() or (self._relay is not None and self._relay.is_full)
 
     def _accept(self, frame: bytes) -> None:
-        """Relay a message. Opening a relay waits for its turn here; messages are queued in the main process."""
+        """Relay a message to the main process.
+
+        A message that has to open the relay first waits for its turn in this worker. Later messages are passed on
+        at once, because the main process has its own queue.
+        """
         if self._to_main is None:
             super()._accept(frame)
         else:
@@ -155,7 +163,11 @@ class _Client(StreamConnection):
             self._to_main.write_eof()
 
     def is_over(self, now: float) -> bool:
-        """An old connection takes no more messages, but a transfer may finish."""
+        """Return whether the connection has been idle for too long.
+
+        A connection that has exceeded its lifetime is also made to ignore further messages. It is not cut off, so
+        that a running zone transfer can finish.
+        """
         if now - self.opened_at > self.listeners.settings.lifetime_s:
             self.eof_received()
         return now - self.used_at > self.listeners.settings.idle_s
@@ -236,7 +248,10 @@ class _TcpWorker:
         lines = stats.Stats(mmap.mmap(counters, stats.BYTES))
         self._reader.counters = {over: lines.line(number) for number, over in enumerate(TRANSPORTS)}
         listeners = StreamListeners(
-            StreamSettings(**fields["settings"]), lambda *_: None, lambda _: None, TimeShare(_RELAY_SHARE)
+            StreamSettings(**fields["settings"]),
+            answer=lambda *_: None,  # unused: ``_Client`` relays the message instead
+            on_change=lambda _: None,
+            share=TimeShare(_RELAY_SHARE),
         )
         self._reader.set_idle_timeout(listeners.settings.idle_s)
         listeners.answer_prepared = self._answer_prepared

@@ -14,7 +14,10 @@ from node.probe.result import NO_ANSWER, ProbeFailed, Progress
 from node.probe.shares import EXHAUSTED
 
 PIECES_MAX = 2_000
-"""Maximum number of reads and TLS records of a probe. Each costs as much for one byte as for a thousand."""
+"""Maximum number of pieces that a probe receives. A piece is one read or one TLS record.
+
+A limit on bytes is not enough, because a piece of one byte takes as much processor time as a piece of a thousand.
+"""
 TLS_OVERHEAD_BYTES_MAX = 256 * 1024
 """Limit for the handshakes of a probe and for all that follows them without data, such as endless session tickets."""
 
@@ -68,7 +71,7 @@ class CheckExchange(HandshakeProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        self.connected()  # only a connection with TLS has called it already
+        self.connected()  # needed for plain TCP; ``TlsTransport`` has already called it before the handshake
         self.progress.wait_for_endpoint(NO_ANSWER)
         self.check_connection(self.transport)
         self.begin(self.transport)

@@ -1,4 +1,4 @@
-"""Replicas that are away, too old or without the encryption secret block nothing, and everybody tells the truth."""
+"""Replicas that are away, too old or without the encryption secret block nothing, and the status reports them."""
 
 import contextlib
 from collections.abc import Iterator
@@ -126,8 +126,8 @@ def assert_halted(cluster: LocalCluster, reason: str) -> None:
     wait_metric(cluster, REPLICA, "qdns_raft_halted 1")
     wait_metric(cluster, VOTER, f'qdns_raft_peer_halted{{peer="{REPLICA}"}} 1')
     assert reason in put(cluster, "after", "?wait=all").json()["unconfirmed"][REPLICA]
-    # After a slow restart of the voter, the replica's news of a majority can run out just now. It then answers
-    # for a while.
+    # The replica answers SERVFAIL only while it hears of a working majority. After a slow restart of the voter, it
+    # may have heard nothing for too long, and then answers normally for a while.
     wait_until(
         lambda: cluster.ask(REPLICA, "before.example.org").rcode() == dns.rcode.SERVFAIL,
         "it answers SERVFAIL",
@@ -172,7 +172,9 @@ def test_old_replica_halts_at_new_format(cluster: LocalCluster) -> None:
     restart(cluster, VOTER, NEXT_VERSION)
     wait_state(cluster, VOTER, REPLICA, "connected")
     wait_state(cluster, VOTER, VOTER, "ready")
-    assert f"upgrade {REPLICA} next" in cluster.qdns("upgrade", "finish", "--yes", by=VOTER, code=7)
+    assert f"upgrade {REPLICA} next" in cluster.qdns(
+        "upgrade", "finish", "--yes", by=VOTER, code=ExitCode.CONFLICT
+    )
     cluster.terminate(REPLICA)
     wait_state(cluster, VOTER, REPLICA, "unreachable")
     assert f"before they return: {REPLICA}" in finish_upgrade(cluster)
@@ -219,7 +221,7 @@ def test_replica_keeps_its_data_if_snapshot_is_unusable(cluster: LocalCluster, r
 def test_replica_without_secret(cluster: LocalCluster) -> None:
     configure(cluster, REPLICA, "")
     start_with_record(cluster, REPLICA)
-    refusal = cluster.qdns("dnssec", "sign", "example.org", by=VOTER, code=7)
+    refusal = cluster.qdns("dnssec", "sign", "example.org", by=VOTER, code=ExitCode.CONFLICT)
     assert f"{REPLICA} has no [encryption] secret" in refusal
     assert OTHER_REPLICA not in refusal
     cluster.terminate(REPLICA)
@@ -267,15 +269,15 @@ def test_status_of_replicas(cluster: LocalCluster) -> None:
     cluster.terminate(VOTER)
     wait_state(cluster, REPLICA, VOTER, "unreachable")
     problems = wait_state(cluster, REPLICA, OTHER_REPLICA, "unknown")["problems"]
-    assert [
-        OTHER_REPLICA in problem["text"] for problem in problems if problem["code"] == "node_unreachable"
-    ] == [False]
+    unreachable_texts = [problem["text"] for problem in problems if problem["code"] == "node_unreachable"]
+    assert len(unreachable_texts) == 1
+    assert OTHER_REPLICA not in unreachable_texts[0]
     wait_until(lambda: "this node reaches 0 of 1 node" in str(cluster.status(REPLICA)["problems"]), "no quorum")
 
 
 def test_replica_refuses_to_restore(cluster: LocalCluster) -> None:
     (cluster.folder / "backup").touch()
-    output = cluster.qdns("restore", "backup", "-c", f"{REPLICA}.toml", "--node", REPLICA, code=3)
+    output = cluster.qdns("restore", "backup", "-c", f"{REPLICA}.toml", "--node", REPLICA, code=ExitCode.CONFIG)
     assert "is a replica and cannot restore a backup" in output
 
 
@@ -317,7 +319,7 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     assert "start it now" in cluster.qdns(*add, by=VOTER)
     cluster.start(REPLICA)
     wait_answer(cluster, REPLICA, "before")
-    assert "already a node" in cluster.qdns(*add, by=VOTER, code=7)
+    assert "already a node" in cluster.qdns(*add, by=VOTER, code=ExitCode.CONFLICT)
     assert put(cluster, "after", "?wait=all").status_code == 200
 
     def is_shown_as_ready() -> bool:
@@ -328,9 +330,9 @@ def test_replica_that_is_only_in_its_own_file(cluster: LocalCluster) -> None:
     assert "config_drift" not in problem_texts(cluster, REPLICA)
 
     write = ("record", "set", "a.example.org", "A", "192.0.2.1")
-    assert "replicas accept no writes" in cluster.qdns(*write, by=REPLICA, code=2)
+    assert "replicas accept no writes" in cluster.qdns(*write, by=REPLICA, code=ExitCode.USAGE)
     assert "no voter answered" in cluster.qdns(
-        *write, "--api", f"{cluster.url(REPLICA)},{cluster.url(OTHER_REPLICA)}", code=4
+        *write, "--api", f"{cluster.url(REPLICA)},{cluster.url(OTHER_REPLICA)}", code=ExitCode.UNREACHABLE
     )
 
     cluster.terminate(REPLICA)

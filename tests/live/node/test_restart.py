@@ -14,6 +14,7 @@ from typing import Any
 
 import dns.message
 import dns.query
+import dns.rcode
 import pytest
 import requests
 
@@ -55,13 +56,15 @@ class QueryStream:
             client.connect(("127.0.0.1", self.port))
         while not self._is_ending:
             client = clients[self.asked % len(clients)]
-            name = NS1 if self.asked % 3 else from_text(f"n{self.asked}.example.org.")
+            name_exists = self.asked % 3 != 0
+            expected_rcode = dns.rcode.NOERROR if name_exists else dns.rcode.NXDOMAIN
+            name = NS1 if name_exists else from_text(f"n{self.asked}.example.org.")
             client.send(packet(name, 1, edns=1232 if self.asked % 2 else None))
             try:
                 rcode = client.recv(4096)[3] & 15
             except TimeoutError:
                 rcode = -1
-            if rcode != (0 if self.asked % 3 else 3):
+            if rcode != expected_rcode:
                 self.wrong.append(f"question {self.asked}: {rcode}")
             self.asked += 1
         for client in clients:
@@ -76,7 +79,7 @@ class QueryStream:
 @pytest.fixture(name="node")
 def _node(tmp_path: Path) -> Iterator[Process]:
     with Process(tmp_path, DNS) as process:
-        wait_until(lambda: is_answered(process), "the table is shown", timeout_s=30)
+        wait_until(lambda: is_answered(process), "the workers answer from the table", timeout_s=30)
         yield process
 
 
@@ -146,7 +149,7 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
     assert node.process.wait(20) == 0
     try:
         run_cluster_command("up", "--detach")
-        wait_until(lambda: is_answered(node), "the table is shown", timeout_s=30)
+        wait_until(lambda: is_answered(node), "the workers answer from the table", timeout_s=30)
         before = worker_pids(node)
         old_pid = (node.folder / "ns1.pid").read_text()
         stream = QueryStream(node.port)
@@ -168,8 +171,8 @@ def test_cluster_restart_loses_no_query(node: Process) -> None:
 
 @pytest.mark.safety
 def test_version_with_another_rule_leaves_the_node_running(node: Process) -> None:
-    def run_next_version(*arguments: str, rule: str = "pass") -> subprocess.CompletedProcess[str]:
-        script = f"import node.util.version as v; v.version = lambda: '9.0'; {rule}; {RUN_MAIN}"
+    def run_next_version(*arguments: str, patch_code: str = "pass") -> subprocess.CompletedProcess[str]:
+        script = f"import node.util.version as v; v.version = lambda: '9.0'; {patch_code}; {RUN_MAIN}"
         command = [sys.executable, "-c", script, *arguments]
         environ = os.environ | {"PYTHONPATH": str(Path(__file__).parents[3])}
         return subprocess.run(
@@ -185,14 +188,14 @@ def test_version_with_another_rule_leaves_the_node_running(node: Process) -> Non
     wait_until(lambda: is_answered(node), "the zone exists", timeout_s=30)
     wait_until(lambda: list(node.folder.rglob("checkpoint")), "a checkpoint", timeout_s=30)
     assert "it agrees with version" in run_next_version("upgrade", "check").stdout
-    refused = run_next_version("upgrade", "check", rule=REFUSE_SEED)
+    refused = run_next_version("upgrade", "check", patch_code=REFUSE_SEED)
     assert refused.returncode == 3, refused.stderr
     assert "differently" in refused.stderr, refused.stderr
     assert node.process is not None
     assert node.process.poll() is None
     node.process.terminate()
     assert node.process.wait(20) == 0
-    assert "differently" in run_next_version("run", rule=REFUSE_SEED).stderr
+    assert "differently" in run_next_version("run", patch_code=REFUSE_SEED).stderr
     node.process = start_successor(node)
 
 
@@ -230,8 +233,9 @@ def test_udp_workers_answer_while_the_main_process_is_stopped(node: Process) -> 
         os.kill(node.process.pid, signal.SIGSTOP)
         began = time.monotonic()
         at = stream.asked
-        wait_until(lambda: stream.asked > at + 5_000, "response_counters of a stopped node", timeout_s=60)
-        wait_until(lambda: time.monotonic() > began + 17, "a long stop", timeout_s=20)
+        wait_until(lambda: stream.asked > at + 5_000, "answers of a stopped node", timeout_s=60)
+        long_stop_s = 17  # well beyond the time after which the supervisor replaces a silent worker
+        wait_until(lambda: time.monotonic() > began + long_stop_s, "a long stop", timeout_s=20)
     finally:
         os.kill(node.process.pid, signal.SIGCONT)
         stream.end()

@@ -36,8 +36,9 @@ def test_conditions(api: Api) -> None:
     present = api.get(path)
     assert present.json()["addresses"] == ["198.51.100.1"]
     assert api.get(f"{RRSETS}/shop.example.org/A").status_code == 404
-    for status in (200, 412):
-        assert status == api.put(path, json=body, headers={"If-Match": present.headers["ETag"]}).status_code
+    if_unchanged = {"If-Match": present.headers["ETag"]}
+    assert api.put(path, json=body, headers=if_unchanged).status_code == 200
+    assert api.put(path, json=body, headers=if_unchanged).status_code == 412  # the first PUT changed the ETag
 
 
 def test_the_target_is_looked_up_before_the_commit(cluster: FakeCluster) -> None:
@@ -81,7 +82,7 @@ def test_a_large_import_of_a_limited_client_is_refused(cluster: FakeCluster) -> 
 
     assert "at most 400 ALIAS records" in put(1_200).json()["detail"]
     assert set(cluster.state.zones[ZONE].aliases) == {SHOP}
-    for count in (300, 600):  # those that the zone has do not count
+    for count in (300, 600):  # only new ALIAS records count towards the limit: 300 each time
         assert put(count).status_code == 200
         assert len(cluster.state.zones[ZONE].aliases) == count
 
@@ -104,6 +105,7 @@ def test_the_dashboard_warns_of_a_target_without_addresses(api: Api) -> None:
     location = forms.send(api, "/zones/example.org", **fields).headers["Location"]
     warning = "new.example.org: typo.example.net has no address"
     assert warning in api.get(location).text
+    # The URL ends with the encrypted warning. If that is altered, the page leaves the warning out.
     for forged in (location[:-2], f"{location}x"):
         page = api.get(forged)
         assert page.status_code == 200

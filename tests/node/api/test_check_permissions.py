@@ -155,6 +155,10 @@ def token_body(scope: str) -> dict[str, object]:
     ],
 )
 def test_new_rights_do_not_end_running_checks(cluster: FakeCluster, path: str, rights: object) -> None:
+    """Rights that would stop a running health check are refused.
+
+    Once a limited client may write ``in.example.org``, [egress] forbids probing the private address of that name.
+    """
     api = with_registered_address(cluster, "10.0.0.1")
     refused = api.put(f"/v1/{path}", json=rights, headers=ADMIN)
     assert refused.status_code == 409, refused.text

@@ -496,7 +496,10 @@ def test_request_while_stopping(cluster: FakeCluster) -> None:
 
 @pytest.mark.parametrize("ask", [b"", b"GET /v1/status HTTP/1.1\r\nHost: localhost\r\n\r\n"])
 def test_connection_while_stopping(cluster: FakeCluster, ask: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that came after the others were told to close outlives neither its one answer nor the server."""
+    """A connection that arrives during shutdown misses Uvicorn's request to close, but must not stay open.
+
+    It is closed after its first response, or at the latest when the server has stopped.
+    """
     is_connected = asyncio.Event()
 
     async def sleep_after_connection(delay_s: float) -> None:

@@ -4,7 +4,7 @@ from tests.support.cli.results import RunCommands
 
 
 def test_create_move_and_delete(run_commands: RunCommands) -> None:
-    *made, shown, kept, deleted, checked = run_commands(
+    *setup, shown, refused_deletion, deleted, checked = run_commands(
         "zone create shop.example --ns ns.example.org",
         "catalog create one.invalid",
         "catalog create two.invalid --zones *.test --group shop.*=shops --force",
@@ -14,8 +14,10 @@ def test_create_move_and_delete(run_commands: RunCommands) -> None:
         "catalog delete two.invalid --yes --force",
         "zone check one.invalid",
     )
-    assert [each.err for each in (*made, deleted)] == [""] * 5
+    for result in setup:
+        assert result.err == ""
+    assert deleted.err == ""
     assert "members      shop.example\n" in shown.out
     assert "shop.*=shops" in shown.out
-    assert "--force" in kept.err
+    assert "--force" in refused_deletion.err
     assert checked.out == "one.invalid  ok\n"

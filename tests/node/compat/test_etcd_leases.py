@@ -1,4 +1,7 @@
-"""etcd's TTLs on keys and directories over the leases of the log: E2 to E7 and E10 of what HelixDNS' users rely on."""
+"""etcd's TTLs on keys and directories, which users of HelixDNS rely on. They are implemented as leases.
+
+Errors are pairs of an HTTP status and etcd's error code, such as 100 for "key not found".
+"""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -51,14 +54,15 @@ def _timed() -> Timed:
 
 
 def test_key_with_a_ttl(timed: Timed) -> None:
-    """E2: a key has a ttl and an absolute expiration; when that is over it is not found (100)."""
+    """A key has a ttl and an absolute expiration; when that is over it is not found (100)."""
     written = set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     assert written.status_code == 201
     assert written.json()["node"]["ttl"] == 5
     assert written.json()["node"]["expiration"] == "2023-11-14T22:13:25.000000000Z"
-    assert NOW_MS == 1_700_000_000_000
+    assert NOW_MS == 1_700_000_000_000  # 22:13:20, five seconds before that expiration
     timed.pass_time(1.5)
     assert timed.node(FOO)["ttl"] == 4
+    # The TTL in DNS is at most half of the lease, rounded down.
     assert timed.cluster.state.zones[ZONE].nodes[from_text("foo.example.org")].rrsets[0].ttl == 2
     timed.pass_time(3.5)
     assert error(timed.api.get(FOO)) == (404, 100)
@@ -68,14 +72,14 @@ def test_key_with_a_ttl(timed: Timed) -> None:
     "ttl", ["0", "-1", "soon", "NaN", "1.5", "99999999999999999999", "000000000001" + "0" * 20]
 )
 def test_ttl_is_a_number_of_seconds(timed: Timed, ttl: str) -> None:
-    """E2: no ttl of 0, below 0 or that is not a number (202)."""
+    """No ttl of 0, below 0 or that is not a number (202)."""
     assert error(set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl=ttl)) == (400, 202)
     assert error(timed.api.get(FOO)) == (404, 100)
 
 
 @pytest.mark.parametrize("fields", [{"ttl": "", "prevExist": "true"}, {}])
 def test_remove_ttl(timed: Timed, fields: dict[str, str]) -> None:
-    """E4: an empty ttl, or a plain write without one, lets the key stay."""
+    """An empty ttl, or a plain write without one, lets the key stay."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     updated = set_(timed.api, "/org/example/foo/A", "192.0.2.1", **fields)
     assert updated.status_code == 200
@@ -84,11 +88,11 @@ def test_remove_ttl(timed: Timed, fields: dict[str, str]) -> None:
     assert timed.node(FOO)["value"] == "192.0.2.1"
     rrset = timed.cluster.state.zones[ZONE].get(from_text("foo.example.org"), A)
     assert rrset is not None
-    assert rrset.ttl == 5
+    assert rrset.ttl == 5  # the default TTL of HelixDNS, unrelated to the former lease
 
 
 def test_refresh(timed: Timed) -> None:
-    """E5: a refresh renews without a change of value, serial or watchers; what is gone cannot be refreshed."""
+    """A refresh renews without a change of value, serial or watchers; what is gone cannot be refreshed."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     zone = timed.cluster.state.zones[ZONE]
     for _ in range(5):
@@ -105,14 +109,14 @@ def test_refresh(timed: Timed) -> None:
 
 
 def test_refresh_needs_a_ttl_and_no_value(timed: Timed) -> None:
-    """E5: value and refresh at once is an error (212), so is a refresh without a ttl (213)."""
+    """Value and refresh at once is an error (212), so is a refresh without a ttl (213)."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     assert error(timed.put(FOO, ttl="5", refresh="true", value="192.0.2.2")) == (400, 212)
     assert error(timed.put(FOO, refresh="true")) == (400, 213)
 
 
 def test_refresh_under_a_condition(timed: Timed) -> None:
-    """E5, E8: a refresh can be bound to the value and the index."""
+    """A refresh can be bound to the value and the index."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     assert error(timed.put(FOO, ttl="9", refresh="true", prevValue="192.0.2.9")) == (412, 101)
     assert timed.put(FOO, ttl="9", refresh="true", prevValue="192.0.2.1").json()["node"]["ttl"] == 9
@@ -122,7 +126,7 @@ def test_refresh_under_a_condition(timed: Timed) -> None:
 
 
 def test_refresh_adds_ttl(timed: Timed) -> None:
-    """E5: a refresh gives a key that stays a ttl."""
+    """A refresh can add a ttl to a permanent key."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1")
     assert timed.put(FOO, ttl="5", refresh="true").json()["node"]["ttl"] == 5
     timed.pass_time(6)
@@ -130,7 +134,7 @@ def test_refresh_adds_ttl(timed: Timed) -> None:
 
 
 def test_directory_with_a_ttl(timed: Timed) -> None:
-    """E6: a directory dies with all in it, however long its children were to live, and those that came later."""
+    """A directory expires with all its keys, even those that have a longer ttl or were added later."""
     made = timed.put(HOST, ttl="30", dir="true")
     assert made.status_code == 201
     assert made.json()["action"] == "set"
@@ -152,20 +156,25 @@ def test_directory_with_a_ttl(timed: Timed) -> None:
 
 
 def test_refresh_directory(timed: Timed) -> None:
-    """E6: the shorter of both ttls counts, and a directory's is its own."""
+    """Renewing a directory does not renew its keys, and the directory outlives a key that expires."""
     timed.put(HOST, ttl="30", dir="true")
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="10")
     timed.pass_time(9)
     timed.put(HOST, ttl="30", dir="true", prevExist="true")
     timed.pass_time(1)
     assert error(timed.api.get(FOO)) == (404, 100)
-    assert {
-        field: value for field, value in timed.node(HOST).items() if field in ("key", "dir", "nodes", "ttl")
-    } == {"key": "/helix/org/example/foo", "dir": True, "nodes": [], "ttl": 29}
+    directory = timed.node(HOST)
+    assert directory["key"] == "/helix/org/example/foo"
+    assert directory["dir"] is True
+    assert directory["nodes"] == []
+    assert directory["ttl"] == 29
 
 
 def test_create_directories(timed: Timed) -> None:
-    """E6: one that is there is not a file (102); an empty one is listed, deleted with dir=true, not by mistake."""
+    """Creating a directory that exists fails with "not a file" (102).
+
+    Empty directories are listed. Deleting a directory needs dir=true or recursive=true.
+    """
     assert timed.put(HOST, dir="true").status_code == 201
     assert error(timed.put(HOST, dir="true")) == (403, 102)
     assert error(timed.put(HOST, dir="true", ttl="30")) == (403, 102)
@@ -185,7 +194,7 @@ def test_create_directories(timed: Timed) -> None:
 
 
 def test_change_ttl_of_directory(timed: Timed) -> None:
-    """E4, E6: what is a directory because something lies in it can be leased, and be freed of it."""
+    """A directory that was created implicitly, by a key in it, can get a ttl and lose it again."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1")
     assert timed.put(HOST, dir="true", prevExist="true", ttl="30").status_code == 200
     assert timed.node(HOST)["ttl"] == 30
@@ -196,7 +205,7 @@ def test_change_ttl_of_directory(timed: Timed) -> None:
 
 
 def test_ttl_of_single_records(timed: Timed) -> None:
-    """E2, E5: records of one RRset are leased, renewed and expire one by one; POST takes a ttl, too."""
+    """Records of one RRset are leased, renewed and expire one by one; POST takes a ttl, too."""
     set_(timed.api, "/org/example/foo/A/1", "192.0.2.1", ttl="10")
     set_(timed.api, "/org/example/foo/A/2", "192.0.2.2", ttl="20")
     posted = timed.api.call("POST", FOO, data={"value": "192.0.2.3", "ttl": "30"})
@@ -216,7 +225,7 @@ def test_ttl_of_single_records(timed: Timed) -> None:
 
 
 def test_ttl_of_rrset(timed: Timed) -> None:
-    """E6: the directory of an RRset's records can be leased as a whole."""
+    """The directory of an RRset's records can be leased as a whole."""
     rrset = f"{KEYS}/org/example/foo/A"
     assert error(timed.put(rrset, dir="true", ttl="10")) == (400, 209)
     set_(timed.api, "/org/example/foo/A/1", "192.0.2.1")
@@ -227,7 +236,10 @@ def test_ttl_of_rrset(timed: Timed) -> None:
 
 
 def test_watch_expiry(timed: Timed) -> None:
-    """E6, E10: a watch is told "expire": of a key with what it was, of a directory once and with its own key."""
+    """A watch reports the action "expire".
+
+    For a key, the event has the previous value. For a directory, it names the directory, not the keys in it.
+    """
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
     timed.pass_time(5)
     index = timed.cluster.state.index
@@ -247,7 +259,7 @@ def test_watch_expiry(timed: Timed) -> None:
 
 
 def test_watch_expiry_of_record(timed: Timed) -> None:
-    """E10: the end of one of several records is told with its key."""
+    """The end of one of several records is told with its key."""
     set_(timed.api, "/org/example/foo/A/1", "192.0.2.1")
     set_(timed.api, "/org/example/foo/A/2", "192.0.2.2", ttl="5")
     timed.pass_time(5)
@@ -264,7 +276,7 @@ def test_lease_and_service(timed: Timed) -> None:
 
 
 def test_self_registration(timed: Timed) -> None:
-    """H33: a container that registers itself and is gone leaves nothing behind."""
+    """A container that registers itself and is gone leaves nothing behind."""
     timed.put(f"{KEYS}/org/example/web1", dir="true", ttl="30")
     set_(timed.api, "/org/example/web1/A", "192.0.2.1")
     set_(timed.api, "/org/example/_tcp/_http/SRV", "0 0 80 web1.example.org.", ttl="30")

@@ -51,7 +51,8 @@ def test_a_catalog_lists_each_selected_zone_once(entries: list[list[Command]]) -
             selected = {zone for zone in state.zones if zone not in state.catalogs and known.spec.selects(zone)}
             assert selected == set(members_of(state, name))
             listed = [zone for zone, _ in iter_members(state.zones[name])]
-            assert len(listed) == len(set(listed) & set(state.zones))
+            assert len(listed) == len(set(listed))
+            assert set(listed) <= set(state.zones)
 
 
 def test_a_zone_that_is_created_again_has_another_label(cluster: MemoryCluster) -> None:
@@ -74,7 +75,7 @@ def test_a_moved_zone_keeps_its_label(cluster: MemoryCluster) -> None:
     accept(cluster, BatchCommand((CATALOG.put(Catalog(TWO, ("shop.*",))), rest)))
     assert members_of(cluster.state, TWO) == {SHOP: label}
     assert new_owner(cluster.state.zones[ONE], label) == TWO
-    accept(cluster, rest)
+    accept(cluster, rest)  # the old catalog lists the moved zone until that catalog is put again
     assert list(dict(iter_members(cluster.state.zones[ONE]))) == [ZONE]
 
 
@@ -147,4 +148,6 @@ def test_push_targets_get_no_catalog() -> None:
     target = Target("all", "rfc2136", "127.0.0.1:1", records="all")
     cluster.state = replace(cluster.state, targets=cluster.state.targets.set(target.name, Row(target, 1)))
     accept(cluster, CATALOG.put(ALL), PutZone(SHOP, SETTINGS), DeleteZone(SHOP))
-    assert {ZONE, ONE} & set(zones_of(cluster.state, target)) == {ZONE}
+    pushed_zones = set(zones_of(cluster.state, target))
+    assert ZONE in pushed_zones
+    assert ONE not in pushed_zones

@@ -76,7 +76,7 @@ from tests.support.state.signing import (
 @pytest.mark.parametrize("nsec3", [False, True])
 @pytest.mark.parametrize("ttl", [7200, 9 * DAY_S])
 def test_the_ds_waits_until_resolvers_have_forgotten_unsigned_answers(nsec3: bool, ttl: int) -> None:
-    """They would reject them. The longest TTL of the zone counts, but at most a day."""
+    """With a DS, resolvers would reject cached unsigned answers. The wait is the zone's longest TTL, up to a day."""
     cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.7", ttl=ttl)),)))
     cluster.do(SignZone(ZONE, KEY, TIME_S, nsec3))
@@ -150,11 +150,11 @@ def test_one_entry_signs_a_limited_number_of_names(nsec3: bool) -> None:
     assert findings(cluster.zone) == []
     deep = [PutRRset(rrset(f"{'a.' * 20}n{number}", "A", "192.0.2.1")) for number in range(60)]
     result = cluster.do(ChangeZone(ZONE, tuple(deep))).result
-    assert isinstance(result, Refused if nsec3 else Accepted), "each name above has an NSEC3"
+    assert isinstance(result, Refused if nsec3 else Accepted), "NSEC3 also signs the empty non-terminals"
 
 
 def test_delegations_of_signed_zones_have_no_leases() -> None:
-    """An expired lease cannot be refused, and would sign any number of names below."""
+    """When a delegation expires, all names below it need signatures, and an expiry cannot be refused as too large."""
     cluster = signed()
     put = PutRRset(rrset("sub", "NS", "ns1"))
     request = LeaseRequest(LeaseKey(ZONE, put.rrset.name, NS), 60)
@@ -204,7 +204,7 @@ def test_a_dname_of_the_whole_zone_hides_no_proofs(nsec3: bool) -> None:
 
 
 def test_a_time_in_the_future_does_not_keep_signatures() -> None:
-    """A clock was wrong when the zone was signed; without signatures it can be signed again."""
+    """A zone that was signed while the clock was far ahead can still be unsigned after the clock is corrected."""
     cluster = signed()
     cluster.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX)))
     cluster.do(UnsignZone(ZONE, TIME_S, force=True))
@@ -313,7 +313,8 @@ def test_an_emergency_interrupts_another_roll_over(step: str) -> None:
         now_s += DAY_S
         if cluster.step == "replace-ds":
             cluster.do(NoteDs(ZONE, now_s, (NEW_KEY.tag,), 3600))
-        cluster.do(next(filter(None, signing_work(cluster.state, ZONE, now_s + DAY_S))))
+        due_commands = filter(None, signing_work(cluster.state, ZONE, now_s + DAY_S))
+        cluster.do(next(due_commands))  # only one, so that the rollover stops at ``step``
         now_s += DAY_S
     third = KEYRING.new_key(ZONE)
     assert isinstance(cluster.do(RollKey(ZONE, third, now_s)).result, Refused)
@@ -327,7 +328,7 @@ def test_an_emergency_interrupts_another_roll_over(step: str) -> None:
 
 
 def test_signed_file_during_unsigning_does_not_stop_health_checks() -> None:
-    """Its signatures would stay, and no address could change any more."""
+    """If the file's signatures were stored, the zone would count as signed elsewhere and become read-only."""
     cluster = SigningCluster()
     cluster.do(ChangeZone(ZONE, many(SIGNED_NAMES_MAX + 1)))
     cluster.do(PutService(machine.service("192.0.2.1", "192.0.2.2")))
@@ -405,9 +406,10 @@ def test_signatures_are_renewed_before_they_end() -> None:
     serial = cluster.zone.serial
     cluster.keep(TIME_S + 7200)
     assert cluster.zone.serial == serial
+    margin_s = 4 * DAY_S  # ``findings`` warns three days before a signature expires; one more day to spare
     for day in range(1, 60):
         cluster.keep(TIME_S + day * DAY_S)
-        assert findings(cluster.zone, TIME_S + day * DAY_S + RENEWAL_S - 4 * DAY_S) == []
+        assert findings(cluster.zone, TIME_S + day * DAY_S + RENEWAL_S - margin_s) == []
     assert serial < cluster.zone.serial < serial + 60
 
 
@@ -464,7 +466,7 @@ def test_a_signed_zone_delegates_the_other_zones_of_the_cluster(is_signed_first:
 
 @pytest.mark.parametrize("is_own", [False, True])
 def test_the_cluster_s_ns_records_follow_those_of_the_zone_below(is_own: bool) -> None:
-    """Resolvers would ask the former name servers; records that somebody wrote stay."""
+    """A delegation that the cluster added (``is_own``) gets the new name servers. A user's delegation does not."""
     cluster = signed()
     child = from_text("sub", ZONE)
     if not is_own:
@@ -514,7 +516,10 @@ def test_many_missing_delegations_are_refused() -> None:
 
 @pytest.mark.parametrize("is_own", [False, True])
 def test_only_the_cluster_s_ns_records_go_with_a_deleted_zone(is_own: bool) -> None:
-    """They would hide what is written there later; others may lead to the zone's new servers."""
+    """A delegation that the cluster added (``is_own``) would hide records that are later written below it.
+
+    A user's delegation stays, because it may point to the servers to which the zone has moved.
+    """
     cluster = signed()
     child = from_text("sub", ZONE)
     if not is_own:
@@ -547,7 +552,7 @@ def test_a_zone_signed_elsewhere_moves_in_with_its_key() -> None:
 
 @pytest.mark.parametrize("is_signed_elsewhere", [False, True])
 def test_keys_that_strangers_wrote_are_never_signed(is_signed_elsewhere: bool) -> None:
-    """Who may write records could add his key before the zone is signed, and sign with it for ever."""
+    """Otherwise, anyone who may write records could add a key before the zone is signed, and use it for ever."""
     stranger = PutRRset(rrset("@", "DNSKEY", f"257 3 13 {'A' * 86}=="))
     cluster = SigningCluster()
     if is_signed_elsewhere:
@@ -636,12 +641,13 @@ def test_two_nodes_have_equal_bytes(nsec3: bool) -> None:
 
 def test_private_keys_are_encrypted() -> None:
     """Neither the log nor a snapshot has the secret in clear."""
-    private = KEYRING.export_key(ZONE, KEY)[2].split("PrivateKey: ")[1].strip()
+    _, public_file, private_file = KEYRING.export_key(ZONE, KEY)
+    private = private_file.split("PrivateKey: ")[1].strip()
     secret = base64.b64decode(private)
     cluster = signed()
     assert secret not in encode(Entry(SignZone(ZONE, KEY, TIME_S), 0))
     assert not any(secret in piece for piece in snapshot.dump(cluster.state))
-    assert KEYRING.import_key(ZONE, KEYRING.export_key(ZONE, KEY)[2], KEYRING.export_key(ZONE, KEY)[1]) == KEY
+    assert KEYRING.import_key(ZONE, private_file, public_file) == KEY
 
 
 KNOT_KEYS = (
@@ -660,7 +666,7 @@ p3uD5aI=
 -----END PRIVATE KEY-----
 """,
 )
-"""Written by Knot DNS 3.2.6. The numbers of half of its keys have 33 bytes, and of a few 31, instead of 32."""
+"""Written by Knot DNS 3.2.6, which encodes half of its private keys in 33 bytes and a few in 31, instead of 32."""
 
 
 @pytest.mark.parametrize("pem", KNOT_KEYS)

@@ -25,7 +25,7 @@ from node.state.model.command import (
 from node.state.model.command_types import DeleteRRset, PutRRset
 from node.state.state import Refused, State
 from node.zone.name import from_text
-from node.zone.rrset import SOA, make_rrset
+from node.zone.rrset import ANY, MX, SOA, A, make_rrset
 from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, MemoryCluster, rrset, seeded, service
 from tests.support.state.strategies import interventions
 
@@ -40,7 +40,7 @@ CHANGES = st.one_of(
     st.just(TARGET.delete("t1")),
     st.builds(
         lambda last: BatchCommand(
-            (ChangeZone(ZONE, (DeleteRRset(WWW, 255),)), PutService(service(f"192.0.2.{last}")))
+            (ChangeZone(ZONE, (DeleteRRset(WWW, ANY),)), PutService(service(f"192.0.2.{last}")))
         ),
         st.integers(1, 9),
     ),
@@ -57,7 +57,7 @@ def definitions(state: State) -> dict[str, Any]:
             rrset
             for zone in state.zones.values()
             for rrset in zone.iter_rrsets()
-            if rrset.type != SOA and not (rrset.type == 1 and rrset.name in managed)
+            if rrset.type != SOA and not (rrset.type == A and rrset.name in managed)
         },
         "services": {each.service.fqdn: each.service for each in services},
         "overrides": {
@@ -87,7 +87,8 @@ def test_undo_restores_the_former_state(history: list[Command], command: Command
     for each in history:
         cluster.do(each)
     services = cluster.state.services.values()
-    assume(all(each.service.zone in cluster.state.zones for each in services))  # they would keep a new zone
+    # Undo does not delete a new zone if an older service belongs to it, so skip services whose zone is missing.
+    assume(all(each.service.zone in cluster.state.zones for each in services))
     before = definitions(cluster.state)
     index = cluster.do(command).result.index
     after = definitions(cluster.state)
@@ -106,9 +107,9 @@ def test_a_new_zone_stays_if_it_got_other_records_at_the_name_of_its_service(clu
     index = cluster.do(BatchCommand((PutZone(name, SETTINGS), PutService(new)))).result.index
     cluster.do(CastVotes("ns1", (HealthVote(name, "192.0.2.1", up=False),)))
     assert plan(cluster, index).steps[-1] == DeleteZone(name)
-    cluster.do(ChangeZone(name, (PutRRset(make_rrset(name, 15, 60, [b"\0\1" + WWW])),)))
+    cluster.do(ChangeZone(name, (PutRRset(make_rrset(name, MX, 60, [b"\0\1" + WWW])),)))
     undo(cluster, index)
-    assert cluster.state.zones[name].get(name, 15) is not None
+    assert cluster.state.zones[name].get(name, MX) is not None
 
 
 def test_another_serial_policy_leaves_the_ttl_of_the_name_servers(cluster: MemoryCluster) -> None:

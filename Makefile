@@ -40,7 +40,7 @@ docs:  ## build the documentation in build/site; a broken link or a page that is
 
 PYTEST = $(PYTHON) -m scripts.run_module pytest -q -n $(WORKERS) --dist worksteal --ignore tests/live
 
-test:  ## run the quick tests: about three minutes on two cores
+test:  ## run the quick tests: three to ten minutes on two cores
 	$(PYTEST) -m 'not live and not slow and not release' $(PYTEST_ARGS)
 
 test-all:  ## run the slow tests too, but not the live ones, nor those of check-release

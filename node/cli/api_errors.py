@@ -142,9 +142,7 @@ _PARAMETER_NAMES = {
     "api": "url",
     "expires_in_s": "for_s",
     "from_at": "begins",
-    "healthcheck": "check",
     "lease_s": "lease",
-    "new_ttl": "ttl",
     "type": "type_",
 }
 """The parameters of commands by the field of the request that they fill, where the two names differ."""
@@ -205,7 +203,7 @@ def _refused(problem: Json, *, has_token: bool) -> Exception:
 def _describe_pointer(pointer: str) -> str:
     """Return ``invalid value for '--for':`` for ``/for_s``, or the pointer if the user typed no option for it."""
     options = _typed_options()
-    for field in reversed(pointer.split("/")):  # /healthcheck/host is from --host rather than from --check
+    for field in reversed(pointer.split("/")):  # a pointer may end with an index, as /nameservers/0 does
         if option := options.get(_PARAMETER_NAMES.get(field, field)):
             return f"invalid value for '{option}':"
     return pointer

@@ -32,3 +32,10 @@ def test_each_of_several_errors_names_its_option(run_commands: RunCommands) -> N
 def test_error_in_an_argument_names_no_option(run_commands: RunCommands) -> None:
     (result,) = run_commands("record set a.example.org A 192.0.2.x --ttl 60")
     assert result.err.startswith("error: 192.0.2.x is not an IPv4 address")
+
+
+def test_error_in_a_check_does_not_blame_its_url(run_commands: RunCommands) -> None:
+    """Several options fill the check, and the API does not always say which of its fields is wrong."""
+    (result,) = run_commands("service create a.example.org 192.0.2.1 --check http://{}/ --header a(b:c")
+    assert "name of a header" in result.err
+    assert "--check" not in result.err

@@ -45,7 +45,6 @@ from node.zone.rrset import (
     GENERATED_TYPES,
     RRSIG,
     SOA,
-    A,
     RRset,
     make_rrset,
     rdata_from_text,
@@ -557,7 +556,6 @@ def test_retransmitted_update_is_proposed_once() -> None:
         assert isinstance(await waiting, bytes)
         assert len(log.proposals) == 1
         assert log.proposals[0][1].removeprefix("tsig:") == "all"
-        assert A == 1
 
     asyncio.run(run())
 

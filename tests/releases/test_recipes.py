@@ -54,7 +54,8 @@ def test_recipes_make_a_compatible_version(tmp_path: Path) -> None:
             applied = apply_record(state, record)
             state = applied.state
             # The second word names the command, which this version may be unable to read.
-            assert (line.split()[2:], result) == (describe(record, applied).split()[2:], repr(applied.result))
+            assert line.split()[2:] == describe(record, applied).split()[2:]
+            assert result == repr(applied.result)
 
 
 @pytest.mark.release

@@ -151,6 +151,8 @@ def apply_change(membership: Membership, change: MembershipChange) -> Membership
         raise RefusedChange(f"{change.name} is not a node of this cluster; `qdns node list` shows the members")
     if change.kind == "remove":
         return _removed(membership, member, change.note)
+    if change.address:  # the replacement may have a new one
+        _check_address(membership, change)
     return _put(membership, _changed_member(member, change), change.note)
 
 

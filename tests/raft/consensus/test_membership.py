@@ -62,6 +62,7 @@ def test_promoted_learner_keeps_its_data_dir_id() -> None:
         (MembershipChange("remove", "x"), "x is not a node of this cluster"),
         (MembershipChange("replace", "x"), "x is not a node of this cluster"),
         (MembershipChange("add", "c", "127.0.0.1:2"), "is the address of b"),
+        (MembershipChange("replace", "a", "127.0.0.1:2"), "is the address of b"),
         (MembershipChange("add", "b", "127.0.0.1:2", "replica"), "remove it first"),
         (MembershipChange("add", "c", "127.0.0.1:3", "voter"), "a new node is a learner"),
         (MembershipChange("remove", "b", note=b"x" * (NOTE_BYTES_MAX + 1)), "give a shorter reason"),

@@ -109,10 +109,10 @@ def test_refresh(timed: Timed) -> None:
 
 
 def test_refresh_needs_a_ttl_and_no_value(timed: Timed) -> None:
-    """Value and refresh at once is an error (212), so is a refresh without a ttl (213)."""
+    """Value and refresh at once is an error (211), so is a refresh without a ttl (212)."""
     set_(timed.api, "/org/example/foo/A", "192.0.2.1", ttl="5")
-    assert error(timed.put(FOO, ttl="5", refresh="true", value="192.0.2.2")) == (400, 212)
-    assert error(timed.put(FOO, refresh="true")) == (400, 213)
+    assert error(timed.put(FOO, ttl="5", refresh="true", value="192.0.2.2")) == (400, 211)
+    assert error(timed.put(FOO, refresh="true")) == (400, 212)
 
 
 def test_refresh_under_a_condition(timed: Timed) -> None:

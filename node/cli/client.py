@@ -33,7 +33,7 @@ from node.cli.errors import BusyFailure, DryRunResult, ExitCode, Failure, Precon
 from node.cli.output import Json
 from node.cli.stored_login import Login
 from node.cli.write_state import Writes
-from node.util.text import format_seconds
+from node.util.text import format_seconds, is_whole_number
 
 T = TypeVar("T")
 TRUST_REPLICAS_VARIABLE = "QDNS_TRUST_REPLICAS"
@@ -244,7 +244,7 @@ class Client:
 
     def _note_undo(self, response: requests.Response, **_options: object) -> None:
         undo = response.headers.get("Qdns-Undo", "")
-        if undo.isascii() and undo.isdigit():
+        if is_whole_number(undo):
             self._writes.undo_indexes.append(int(undo))
         elif undo:
             self._writes.is_irreversible = True
@@ -393,7 +393,7 @@ class Client:
         def send(url: str) -> NodeReply:
             response = self._send(method, url + path, params, body, headers)
             index_text = response.headers.get("Qdns-Index", "")
-            index = int(index_text) if index_text.isascii() and index_text.isdigit() else 0
+            index = int(index_text) if is_whole_number(index_text) else 0
             return NodeReply(url, value_of(method, response), index)
 
         return self._first(send)
@@ -580,7 +580,7 @@ def _quota_wait_s(response: requests.Response) -> int:
     A wrong token gets status 429, too, and waiting would not help it.
     """
     text = response.headers.get("Retry-After", "")
-    if response.status_code != requests.codes.too_many_requests or not (text.isascii() and text.isdigit()):
+    if response.status_code != requests.codes.too_many_requests or not is_whole_number(text):
         return 0
     return int(text) if "its quota of" in response.text else 0
 

@@ -7,6 +7,7 @@ from node.api.http.body_data import read_data
 from node.api.http.problem_details import Problem, invalid_body
 from node.health.check import CHECK_TYPES, OPTIONS, PORTLESS_KINDS, SCHEMES, Check, TlsRequirements
 from node.util.fields import Field, keys_of, options, to_data
+from node.util.text import is_whole_number
 
 KINDS = {scheme: row.label for scheme, row in CHECK_TYPES.items() if scheme != "composite"}
 """The schemes of checks, with their labels. The form can keep a composite check, but not edit it."""
@@ -100,7 +101,7 @@ def _read_url(sent: Mapping[str, str], scheme: str) -> tuple[str, str]:
         return "kind", f"{scheme}://{{}}"
     port = sent.get("port", "")
     is_optional = bool(CHECK_TYPES[scheme].default_port)
-    if (port or not is_optional) and not (port.isdecimal() and 1 <= int(port[:6]) <= 65_535):
+    if (port or not is_optional) and not (is_whole_number(port) and 1 <= int(port) <= 65_535):
         raise invalid_body([("/port", "enter a port from 1 to 65535")])
     url = f"{scheme}://{{}}:{port}" if port else f"{scheme}://{{}}"
     if scheme not in schemes_with("path"):

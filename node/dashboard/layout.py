@@ -30,7 +30,7 @@ from node.dashboard.line_chart import bar_paths, line_chart
 from node.state.changes.audit import is_undoable
 from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
-from node.util.text import format_duration, format_further_wait, format_seconds
+from node.util.text import format_duration, format_further_wait, format_seconds, is_whole_number
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
 from raft.status import RaftStatus
 
@@ -496,7 +496,7 @@ def _form_problem(request: Request) -> dict[str, Any] | None:
 def _action_result(context: ApiContext, request: Request) -> dict[str, Any] | None:
     """Return the message about the change that led to this page, whose log index is in ``?done=``."""
     text = request.query.get("done", "")
-    if not (text.isascii() and text.isdigit() and len(text) <= 18):
+    if not is_whole_number(text):
         return None
     entry = find_readable_entry(context.state(), int(text))
     try:

@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from node.util.text import is_whole_number
+
 PAGE_ROWS = 100
 
 
@@ -28,5 +30,5 @@ class Paging:
 def read_page(query: Mapping[str, str], total: int) -> Paging:
     """Return the page that the parameter ``page`` names; the last one if the list has become shorter."""
     text = query.get("page", "")
-    number = int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 1
+    number = int(text) if is_whole_number(text, digits_max=9) else 1
     return Paging(max(1, min(number, (total + PAGE_ROWS - 1) // PAGE_ROWS)), total)

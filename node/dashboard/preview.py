@@ -25,6 +25,7 @@ from node.state.changes.audit import read_changes
 from node.state.changes.audit_log import find_entry
 from node.state.state import iter_events_after
 from node.util.fields import Spec, options
+from node.util.text import is_whole_number
 
 
 def call_api(
@@ -59,9 +60,7 @@ def condition_headers(index: str) -> dict[str, str]:
 def read_numbers(sent: Mapping[str, str], *fields: str) -> dict[str, int]:
     """Read the fields that are not empty as whole numbers. Raises ``Problem``."""
     texts = {field: sent[field] for field in fields if sent.get(field)}
-    wrong = [
-        field for field, text in texts.items() if not (text.isascii() and text.isdigit() and len(text) < 11)
-    ]
+    wrong = [field for field, text in texts.items() if not is_whole_number(text, digits_max=10)]
     if wrong:
         raise invalid_body([(f"/{field}", f"{texts[field]} is not a whole number") for field in wrong])
     return {field: int(text) for field, text in texts.items()}

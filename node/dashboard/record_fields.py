@@ -8,6 +8,7 @@ from typing import Literal
 from node.api.http.names import read_host, read_type
 from node.api.http.problem_details import Problem, invalid_body
 from node.api.record_index import data_text
+from node.util.text import is_whole_number
 from node.zone.name import BadName, Name, format_name, from_text, is_within, relative_text, to_text
 from node.zone.rrset import CAA, SOA, TXT, BadRdata, rdata_from_input, ttl_from_text, type_to_text
 
@@ -114,7 +115,7 @@ def _read_part(field: DataField, text: str, apex: Name) -> str:
         )
     if field.kind == "number":
         limit = 255 if field.name == "caa_flags" else _NUMBER_MAX
-        if not (text.isascii() and text.isdigit() and len(text) <= 5 and int(text) <= limit):
+        if not (is_whole_number(text, digits_max=5) and int(text) <= limit):
             raise Problem("invalid", f"enter a number from 0 to {limit}")
     if field.kind == "word" and not (text.isascii() and text.isalnum()):
         raise Problem("invalid", f"enter one word, such as {field.example}")

@@ -15,7 +15,7 @@ import msgspec
 
 from node.util.field_types import Duration, Word
 from node.util.fields import HIDDEN, BadSpecKey, Inline, Key, Spec, Typed, find_problem, keys_of
-from node.util.text import pluralize
+from node.util.text import is_whole_number, pluralize
 from node.util.validation import Require, Text
 from node.zone.field_types import NO_NAME, DomainName, RecordType
 from node.zone.name import BadName, Name, format_name, from_text, to_text
@@ -604,11 +604,11 @@ def _push_check(text: str, lease: str, port: str | None, rest: str) -> Check:
     """Parse ``push://60s``: a heartbeat counts for 60 seconds."""
     unit_s = {"s": 1, "m": 60, "h": 3600}.get(lease[-1:], 0)
     digits = lease[:-1]
-    if port is not None or rest not in ("", "/") or not unit_s or not digits.isascii() or not digits.isdigit():
+    if port is not None or rest not in ("", "/") or not unit_s or not is_whole_number(digits):
         raise BadCheck(
             f'"{text}" does not say how long a heartbeat is valid', suggestion='write it like "push://60s"'
         )
-    return Check("push", 0, lease_s=int(digits[:6]) * unit_s)
+    return Check("push", 0, lease_s=int(digits) * unit_s)
 
 
 def _require_placeholder(text: str, host: str, rest: str) -> None:
@@ -633,7 +633,7 @@ def _port(text: str, scheme: str, digits: str | None) -> int:
         if default_port := CHECK_TYPES[scheme].default_port:
             return default_port
         raise BadCheck(f'"{text}" has no port', suggestion=EXAMPLES)
-    if not digits.isascii() or not digits.isdigit() or not 1 <= int(digits[:6]) <= 65_535:
+    if not is_whole_number(digits) or not 1 <= int(digits) <= 65_535:
         raise BadCheck(f'"{text}": a port is a number from 1 to 65535')
     return int(digits)
 

@@ -13,7 +13,7 @@ from typing import Literal, get_args
 import msgspec
 
 from node.health.terms import HealthVerdict
-from node.util.text import pluralize
+from node.util.text import is_whole_number, pluralize
 
 
 def quorum(voters: int) -> int:
@@ -81,7 +81,7 @@ def read_rule(value: str | int, min_voters: int = 0) -> Rule:
     """
     text = str(value).strip()
     digits = text.removesuffix("%").rstrip()
-    if digits.isascii() and digits.isdigit() and len(digits) <= 3:
+    if is_whole_number(digits, digits_max=3):
         rule = Rule("fraction" if text.endswith("%") else "count", int(digits), min_voters)
     else:
         kind = next((word for word in RULES if word == text and word not in NUMBER_NEEDED), None)

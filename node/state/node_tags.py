@@ -7,6 +7,7 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from node.util.text import is_whole_number
 from raft.formats import FORMAT
 from raft.settings import PROGRAM_TAG, WITNESS_TAG
 
@@ -81,4 +82,4 @@ def decode_memory(tags: Mapping[str, str]) -> int:
 
 
 def _number(text: str, digits_max: int = 3) -> int:
-    return int(text) if text.isascii() and text.isdecimal() and len(text) <= digits_max else 0
+    return int(text) if is_whole_number(text, digits_max) else 0

@@ -87,6 +87,15 @@ def has_any(text: str, parts: Iterable[str]) -> bool:
     return any(part in text for part in parts)
 
 
+def is_whole_number(text: str, digits_max: int = 18) -> bool:
+    """Return whether the text has only the digits 0 to 9, and at most ``digits_max`` of them.
+
+    ``str.isdigit`` is not enough before ``int``, which refuses ``²`` and thousands of digits. With the default
+    limit, the number fits into 64 bits.
+    """
+    return len(text) <= digits_max and text.isascii() and text.isdigit()
+
+
 def is_printable(text: str) -> bool:
     """Like ``str.isprintable``, but the same in all versions of Python: they disagree about new characters."""
     return _UNPRINTABLE.search(text) is None

@@ -18,7 +18,7 @@ from node.api.http.problem_details import Problem, outcome_problem
 from node.api.http.routes import LIMIT_MAX
 from node.api.http.spec_rows import SPEC_IN_ROW
 from node.util.fields import keys_of
-from node.util.text import PATTERN_CHARACTERS_MAX, Glob
+from node.util.text import PATTERN_CHARACTERS_MAX, Glob, is_whole_number
 from node.zone.name import Name, format_name, sort_key
 from node.zone.zone import sort_names
 from raft.proposal import Committed
@@ -36,7 +36,7 @@ def read_count(request: Request, key: str, default: int, low: int = 0, high: int
     text = request.query.get(key)
     if text is None:
         return default
-    if text.isascii() and text.isdigit() and len(text) <= 19 and low <= int(text) <= high:
+    if is_whole_number(text, digits_max=19) and low <= int(text) <= high:
         return int(text)
     raise Problem("bad_request", f"{key}={text} is not a whole number from {low} to {high}")
 

@@ -17,6 +17,7 @@ from node.api.http.http_types import Request, etag
 from node.api.http.problem_details import Problem, invalid_body
 from node.util import validation
 from node.util.cancellation import raise_if_cancelled
+from node.util.text import is_whole_number
 
 
 class Body(validation.Model, msgspec.Struct, forbid_unknown_fields=True):
@@ -90,7 +91,7 @@ def read_condition(request: Request, present_index: Callable[[], int]) -> int | 
             raise Problem("precondition", "If-Match failed: the object does not exist")
         return present
     digits = text.strip().strip('"')
-    if not digits.isascii() or not digits.isdigit() or len(digits) > 18:
+    if not is_whole_number(digits):
         raise Problem("bad_request", f"If-Match: {text} is not an ETag, which is a log index in quotes")
     return int(digits)
 

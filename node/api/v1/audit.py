@@ -29,7 +29,7 @@ from node.state.texts.events import event_text
 from node.state.texts.sentences import describe_request
 from node.state.zone_view import find_newer_zones, find_readable_entry, readable_audit
 from node.util.cancellation import raise_if_cancelled
-from node.util.text import pluralize
+from node.util.text import is_whole_number, pluralize
 from node.zone.name import format_name, from_text
 
 PAGE_CHANGES_MAX = 2_000
@@ -218,7 +218,7 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
     """Plan to undo the log entry in the path; also return the State of the plan. Raises ``Problem``."""
     state = context.state()
     text = request.values["index"]
-    index = int(text) if text.isascii() and text.isdigit() and len(text) <= 18 else -1
+    index = int(text) if is_whole_number(text) else -1
     entry = find_readable_entry(state, index)
     if entry is None:
         since = " since the restore" if state.audit.first_own > state.audit.oldest else ""

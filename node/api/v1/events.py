@@ -37,7 +37,7 @@ from node.state.explanation_types import Line
 from node.state.service_explanation import explain_address
 from node.state.state import Event, State, event_matches, has_gap, iter_events_after, oldest_event_number
 from node.util.cancellation import until_cancelled
-from node.util.text import Glob, format_further_wait
+from node.util.text import Glob, format_further_wait, is_whole_number
 from node.zone.name import Name, to_text
 from node.zone.rrset import RRset
 
@@ -224,6 +224,6 @@ def _read_cursor(text: str) -> tuple[int, int | None]:
     """Read ``INDEX`` (all of that entry's events were seen) or ``INDEX.NUMBER``. Raises ``Problem``."""
     index, dot, number = text.partition(".")
     parts = (index, number) if dot else (index,)
-    if not all(part.isascii() and part.isdigit() and len(part) <= 18 for part in parts):
+    if not all(is_whole_number(part) for part in parts):
         raise Problem("bad_request", f"{text} is not the number of a change")
     return int(index), int(number) if dot else None

@@ -17,6 +17,7 @@ from node.api_types.times import format_time
 from node.stats.database import Topic
 from node.stats.reader import TrafficQuestion
 from node.stats.samples import DAY_S, RCODES
+from node.util.text import is_whole_number
 from node.zone.rrset import type_to_text
 
 GROUPS = ("name", "zone", "client", "class", "type", "rcode", "node")
@@ -126,7 +127,7 @@ async def get_recent_queries(context: ApiContext, request: Request) -> Response:
     after = {}
     for position in request.query.get("after", "").split():
         node, _, number = position.rpartition(":")
-        if not (number.isascii() and number.isdigit() and len(number) <= 18):
+        if not is_whole_number(number):
             raise Problem("bad_request", "after is not a value of next from an earlier response")
         after[node] = int(number)
     limit = read_limit(request)

@@ -18,6 +18,7 @@ from node.api.http.problem_details import Problem
 from node.api.http.routes import Route
 from node.state.apply.leases import LEASE_S_MAX
 from node.state.state import State
+from node.util.text import is_whole_number
 from node.zone.files.helix import BadKeyOrValue, EtcdKey, ForeignKey, parse_key, parse_value, write_records
 from node.zone.rrset import (
     SRV,
@@ -177,7 +178,7 @@ def _seconds(fields: dict[str, str]) -> int | None:
     text = fields.get("ttl")
     if not text:
         return None if text is None else 0
-    if not (text.isascii() and text.isdigit() and len(text) <= 12 and 1 <= int(text) <= LEASE_S_MAX):
+    if not (is_whole_number(text, digits_max=12) and 1 <= int(text) <= LEASE_S_MAX):
         raise EtcdProblem(
             TTL_NOT_NUMBER,
             f"ttl={text} is not a number of seconds from 1 to {LEASE_S_MAX}",
@@ -198,7 +199,7 @@ def _number(fields: dict[str, str], key: str) -> int | None:
     text = fields.get(key)
     if text is None:
         return None
-    if not (text.isascii() and text.isdigit() and len(text) <= 18):
+    if not is_whole_number(text):
         raise EtcdProblem(INDEX_NOT_NUMBER, f"{key}={text} is not a number")
     return int(text)
 

@@ -159,8 +159,7 @@ def _site_answers(visible: State, state: State, service_state: ServiceState, ttl
 
     preferences: dict[str, tuple[str, ...]]
     if service_state.service.prefer == "site":
-        members = (*state.members, *(learner.member for learner in state.learners))
-        preferences = {f"site {member.site}": (member.site,) for member in members if member.site}
+        preferences = {f"site {member.site}": (member.site,) for member in state.all_members if member.site}
     else:
         classes = visible.classes if isinstance(visible, ZoneView) else state.classes
         preferences = {f"class {name}": row.spec.sites for name, row in classes.items()}

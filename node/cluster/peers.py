@@ -99,8 +99,7 @@ class PeerDirectory:
         """Return the API URLs of the other nodes: as they announce them, else from the file or the State."""
         state = self.cluster.state
         status = self.cluster.status()
-        members = (*state.members, *(learner.member for learner in state.learners))
-        urls = {member.name: self.configured_urls.get(member.name, member.api) for member in members}
+        urls = {member.name: self.configured_urls.get(member.name, member.api) for member in state.all_members}
         if not urls:  # the cluster is not seeded yet
             urls = dict(self.configured_urls)
         for peer in (*status.peers, *status.learners):

@@ -52,7 +52,7 @@ class NodeListeners:
             return
         self._members = state.members, state.learners
         texts = list(self._configured)
-        for member in (*state.members, *(learner.member for learner in state.learners)):
+        for member in state.all_members:
             texts += (member.raft, member.api)
         self._listeners = set(_iter_hosts_and_ports(texts))
         self._update_policy()

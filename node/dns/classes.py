@@ -313,8 +313,7 @@ class ClassViews:
         aliases = self._aliases
         own_sites = self._own_sites
         if before.members is not state.members or before.learners is not state.learners:
-            members = (*state.members, *(learner.member for learner in state.learners))
-            self._own_sites = tuple(member.site for member in members if member.name == self._node)
+            self._own_sites = tuple(member.site for member in state.all_members if member.name == self._node)
         if own_sites != self._own_sites:
             self._rules = {}
 

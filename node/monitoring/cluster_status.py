@@ -367,7 +367,7 @@ def _replica_row(context: NodeContext, member: Row, reported: tuple[str, Replica
 
 def node_names(context: NodeContext, state: State) -> list[str]:
     """Return the names of all nodes, from the State or the configuration."""
-    names = [member.name for member in state.members] + [learner.member.name for learner in state.learners]
+    names = [member.name for member in state.all_members]
     if not names:  # the cluster is not seeded yet
         names = list(context.directory.configured_urls)
     return list(dict.fromkeys([*names, context.node]))

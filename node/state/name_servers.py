@@ -150,8 +150,7 @@ def node_rrset(name: Name, node: str, address: str) -> RRset:
 
 def node_addresses(state: State) -> dict[str, str]:
     """Return the IP address or host name of each member, by its name."""
-    members = (*state.members, *(learner.member for learner in state.learners))
-    return {member.name: host_of(member.raft) for member in members if member.raft}
+    return {member.name: host_of(member.raft) for member in state.all_members if member.raft}
 
 
 def name_servers_at(zone: Zone, name: Name) -> tuple[Name, ...]:

@@ -32,8 +32,7 @@ def describe_missing_sites(state: State, prefer: str, sites: frozenset[str] = fr
         owner = "client class"
         remedy = "qdns class create NAME NETWORK --sites SITE,SITE"
     else:
-        members = (*state.members, *(learner.member for learner in state.learners))
-        known = frozenset(member.site for member in members if member.site)
+        known = frozenset(member.site for member in state.all_members if member.site)
         owner = "node"
         remedy = "qdns node set NODE --site SITE"
     if known & sites if sites else known:

@@ -217,7 +217,7 @@ def _count_join(context: ApiContext, token_name: str) -> None:
 
 def _members(context: ApiContext) -> dict[str, Member]:
     state = context.state()
-    return {member.name: member for member in (*state.members, *(learner.member for learner in state.learners))}
+    return {member.name: member for member in state.all_members}
 
 
 def _is_running(context: ApiContext, name: str) -> bool:

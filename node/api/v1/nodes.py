@@ -185,7 +185,7 @@ async def put_node(context: ApiContext, request: Request) -> Response:
         site=body.site if body.site is not None else present.site,
     )
     role: Literal["learner", "replica"] = "replica" if body.role == "replica" else "learner"
-    is_new = present not in _members(context.state())
+    is_new = present not in context.state().all_members
     raft = read_raft_address(body.raft)
     if request.is_dry_run:
         return _preview(context, request, f"would have the Raft address {raft}", must_exist=False)
@@ -302,7 +302,7 @@ def _named_member(state: State, request: Request) -> Member:
     """Return the member that the path names, or a new one. Raises ``Problem``."""
     name = request.values["name"]
     check_node_name(name)
-    return next((member for member in _members(state) if member.name == name), Member(name))
+    return next((member for member in state.all_members if member.name == name), Member(name))
 
 
 def check_node_name(name: str) -> None:
@@ -318,13 +318,9 @@ def check_node_name(name: str) -> None:
 def _existing_member(state: State, request: Request) -> Member:
     """Return the member that the path names. Raises ``Problem`` if there is none."""
     member = _named_member(state, request)
-    if member not in _members(state):
+    if member not in state.all_members:
         raise Problem("not_found", f"{member.name} is not a node of this cluster", "qdns node list")
     return member
-
-
-def _members(state: State) -> tuple[Member, ...]:
-    return (*state.members, *(learner.member for learner in state.learners))
 
 
 def read_raft_address(text: str) -> str:

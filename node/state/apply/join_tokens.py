@@ -124,8 +124,7 @@ def use_join_token(draft: Draft, command: UseJoinToken) -> Result:
 
 
 def _member_addresses(state: State) -> dict[str, str]:
-    members = (*state.members, *(learner.member for learner in state.learners))
-    return {member.name: member.raft for member in members}
+    return {member.name: member.raft for member in state.all_members}
 
 
 def _replica_names(state: State) -> set[str]:
@@ -196,9 +195,8 @@ def _refuse_shared_host(draft: Draft, row: JoinTokenState, command: UseJoinToken
     token of the next voter, and get the key of the CA with it. Voters have that key anyway.
     """
     state = draft.state
-    members = (*state.members, *(learner.member for learner in state.learners))
     joining = _joining_tokens(draft, row)
-    others = [(member.name, member.raft, member.api) for member in members]
+    others = [(member.name, member.raft, member.api) for member in state.all_members]
     others += [(other.node, other.raft, "") for other in joining]
     replicas = _replica_names(state) | {other.node for other in joining if other.spec.role == "replica"}
     own_hosts = {host.lower() for host in node_hosts(command.node, command.raft, "")}

@@ -59,9 +59,7 @@ def change_members(
     """Make the Raft membership the State's list of nodes. Raises ``CannotSign``."""
     details = decode_note(note, state.format)
     draft = Draft(state, index, Entry(Seed(()), at_ms, details.actor, details.reason), keyring)
-    by_name = {
-        member.name: member for member in (*state.members, *(learner.member for learner in state.learners))
-    }
+    by_name = {member.name: member for member in state.all_members}
     if details.member is not None:
         by_name[details.member.name] = details.member
     members = tuple(_member(by_name, node) for node in nodes if node.role == "voter")

@@ -32,7 +32,6 @@ from node.state.state import State, ZoneView
 from node.state.zone_view import find_readable_entry
 from node.util.text import format_duration, format_further_wait, format_seconds, is_whole_number
 from node.zone.dnssec.keys import CannotDecrypt, Keyring
-from raft.status import RaftStatus
 
 if TYPE_CHECKING:
     import jinja2
@@ -400,12 +399,6 @@ def _environment() -> "jinja2.Environment":
     return environment
 
 
-def _count_voters_up(raft: RaftStatus) -> int:
-    """Count the voters that are connected and have not halted, without asking them."""
-    is_own_up = raft.node in raft.voters and raft.halt is None
-    return is_own_up + sum(peer.connected and peer.halt is None for peer in raft.peers)
-
-
 def render_page(
     template: str, context: ApiContext, request: Request, *, part: str, command: str, **values: Any
 ) -> Response:
@@ -426,7 +419,7 @@ def render_page(
         "has_leader": raft.has_quorum and raft.leader is not None,
         "frozen": frozen,
         "behind": context.behind_reason(),
-        "nodes_up": _count_voters_up(raft),
+        "nodes_up": raft.reached_voters,
         "nodes_total": len(raft.voters),
         "failing_services": count_failing_services(state),
         "zone_badges": partial(zone_badges, context.delegations, state),

@@ -505,6 +505,8 @@ def check_successors(name: str, pool: Pool, before: Served, after: Served) -> No
         successors = [
             key for key in after.hosts if after.hosts[key] == host and type_of(key) == type_of(address)
         ]
+        if any(map(pool.is_forced_up, successors)):
+            continue  # the operator has said that it works, whatever its check finds
         if successors and address in before.up and all(pool.targets[key].is_new for key in successors):
             raise BrokenPromise(
                 "drops a healthy address", f"{name} had {address}, and {successors} were never up"

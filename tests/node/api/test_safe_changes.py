@@ -70,6 +70,19 @@ def test_dry_run_lists_automatic_hints(api: Api) -> None:
     assert ONE not in answers[1]["after"][0]
 
 
+def test_drain_of_the_only_pool_also_withdraws_its_answers_for_classes(api: Api) -> None:
+    api.put("/v1/classes/office", json={"networks": ["10.0.0.0/8"]}).raise_for_status()
+    inner_path = "/v1/zones/example.org/rrsets/www.example.org/A/for/office"
+    api.put(inner_path, json={"rdatas": ["10.9.0.1"]}).raise_for_status()
+    outer_path = "/v1/services/shop.example.org"
+    api.put(outer_path, json={"healthcheck": "none", "endpoints": ["www.example.org"]}).raise_for_status()
+
+    preview = api.put(f"{outer_path}/endpoints/www.example.org/drain?dry_run=true&allow_empty=true").json()
+    answers = {answer["clients"]: answer for answer in preview["answers"]}
+    assert answers["class office"]["before"] == ["10.9.0.1"]
+    assert answers["class office"]["after"] == []
+
+
 def test_client_of_one_zone_learns_nothing_of_another(api: Api) -> None:
     api.cluster.do(PutZone(from_text("rival.test"), SETTINGS))
     outer = {"healthcheck": "none", "endpoints": ["www.example.org"], "family": "ipv6"}

@@ -101,6 +101,11 @@ class MembershipChanges:
             return
         if self.is_pending or core.leadership.is_transferring or not core.members.data_dir_id:
             return
+        if not core.members.is_voter:
+            # It was elected before its own replacement was committed (Raft thesis §4.2.2). Only another leader can
+            # make it a voter again.
+            core.election.step_down()
+            return
         own = _due_record(core.members.member, core.members.data_dir_id, core.transport.own_key_id)
         for change in (*map(self._due, by_name(core.members.connected)), own):
             if change is not None:

@@ -90,3 +90,20 @@ def test_node_may_lead_until_its_removal_is_committed() -> None:
         )
         cluster.wait(lambda: cluster.leader() in rest, 10.0)
         cluster.write(rest[0])
+
+
+def test_node_that_commits_its_own_replacement_steps_down() -> None:
+    """No leader promotes itself, so the cluster would lack this voter for as long as it leads."""
+    with fault_free_cluster(nodes=4) as cluster:
+        wait_for_data_dir_ids(cluster)
+        old = cluster.find_leader()
+        replaced, *rest = cluster.followers()
+        for name in rest:
+            cluster.network.block(old, name)
+        cluster.change(old, MembershipChange("replace", replaced))
+        cluster.wait(lambda: not cluster.driver(replaced).core.members.is_voter)
+        cluster.crash(old, power=True)
+        cluster.wait(lambda: cluster.checker.members()[replaced] == "learner")
+        assert cluster.checker.leaders[max(cluster.checker.leaders)].startswith(replaced)
+        cluster.wait(lambda: cluster.checker.members()[replaced] == "voter")
+        assert cluster.leader() in rest

@@ -162,6 +162,7 @@ def test_voter_of_an_earlier_election_counts_again(clock: Clock) -> None:
     for name in ("n2", "n3"):
         harness.receive(name, type="response_vote", term=2)
     assert harness.core.engine.role == LEADER
+    assert harness.core.election.count == 2
 
 
 def test_only_the_leader_can_force_an_election(clock: Clock) -> None:

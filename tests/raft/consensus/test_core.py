@@ -10,6 +10,7 @@ from pysyncobj.node import Node
 from raft.consensus.pysyncobj_adapter import REGULAR
 from raft.consensus.timeouts import ELECTION_TIMEOUT_S
 from raft.errors import RaftError
+from raft.membership import MembershipChange, apply_change, encode_membership
 from raft.node import RaftNode
 from raft.settings import RaftSettings
 from tests.raft.nodes import RecordingStateMachine
@@ -150,6 +151,9 @@ def test_every_change_of_leader_is_reported(clock: Clock) -> None:
         harness.tick(0.1)
     assert harness.host.changes == 2
     assert harness.core.engine.election_deadline_s >= clock.now_s + ELECTION_TIMEOUT_S
+    harness.append("n2", 2, (2, 1))
+    harness.core.halt_for_disk("the disk is full")
+    assert harness.host.changes == 4
 
 
 @pytest.mark.parametrize("entry", [("text", 2, 2), (b"\0y", 2, "2"), (b"\0y", 2.0, 2), (b"\0y", 3, 2)])
@@ -178,6 +182,28 @@ def test_late_message_keeps_newer_entries(clock: Clock) -> None:
         assert entries == harness.core.engine.log[1:]
         assert 2 + len(late) == reply["next_node_idx"]
         assert harness.core.engine.commit_index == 2
+
+
+@pytest.mark.parametrize(("commit", "previous", "wanted"), [(1, 6, 3), (1, 5, 3), (3, 6, 4), (1, 9, 7)])
+def test_rejection_asks_for_the_uncommitted_entries_of_the_conflicting_term(
+    clock: Clock, commit: int, previous: int, wanted: int
+) -> None:
+    """The entries 3 to 6 are of term 2 (Raft §5.3)."""
+    harness = CoreHarness(clock, [(b"x", term) for term in (1, 2, 2, 2, 2)])
+    harness.append("n2", 2, (6, 2), commit=commit)
+    assert harness.append("n3", 3, (previous, 3), commit=9)["next_node_idx"] == wanted
+    assert harness.core.known_commit_index == 9
+
+
+def test_overwritten_entry_is_undone(clock: Clock) -> None:
+    harness = CoreHarness(clock)
+    members = harness.core.members
+    without_n3 = apply_change(members.log.current, MembershipChange("replace", "n3"))
+    harness.append("n2", 1, (1, 0), (encode_membership(without_n3), 2, 1))
+    assert {node.id for node in members.voters} == {"n2"}
+    harness.append("n3", 2, (1, 0), (b"\0x", 2, 2))
+    assert {node.id for node in members.voters} == {"n2", "n3"}
+    assert harness.host.cuts == [2]
 
 
 def test_pre_vote_is_refused_while_a_leader_is_heard(clock: Clock) -> None:

@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from raft.consensus.core import APPLYING_S_MAX
 from raft.consensus.entry_sender import ANNOUNCE_S, INFLIGHT_BYTES_MAX
 from raft.consensus.leadership import UNCOMMITTED_BYTES_MAX
@@ -321,12 +323,13 @@ def test_follower_with_a_full_window_gets_one_message_per_heartbeat_interval(clo
     assert entries_of(sent, "n3") in ([[]] * 4, [[]] * 5)
 
 
-def test_message_that_starts_before_the_log_is_accepted(clock: Clock) -> None:
+@pytest.mark.parametrize("term", [1, 2])
+def test_message_that_starts_before_the_log_is_accepted(clock: Clock, term: int) -> None:
     harness = CoreHarness(clock)
-    entries = [(b"\0x", index, 1) for index in range(2, 8)]
-    harness.append("n2", 1, (1, 0), *entries[:4], commit=5)
+    entries = [(b"\0x", index, 1 if index < 5 else term) for index in range(2, 8)]
+    harness.append("n2", term, (1, 0), *entries[:4], commit=5)
     harness.journal.deleteEntriesTo(3)
-    reply = harness.append("n2", 1, (1, 0), *entries)
+    reply = harness.append("n2", term, (1, 0), *entries)
     assert reply["success"] is True
     assert reply["next_node_idx"] == 8
 

@@ -1,0 +1,139 @@
+"""When a node gives up on the others (docs/reference/sites.md), and when it starts an election."""
+
+from collections.abc import Callable
+from math import inf
+
+import pytest
+
+from raft.consensus.pysyncobj_adapter import LEADER, Node
+from tests.raft.single_core import Clock, CoreHarness, Message
+
+STEP_S = 0.01
+HEARTBEAT: Message = {"type": "append_entries", "term": 1, "round": 1, "commit_index": 1}
+HEARTBEAT |= {"prevLogIdx": 1, "prevLogTerm": 0, "entries": []}
+PRE_VOTE: Message = {"type": "pre_vote", "term": 2, "last_log_index": 1, "last_log_term": 0}
+GRANT: Message = {"type": "pre_vote_reply", "term": 1, "asked": 2, "granted": True}
+
+
+def seconds_while(harness: CoreHarness, condition: Callable[[], bool]) -> float:
+    for step in range(500):
+        if not condition():
+            return step * STEP_S
+        harness.tick(STEP_S)
+    pytest.fail("the condition holds for ever")
+
+
+def asks_for_pre_votes(sent: list[tuple[str, Message]]) -> bool:
+    return any(message["type"] == "pre_vote" for _, message in sent)
+
+
+@pytest.mark.parametrize(
+    ("far_node", "last_message", "sync_s", "timeout_s"),
+    [
+        ("n3", HEARTBEAT, 0.0, 0.3),
+        ("n2", HEARTBEAT, 0.0, 0.3 + 2 * 0.2),
+        ("n3", HEARTBEAT | {"degraded": True}, 0.0, 3 * 0.3),
+        ("n3", HEARTBEAT, 0.1, 0.3 + 4 * 0.1),
+        ("n3", {"type": "part_received"}, 0.0, 0.3),
+    ],
+)
+def test_follower_waits_for_a_silent_leader(
+    clock: Clock, far_node: str, last_message: Message, sync_s: float, timeout_s: float
+) -> None:
+    harness = CoreHarness(clock)
+    core = harness.core
+    assert core.election.leader_contact_s == -inf  # the status must not call its data fresh
+    harness.receive(far_node, type="pong", clock_ms=0, sent_us=round((clock.now_s - 0.2) * 1e6))
+    for message in (HEARTBEAT, HEARTBEAT, last_message):
+        clock.now_s += 0.2
+        harness.receive("n2", **message)
+    harness.journal.slowest_sync_s = sync_s
+    harness.tick()
+    assert timeout_s <= core.engine.election_deadline_s - clock.now_s <= 1.5 * timeout_s
+    assert seconds_while(harness, core.election.hears_leader) == pytest.approx(timeout_s, abs=2 * STEP_S)
+    assert seconds_while(harness, lambda: core.engine.leader is not None) <= timeout_s / 2 + STEP_S
+    # Without a leader, the farthest voter counts.
+    assert core.election.current_timeout_s() == pytest.approx(0.3 + 2 * 0.2 + 4 * sync_s)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "replying", "stay_connected", "timeouts"),
+    [(2, 1, True, 2), (3, 2, True, 2), (3, 1, True, 3), (3, 1, False, 2), (5, 3, True, 2), (5, 2, True, 3)],
+)
+def test_leader_waits_longer_for_a_bare_majority(
+    clock: Clock, nodes: int, replying: int, stay_connected: bool, timeouts: int
+) -> None:
+    harness = CoreHarness(clock, nodes=nodes)
+    harness.win_election()
+    for _ in range(5):
+        harness.tick(0.1)
+        for name in list(harness.peers)[:replying]:
+            harness.acknowledge(name, 2)
+    if not stay_connected:
+        harness.transport._onNodeDisconnected(harness.peers["n2"])
+    waited_s = seconds_while(harness, lambda: harness.core.engine.role == LEADER)
+    assert waited_s == pytest.approx(timeouts * 0.3, abs=2 * STEP_S)
+
+
+@pytest.mark.parametrize("ticks", [4, 5])
+def test_paused_leader_gets_one_turn_to_read_its_messages(clock: Clock, ticks: int) -> None:
+    harness = CoreHarness(clock)
+    harness.win_election()
+    for _ in range(ticks):
+        harness.tick(0.1)
+    harness.tick(0.3)
+    assert harness.core.engine.role == LEADER
+    harness.tick(0.3)
+    assert harness.core.engine.role != LEADER
+
+
+@pytest.mark.parametrize(
+    ("sync_s", "stands_aside", "asks"), [(0, False, True), (0.3, False, False), (0, True, False)]
+)
+def test_follower_asks_for_pre_votes_unless_it_is_slow_or_diverged(
+    clock: Clock, sync_s: float, stands_aside: bool, asks: bool
+) -> None:
+    harness = CoreHarness(clock)
+    harness.receive("n2", **HEARTBEAT)
+    harness.tick(0.2)
+    harness.journal.slowest_sync_s = sync_s
+    harness.core.election.stands_aside = stands_aside
+    assert asks_for_pre_votes(harness.tick(0.3)) == asks
+
+
+@pytest.mark.parametrize(
+    ("received", "term"),
+    [
+        ([("n3", GRANT)], 2),
+        ([("n3", GRANT | {"granted": False})], 1),
+        ([("n3", GRANT | {"granted": False, "term": 7})], 7),
+        ([("n3", GRANT | {"asked": 1})], 1),
+        ([("guest", GRANT)], 1),
+        ([("n2", GRANT)], 1),
+        ([("n4", HEARTBEAT), ("n3", GRANT)], 1),
+        ([("n4", PRE_VOTE), ("n3", GRANT)], 2),  # of two that ask, the first by name continues
+    ],
+)
+def test_election_needs_the_pre_votes_of_a_majority(
+    clock: Clock, received: list[tuple[str, Message]], term: int
+) -> None:
+    """The node has two of five before these messages: its own, and that of n2 (Raft thesis §9.6)."""
+    harness = CoreHarness(clock, nodes=5)
+    harness.peers["guest"] = Node("guest")
+    harness.receive("n4", **HEARTBEAT)
+    harness.tick(0.2)
+    assert asks_for_pre_votes(harness.tick(0.3))
+    for name, message in [("n2", GRANT), *received]:
+        sent = harness.receive(name, **message)
+        assert not any(request.get("transfer") for _, request in sent)
+    for _ in range(10):  # after a lost election, the next one needs pre-votes again
+        harness.tick(0.1)
+    assert harness.core.engine.term == term
+    assert harness.core.election.count == (term == 2)
+
+
+@pytest.mark.parametrize(("term", "granted"), [(1, False), (2, True)])
+def test_pre_vote_is_granted_only_for_a_later_term(clock: Clock, term: int, granted: bool) -> None:
+    harness = CoreHarness(clock)
+    harness.core.election.adopt_term(1)
+    assert [reply["granted"] for _, reply in harness.receive("n2", **PRE_VOTE | {"term": term})] == [granted]

@@ -1,0 +1,51 @@
+"""When a node says that a majority works. Nodes that hear it and are behind answer SERVFAIL."""
+
+import pytest
+
+from raft.consensus.majority import MajorityNews
+from tests.raft.single_core import Clock, CoreHarness
+
+
+@pytest.mark.parametrize(
+    ("sender", "age_s", "hears", "tells"),
+    [
+        ("n2", 1.9, True, True),
+        ("n2", 2.1, True, False),
+        ("n2", 4.9, True, False),
+        ("n2", 5.1, False, False),
+        ("n3", 0.0, True, False),
+    ],
+)
+def test_follower_passes_on_only_fresh_news_of_its_leader(
+    clock: Clock, sender: str, age_s: float, hears: bool, tells: bool
+) -> None:
+    harness = CoreHarness(clock)
+    news = harness.core.majority_news
+    harness.append("n2", 1, (1, 0))
+    assert not news.is_heard()
+    harness.receive(sender, type="ping", sent_us=0, majority=True)
+    clock.now_s += age_s
+    harness.append("n2", 1, (1, 0))
+    assert news.is_heard() == hears
+    assert news.can_tell() == tells
+
+
+@pytest.mark.parametrize("is_witness", [False, True])
+def test_leader_tells_while_it_has_its_data_and_a_server_and_commits(clock: Clock, is_witness: bool) -> None:
+    harness = CoreHarness(clock)
+    core = harness.core
+    news = MajorityNews(core.engine, core.election, core.leadership, is_witness=is_witness)
+    harness.win_election()
+    core.is_applying_paused = True
+    harness.acknowledge("n2", 2)
+    assert not news.can_tell()
+    core.is_applying_paused = False
+    harness.tick()
+    assert news.can_tell() != is_witness
+    news.note_server()
+    assert news.can_tell()
+    clock.now_s += 2.1
+    assert news.can_tell() != is_witness
+    core.leadership.append(b"never acknowledged")
+    clock.now_s += 4.0
+    assert not news.can_tell()

@@ -2,12 +2,13 @@
 
 import random
 from collections.abc import Callable
+from functools import partial
 
 from raft.future import RaftFuture
-from raft.membership import MembershipChange
+from raft.membership import MembershipChange, RefusedChange
 from raft.proposal import Committed, Outcome, Unknown
 from tests.sim.checker import Violation
-from tests.sim.simulation import SimulatedCluster
+from tests.sim.simulation import Process, SimulatedCluster
 
 TIMEOUT_S = 2.0
 VOTERS_MIN = 3
@@ -27,13 +28,18 @@ class Operators:
         self._is_busy = False
         self._wiped: str | None = None
         self._lost_directory = ""
+        self._appended: list[tuple[bytes, int, int]] = []
+        """The log entries of ``_change_on_leader``."""
         self.count = 0
+        self.refused_replacements = 0
+        """Replacements that would have lost the quorum."""
         self._kinds: list[tuple[int, Callable[[], None]]] = [
             (4, self._add),
             (1, self._add_replica),
             (5, self._remove),
             (2, self._lead),
             (2, self._wipe),
+            (4, self._change_during_partition),
         ]
         self._next()
 
@@ -45,19 +51,34 @@ class Operators:
         if self._wiped is not None and not self._is_busy:
             self._replace(self._wiped)
 
+    def count_overwritten(self) -> int:
+        """Return how many changes a new leader has overwritten. Call this after the recovery."""
+        return sum(self._cluster.checker.commands.get(index) != command for command, index, _ in self._appended)
+
     def _next(self) -> None:
         self._cluster.after(self._rng.expovariate(1 / self._mean_gap_s), self._act)
 
     def _act(self) -> None:
         if self._over:
             return
-        if not self._is_busy and self._cluster.checker.membership is not None:
+        if not self._is_busy and self._cluster.checker.membership is not None and self._is_last_entry_decided():
             if self._wiped is not None:
                 self._replace(self._wiped)
             else:
                 weights = [weight for weight, _ in self._kinds]
                 self._rng.choices([act for _, act in self._kinds], weights)[0]()
         self._next()
+
+    def _is_last_entry_decided(self) -> bool:
+        """Return whether it is applied or can never be. Until then, nobody knows which voters can be spared."""
+        if not self._appended:
+            return True
+        _, index, term = self._appended[-1]
+        engines = [self._cluster.driver(name).core.engine for name in self._cluster.running()]
+        return any(
+            (engine.term_at(engine.applied_index) or 0, engine.applied_index) >= (term, index)
+            for engine in engines
+        )
 
     # --- what they do ---------------------------------------------------------------------------------
 
@@ -101,12 +122,60 @@ class Operators:
         name = self._rng.choice(self._cluster.names)
         self._propose(MembershipChange("lead", name), lambda _outcome: None)
 
+    def _change_during_partition(self) -> None:
+        """Cut the leader off from some nodes, and replace or remove a voter that still has its data.
+
+        A leader that notices the partition may have to refuse. One that does not may lose its entry to the next leader.
+        """
+        cluster = self._cluster
+        leader = cluster.leader()
+        voters = [name for name, role in cluster.checker.members().items() if role == "voter"]
+        if leader is None or len(voters) < VOTERS_MIN:
+            return
+        followers = [name for name in voters if name != leader]
+        is_noticed = self._rng.random() < 0.5
+        duration_s = self._rng.uniform(0.5, 1.5)
+        for name in self._rng.sample(followers, self._rng.randint(1, len(followers))):
+            for way in ((leader, name), (name, leader)):
+                cluster.network.block(*way)
+                cluster.after(duration_s, partial(cluster.network.unblock, *way))
+            if is_noticed:
+                cluster.network.break_connection(frozenset((leader, name)), notice_s=0.0)
+        is_removal = len(voters) > VOTERS_MIN and self._rng.random() < 0.5
+        change = MembershipChange("remove" if is_removal else "replace", self._rng.choice(followers))
+        ask = partial(cluster.guarded(self._change_on_leader), cluster.process(leader), change, set(voters))
+        cluster.after(0.0, lambda: cluster.in_node(leader, ask))  # after the leader has lost the connections
+        self.count += 1
+
+    def _change_on_leader(self, leader: Process, change: MembershipChange, voters: set[str]) -> None:
+        """The leader refuses exactly if it reaches no majority of the voters that would remain."""
+        core = leader.driver.core
+        is_outdated = self._wiped is not None or set(core.members.log.current.voters) != voters
+        if leader.is_over or is_outdated or leader.driver.changes.is_pending:
+            return
+        halted = {str(node.id) for node in core.halts.of_peers}
+        reached = {leader.name, *self._cluster.network.transports[leader.name].current} - halted
+        remaining = voters - {change.name}
+        keeps_quorum = len(remaining & reached) > len(remaining - reached)
+        try:
+            leader.driver.changes.propose(change)
+        except RefusedChange as refusal:
+            if keeps_quorum:
+                raise Violation(f"{change.kind} {change.name} is refused: {refusal}") from None
+            self.refused_replacements += change.kind == "replace"
+            return
+        if not keeps_quorum:
+            raise Violation(f"{change.kind} {change.name} loses the quorum: only {sorted(reached)} are reached")
+        self._appended.append(core.engine.log[-1])
+
     def _wipe(self) -> None:
         """Lose a disk, if all other nodes know the cluster. Two lost disks at a time are more than Raft survives."""
         membership = self._cluster.checker.membership
         if membership is None or any(not member.data_dir_id for member in membership.members):
             return
         voters = membership.voters
+        if len(voters) < VOTERS_MIN:
+            return
         if len(voters) != len(membership.members) and self._rng.random() < 0.5:
             return
         name = self._rng.choice(voters)

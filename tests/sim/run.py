@@ -34,6 +34,8 @@ class Report:
     troubles: int
     changes: int
     """Memberships after the first."""
+    overwritten_changes: int
+    refused_replacements: int
     committed: int
     refused: int
     unknown: int
@@ -49,8 +51,11 @@ class Report:
     trace: int
 
 
-def run_seed(seed: int, length_s: float = LENGTH_S) -> Report:
-    """Simulate one seed, and raise ``Violation`` if a rule is broken."""
+def run_seed(seed: int, length_s: float = LENGTH_S, *, is_quiet: bool = False) -> Report:
+    """Simulate one seed, and raise ``Violation`` if a rule is broken.
+
+    A quiet run always has membership changes, but few writes and faults, so it is much faster.
+    """
     rng = random.Random(seed)
     nodes = 3 if rng.random() < 0.65 else 5
     cluster = SimulatedCluster(
@@ -64,15 +69,17 @@ def run_seed(seed: int, length_s: float = LENGTH_S) -> Report:
             random.Random(rng.random()),
             count=rng.choice((4, 8, 12)),
             keys=rng.choice((1, 2, 4)),
-            think_s=rng.choice((0.01, 0.03)),
+            think_s=2.0 if is_quiet else rng.choice((0.01, 0.03)),
         )
         trouble = FaultInjector(
-            cluster, random.Random(rng.random()), mean_gap_s=rng.choice((0.15, 0.4, 1.0, 2.0))
+            cluster,
+            random.Random(rng.random()),
+            mean_gap_s=4.0 if is_quiet else rng.choice((0.15, 0.4, 1.0, 2.0)),
         )
-        operators = (
-            Operators(cluster, random.Random(rng.random()), mean_gap_s=0.25) if rng.random() < 0.5 else None
-        )
-        signing = Signing(cluster, random.Random(rng.random()), mean_gap_s=0.1) if rng.random() < 0.5 else None
+        has_operators = is_quiet or rng.random() < 0.5
+        operators = Operators(cluster, random.Random(rng.random()), mean_gap_s=0.25) if has_operators else None
+        is_signed = not is_quiet and rng.random() < 0.5
+        signing = Signing(cluster, random.Random(rng.random()), mean_gap_s=0.1) if is_signed else None
         cluster.run_until(cluster.now_s + length_s)
         trouble.end()
         if signing is not None:
@@ -91,6 +98,8 @@ def run_seed(seed: int, length_s: float = LENGTH_S) -> Report:
             messages=cluster.network.messages,
             troubles=trouble.count,
             changes=len(cluster.checker.memberships) - 1,
+            overwritten_changes=operators.count_overwritten() if operators is not None else 0,
+            refused_replacements=operators.refused_replacements if operators is not None else 0,
             committed=clients.committed,
             refused=clients.refused,
             unknown=clients.unknown,

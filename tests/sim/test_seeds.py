@@ -13,6 +13,8 @@ from tests.sim.run import run_seed
 SEEDS = 20
 GATE_SEEDS = 5
 """``make check`` runs this many, and ``make check-release`` the others."""
+QUIET_SEEDS = range(6, 12)
+"""``make test`` runs these, with few writes and faults."""
 report_of_seed = cache(run_seed)
 
 
@@ -26,6 +28,12 @@ def test_cluster_is_correct_under_random_faults(seed: int) -> None:
     except Exception as error:
         raise AssertionError(f"PYTHONHASHSEED=0 python scripts/sim.py --seed {seed}") from error
     assert report.messages > 0
+
+
+def test_voters_are_correct_under_random_membership_changes() -> None:
+    reports = [run_seed(seed, is_quiet=True) for seed in QUIET_SEEDS]
+    assert any(report.overwritten_changes for report in reports)
+    assert any(report.refused_replacements for report in reports)
 
 
 @pytest.mark.release

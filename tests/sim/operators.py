@@ -206,7 +206,8 @@ class Operators:
         cluster = self._cluster
         machine = cluster.machines[name]
         members = set(cluster.checker.members()) - {name}
-        if machine.process is not None and not self._knows_its_past(name) and not members & {*machine.known}:
+        knows_voter = any(cluster.checker.members().get(other) == "voter" for other in machine.known)
+        if machine.process is not None and not self._knows_its_past(name) and not knows_voter:
             machine.known = (*sorted(members), name)
             cluster.crash(name, power=False)
             cluster.start_again(name)

@@ -98,8 +98,6 @@ def required_scopes(command: Command, state: State) -> Iterable[Need]:
         return (Need("cluster:admin"),)
     if command.scope is None:
         return ()
-    if command.scope == "cluster:admin":  # it cannot be limited to zones
-        return (Need(command.scope),)
     return [Need(command.scope, zone) for zone in _affected_zones(command, state)]
 
 

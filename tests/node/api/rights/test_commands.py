@@ -196,10 +196,22 @@ def special_examples() -> dict[str, list[Command]]:
         "PutService: from a zone of others": [
             PutService(replace(pushed, zone=from_text(zone))) for zone in ("shop.new.test", "new.test")
         ],
+        "PutService: into a zone of others": [
+            PutService(replace(pushed, zone=from_text(zone))) for zone in ("new.test", "shop.new.test")
+        ],
         "PutService: a private address": [put_service("new.example.org", address="10.0.0.1")],
         "PutService: unrestricted credentials": [put_service("new.example.org", with_credentials)],
         "PutService: credentials for its network": [put_service("new.example.org", with_part)],
         "DeleteService: www.child.example.org": [DeleteService(from_text("www.child.example.org"))],
+        "DeleteService: it is only pushed": [
+            PutService(replace(pushed, zone=from_text("new.test"))),
+            DeleteService(pushed.fqdn),
+        ],
+        "BatchCommand: create a service and drain": [
+            BatchCommand(
+                (put_service("new.example.org"), SetOverrides((endpoint("new.example.org"),), "drain"))
+            )
+        ],
         "PutEndpoint: a private address": [PutEndpoint(own.fqdn, Endpoint("10.0.0.1"))],
         "SetServiceDefaults": [SetServiceDefaults(ServiceDefaults(ttl=30))],
         "ControlPush": [ControlPush("knot", "pause")],
@@ -345,7 +357,7 @@ def test_row(title: str) -> None:
 
 
 def test_each_command_and_kind_has_a_row() -> None:
-    tried = {type(commands_of(title)[-1]) for title in TABLE} | {BatchCommand}
+    tried = {type(commands_of(title)[-1]) for title in TABLE}
     # Tests define further commands, for later formats.
     defined = {command for command in command_classes() if command.__module__.startswith("node.")}
     assert defined == tried

@@ -8,9 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.dns.lookup import STEPS_MAX, AnswerKind, lookup
-from node.zone.name import Name, from_labels, from_text, is_within, iter_ancestors
-from node.zone.rrset import CNAME, DNAME, NS, SOA, TXT, A, RRset, make_rrset
+from node.dns.tree_walk import TARGET_LABELS_MAX
+from node.zone.name import Name, from_labels, from_text, is_within, iter_ancestors, to_text
+from node.zone.rrset import CNAME, DNAME, NS, SOA, TXT, A, RRset, make_rrset, type_to_text
 from node.zone.zone import Replacement, new_zone, with_changes
+from tests.node.dns.signed_zones import signer
 from tests.support.dns.zones import ask, lines, zone, zones
 
 ZONES = zones(
@@ -26,6 +28,7 @@ _sip._tcp SRV 0 0 5060 sip
 sip AAAA 2001:db8::5060
 alias CNAME www
 alias2 CNAME alias
+capitals CNAME Www.Example.
 out CNAME www.elsewhere.
 over CNAME host.other.
 overalias CNAME over
@@ -54,6 +57,7 @@ tree DNAME forest.other.
 tree TXT "at the dname"
 under.tree TXT "hidden"
 inner DNAME wild
+totree CNAME x.tree
 alone HTTPS 1 . alpn=h2
 alone A 192.0.2.90
 *.made HTTPS 1 . alpn=h2
@@ -84,6 +88,11 @@ CASES = [
             "alias2.example. CNAME alias.example.",
             "www.example. AAAA 2001:db8::10",
         ],
+    ),
+    (
+        "capitals.example. AAAA",
+        AnswerKind.ANSWER,
+        ["capitals.example. CNAME Www.Example.", "www.example. AAAA 2001:db8::10"],
     ),
     ("alias.example. TXT", AnswerKind.NODATA, ["alias.example. CNAME www.example."]),
     ("out.example. A", AnswerKind.ANSWER, ["out.example. CNAME www.elsewhere."]),
@@ -143,11 +152,27 @@ CASES = [
         AnswerKind.ANSWER,
         ["tree.example. DNAME forest.other.", "under.tree.example. CNAME under.forest.other."],
     ),
+    (
+        "q.host.inner.example. CNAME",
+        AnswerKind.ANSWER,
+        ["inner.example. DNAME wild.example.", "q.host.inner.example. CNAME q.host.wild.example."],
+    ),
+    (
+        "totree.example. A",
+        AnswerKind.ANSWER,
+        [
+            "totree.example. CNAME x.tree.example.",
+            "tree.example. DNAME forest.other.",
+            "x.tree.example. CNAME x.forest.other.",
+        ],
+    ),
     ("tree.example. TXT", AnswerKind.ANSWER, ['tree.example. TXT "at the dname"']),
     ("tree.example. A", AnswerKind.NODATA, []),
     ("tree.example. DNAME", AnswerKind.ANSWER, ["tree.example. DNAME forest.other."]),
     ("www.child.example. A", AnswerKind.ANSWER, ["www.child.example. A 203.0.113.1"]),
     ("child.example. DS", AnswerKind.NODATA, []),
+    ("child.example. NS", AnswerKind.ANSWER, ["child.example. NS ns1.child.example."]),
+    ("example. DS", AnswerKind.NODATA, []),
     ("www.elsewhere. A", AnswerKind.OUTSIDE, []),
     (". NS", AnswerKind.OUTSIDE, []),
 ]
@@ -180,7 +205,7 @@ def test_only_a_chain_that_ends_in_its_zone_has_a_soa() -> None:
 def test_referral_has_glue() -> None:
     """RFC 1034 section 4.3.2, RFC 9471."""
     result = ask(ZONES, "deep.below.sub.example. A")
-    assert not result.authoritative
+    assert result.authoritative is False
     assert lines(result.authority) == [
         "sub.example. NS ns.other.",
         "sub.example. NS ns.sub.example.",
@@ -226,7 +251,9 @@ def test_too_long_dname_target_gets_yxdomain() -> None:
     """RFC 6672 section 2.2."""
     target = ".".join(["t" * 60] * 3)
     zone_map = {from_text("d."): zone("d.", f"a DNAME {target}.d.\n")}
-    result = lookup(zone_map, from_labels([b"q" * 63, b"q" * 10, b"a", b"d"]), A)
+    longest = lookup(zone_map, from_labels([b"q" * 63, b"q" * 4, b"a", b"d"]), A)
+    assert len(longest.answer[-1].rdatas[0]) == 255
+    result = lookup(zone_map, from_labels([b"q" * 63, b"q" * 5, b"a", b"d"]), A)
     assert result.kind == AnswerKind.OVERFLOW
     assert result.kind.rcode == 6
     assert [line[:10] for line in lines(result.answer)] == ["a.d. DNAME"]
@@ -237,6 +264,14 @@ def test_cname_chain_is_limited() -> None:
         from_text("c."): zone("c.", "".join(f"n{number} CNAME n{number + 1}\n" for number in range(100)))
     }
     assert len(ask(zone_map, "n0.c. A").answer) == STEPS_MAX + 1
+
+
+def test_labels_of_a_cname_chain_are_limited() -> None:
+    suffix = "x." * 30 + "c."  # each name has 32 labels
+    zone_map = zones(
+        {"c.": "".join(f"n{number}.{suffix} CNAME n{number + 1}.{suffix}\n" for number in range(20))}
+    )
+    assert len(ask(zone_map, f"n0.{suffix} A").answer) == 1 + TARGET_LABELS_MAX // 32
 
 
 def test_recursive_dname_is_limited() -> None:
@@ -262,6 +297,9 @@ def test_disabled_rrset_does_not_exist() -> None:
     below = msgspec.structs.replace(hidden, name=deep)
     zone_map = {base.name: with_changes(base, [Replacement(deep, A, below)], 2)}
     assert AnswerKind.NXDOMAIN is ask(zone_map, "off2.example. A").kind
+    beside = msgspec.structs.replace(hidden, name=from_text("sip.example."))
+    zone_map = {base.name: with_changes(base, [Replacement(beside.name, A, beside)], 2)}
+    assert lines(ask(zone_map, "sip.example. ANY").answer) == ["sip.example. AAAA 2001:db8::5060"]
 
 
 def test_root_zone() -> None:
@@ -277,6 +315,83 @@ def test_zone_without_soa_is_broken() -> None:
     name = from_text("broken.")
     zone_map = {name: new_zone(name, [make_rrset(name, A, 5, [b"\x00" * 4])], 1)}
     assert AnswerKind.BROKEN is ask(zone_map, "broken. A").kind
+
+
+@pytest.mark.parametrize(
+    ("name", "source"), [("www.", "www."), ("q.wild.", "*.wild."), ("q.sub.", "sub."), ("q.", "")]
+)
+def test_invented_names_share_the_source_that_the_rate_limit_counts(name: str, source: str) -> None:
+    assert to_text(ask(ZONES, f"{name}example. A").source) == f"{source}example."
+
+
+UNSIGNED = zone(
+    "s.",
+    f"""
+caa 31536000 CAA 0 issue "ca"
+*.hop CNAME x.wild
+insecure NS ns.elsewhere.
+mx MX 1 mx
+mx A 192.0.2.25
+secure NS ns.elsewhere.
+secure DS 1 13 2 {"00" * 32}
+tree DNAME wild
+*.wild A 192.0.2.7
+m.wild A 192.0.2.8
+""",
+)
+SIGNED = {
+    UNSIGNED.name: signer(UNSIGNED.name, is_hashed=False).with_changes(
+        UNSIGNED, [], 2, renewed=list(UNSIGNED.nodes)
+    )
+}
+
+
+@pytest.mark.parametrize(
+    ("query", "always", "only_with_dnssec"),
+    [
+        ("ns1.s. A", "ns1.s. A", "ns1.s. RRSIG"),
+        ("mx.s. MX", "mx.s. MX, mx.s. A", "mx.s. RRSIG, mx.s. RRSIG"),
+        ("caa.s. ANY", "caa.s. CAA", "caa.s. RRSIG"),
+        ("ns1.s. TXT", "s. SOA", "s. RRSIG, ns1.s. NSEC, ns1.s. RRSIG"),
+        ("a.s. A", "s. SOA", "s. RRSIG, s. NSEC, s. RRSIG"),
+        ("d.s. A", "s. SOA", "s. RRSIG, s. NSEC, s. RRSIG, caa.s. NSEC, caa.s. RRSIG"),
+        ("x.wild.s. A", "x.wild.s. A", "x.wild.s. RRSIG, m.wild.s. NSEC, m.wild.s. RRSIG"),
+        (
+            "x.wild.s. TXT",
+            "s. SOA",
+            "s. RRSIG, *.wild.s. NSEC, *.wild.s. RRSIG, m.wild.s. NSEC, m.wild.s. RRSIG",
+        ),
+        (
+            "x.hop.s. A",
+            "x.hop.s. CNAME, x.wild.s. A",
+            "x.hop.s. RRSIG, x.wild.s. RRSIG, *.hop.s. NSEC, *.hop.s. RRSIG, m.wild.s. NSEC, m.wild.s. RRSIG",
+        ),
+        ("x.secure.s. A", "secure.s. NS", "secure.s. DS, secure.s. RRSIG"),
+        ("x.insecure.s. A", "insecure.s. NS", "insecure.s. NSEC, insecure.s. RRSIG"),
+        (
+            "x.tree.s. RRSIG",
+            "tree.s. DNAME, x.tree.s. CNAME, x.wild.s. RRSIG, x.wild.s. RRSIG",
+            "tree.s. RRSIG, m.wild.s. NSEC, m.wild.s. RRSIG",
+        ),
+    ],
+)
+def test_dnssec_adds_signatures_and_proofs(query: str, always: str, only_with_dnssec: str) -> None:
+    """RFC 4035 sections 3.1.1 to 3.1.4."""
+
+    def owners_and_types(**options: bool) -> list[str]:
+        result = ask(SIGNED, query, **options)
+        rrsets = result.answer + result.authority + result.additional
+        return sorted(f"{to_text(rrset.name)} {type_to_text(rrset.type)}" for rrset in rrsets)
+
+    assert owners_and_types() == sorted(always.split(", "))
+    assert owners_and_types(dnssec=True) == sorted(f"{always}, {only_with_dnssec}".split(", "))
+
+
+def test_signatures_have_the_ttl_of_their_rrset() -> None:
+    """RFC 4034 section 3. The name has an NSEC and a CAA record."""
+    result = ask(SIGNED, "caa.s. RRSIG")
+    assert result.kind == AnswerKind.ANSWER
+    assert sorted(rrset.ttl for rrset in result.answer) == [60, 31_536_000]
 
 
 APEX = from_text("z")

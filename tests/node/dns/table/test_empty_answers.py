@@ -64,6 +64,8 @@ def test_empty_answer_has_the_ttl_of_the_service(fqdn: str, denial: int | None) 
     assert rebuilt.is_expected(missing, rebuilt.answer(missing) or b"")
     node.do(unchecked(fqdn, IPV4, ttl=9))
     assert negative_ttls(AAAA) == {9}
+    node.do(unchecked(fqdn, IPV6, ttl=900))
+    assert negative_ttls(A) == {60}  # never more than the zone's negative TTL
     node.do(unchecked(fqdn, IPV4, IPV6, ttl=9))
     assert negative_ttls(TXT) == {60}
     assert node.served.zones is node.state.zones

@@ -51,13 +51,19 @@ RULE_TESTS = (
     "tests/sim/test_corrections.py::test_repeated_vote_counts_once",
     "tests/sim/test_heartbeats.py::",
     "tests/sim/test_seeds.py::test_voters_are_correct_under_random_membership_changes",
+    "tests/node/dns/table/test_empty_answers.py::test_empty_answer_has_the_ttl_of_the_service[shop.example.org-None]",
     "tests/node/dns/test_access.py::",
+    "tests/node/dns/test_classes.py::test_case_of_letters_changes_only_the_spelling",
+    "tests/node/dns/test_lookup.py::",
+    "tests/node/dns/test_selection.py::test_largest_service_is_prepared",
+    "tests/node/dns/test_selection.py::test_variants_are_renewed_with_the_zone_and_follow_its_key",
+    "tests/node/dns/test_signed_answers.py::test_no_response_is_bogus",
     "tests/node/dns/test_tsig.py::",
     "tests/node/dns/test_update.py::",
     "tests/node/daemon/test_problem_monitor.py::",
     *(f"tests/visitors/test_model.py::test_promises_hold_after_every_step[{seed}]" for seed in range(4)),
 )
-"""The beginnings of the IDs of tests that are never slow: they guard failover, access, alerts and pushes."""
+"""The beginnings of the IDs of tests that are never slow: they guard answers, failover, access, alerts and pushes."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

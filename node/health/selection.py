@@ -339,10 +339,8 @@ def _has_too_few_up(service: Service, eligible: Endpoints) -> bool:
         return False
     if not service.fail_open.is_too_few(len(up), len(eligible)):
         return False
-    if service.fail_open.unit == "endpoints":
-        return True
 
-    # The share must also be too low if each host name counts once. Otherwise a dead load balancer with four addresses
+    # A share must also be too low if each host name counts once. Otherwise a dead load balancer with four addresses
     # would outweigh a healthy server, and stay in DNS.
     address_counts = Counter(endpoint.server for endpoint in eligible)
     servers_up = sum(Fraction(1, address_counts[endpoint.server]) for endpoint in up)

@@ -28,8 +28,6 @@ def decide_by_majority(
 
     ``votes`` maps names to up. Votes of others are ignored.
     """
-    if not voters:
-        return last
     counted = [votes[voter] for voter in voters if voter in votes]
     # The majority is one of all voters, not of those that voted. Otherwise a single node with a broken network
     # could withdraw an endpoint before the others have probed it.
@@ -58,7 +56,7 @@ class Rule(msgspec.Struct, frozen=True, omit_defaults=True):
     number: int = 0
     """Nodes for ``count``, percent for ``fraction``."""
     min_voters: int = 0
-    """Minimum number of votes for a decision. 0: a majority of the voters, except with the rule ``majority``."""
+    """Minimum number of votes for a decision. 0: a majority of the voters."""
 
     def __str__(self) -> str:
         if self.kind == "count":
@@ -133,7 +131,7 @@ def evaluate_votes(
     counted = {name: votes[name] for name in voters if name in votes}
     if is_push and any(counted.values()):
         return "up"
-    if not voters or len(counted) < _needed_voters(rule, len(voters)):
+    if len(counted) < (rule.min_voters or quorum(len(voters))):
         return last
     if rule.kind == "majority":
         return decide_by_majority(counted, voters, last)
@@ -158,12 +156,6 @@ def is_verdict_kept(
         verdict != "undecided"
         and evaluate_votes(rule, votes, voters, "undecided", is_push=is_push) == "undecided"
     )
-
-
-def _needed_voters(rule: Rule, voters: int) -> int:
-    if rule.kind == "majority":
-        return rule.min_voters
-    return rule.min_voters or quorum(voters)
 
 
 def _needed_down(rule: Rule, voters: int, counted: int) -> int:

@@ -107,7 +107,8 @@ def test_text_of_rules() -> None:
     for text, rule in {"any": Rule("any"), "2": Rule("count", 2), "40%": Rule("fraction", 40)}.items():
         assert rule == read_rule(text)
         assert text == write_rule(rule)
-    for wrong in ("most", "0", "101%", "count", "-1", ""):
+    assert read_rule("100 %") == Rule("fraction", 100)
+    for wrong in ("most", "0", "0%", "100", "101%", "count", "-1", ""):
         with pytest.raises(ValueError, match=r"rule|number"):
             read_rule(wrong)
 

@@ -5,16 +5,24 @@ from typing import Any
 import pytest
 
 from node.health.fail_open import FailOpen
-from node.health.selection import EndpointFacts, select
+from node.health.selection import EndpointFacts, Selection, select, split_families
+from node.health.service import HostName
 from tests.support.state.machine import service
 
 A = "192.0.2.1"
 B = "192.0.2.2"
 C = "192.0.2.3"
 IPV6 = "2001:db8::1"
+OTHER_IPV6 = "2001:db8::2"
+WEB = "web.test"
+CDN = "cdn.test"
 STANDBY = {"mode": "active-standby"}
 HALF = {"fail_open": FailOpen(50)}
 FALLBACK = {"when_down": "fallback", "fallback": (C,)}
+NAMED_FALLBACK = {"when_down": "fallback", "fallback": (HostName(CDN),)}
+CNAME = {"answer": "cname"}
+WEIGHTED = {"selection": "weighted"}
+SEPARATE = {"separate_families": True}
 
 
 def up(key: str, **facts: Any) -> EndpointFacts:
@@ -29,17 +37,58 @@ def busy(key: str, **facts: Any) -> EndpointFacts:
     return down(key, accepts_connections=True, **facts)
 
 
+def new(key: str) -> EndpointFacts:
+    return EndpointFacts(key, is_new=True)
+
+
+def unchecked(key: str) -> EndpointFacts:
+    return EndpointFacts(key, is_uncheckable=True)
+
+
+def ipv6_target(key: str, **facts: Any) -> EndpointFacts:
+    return up(key, is_ipv6_target=True, **facts)
+
+
+def apply_rules(settings: dict[str, Any], endpoints: list[EndpointFacts]) -> Selection:
+    """Apply the rules to a service that has published A and lb.test so far."""
+    return select(
+        service(*(endpoint.key for endpoint in endpoints), **settings), endpoints, last=[A, "lb.test"]
+    )
+
+
 CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "1 drained": ({}, [up(A, override="drain"), down(B)], [B]),
     "1 forced down": ({}, [up(A, override="down")], []),
     "1 unresolved": ({}, [up("lb.test", is_unresolved=True), up(B)], [B]),
-    "2 beside one that is up": ({}, [up(A), EndpointFacts(B, is_new=True)], [A]),
-    "2 beside a fallback": (FALLBACK, [down(A), EndpointFacts(B, is_new=True)], [C]),
+    "2 beside one that is up": ({}, [up(A), new(B)], [A]),
+    "2 beside a fallback": (FALLBACK, [down(A), new(B)], [C]),
+    "2 beside a published fallback": (FALLBACK | {"fallback": (A,)}, [new(B)], [A]),
+    "2 in DNS already": (FALLBACK, [new(A), down(B)], [A]),
+    "2 in DNS already, and a fallback too": (
+        FALLBACK | {"fallback": (HostName("lb.test"), A, C)},
+        [EndpointFacts(A, is_new=True, host="lb.test")],
+        [A],
+    ),
+    "2 fallback without an address": (NAMED_FALLBACK, [new(B)], [B]),
+    "2 fallback with an address": (FALLBACK | {"fallback": (HostName(CDN), C)}, [new(B)], [CDN, C]),
+    "2 fallback of a CNAME": (CNAME | NAMED_FALLBACK, [new(WEB)], [CDN]),
+    "2 beside one that is forced up": ({}, [down(A, override="up"), new(B)], [A]),
     "2 forced up": ({}, [up(A), down(B, is_new=True, override="up")], [A, B]),
     "3": ({"fail_open": FailOpen(100)}, [up(A, host="lb.test"), down(IPV6, host="lb.test")], [A]),
     "3 keeps dead IPv4": ({}, [down(A, host="lb.test"), up(IPV6, host="lb.test")], [A, IPV6]),
+    "3 drained IPv4": ({}, [up(A, host=WEB, override="drain"), down(IPV6, host=WEB)], [IPV6]),
+    "3 target has lost IPv4": (CNAME, [ipv6_target(WEB, lacks_ipv4=True), up(CDN, priority=2)], [CDN]),
+    "3 target never had IPv4": (CNAME, [ipv6_target(WEB), up(CDN)], [WEB]),
+    "3 better target has IPv4": (
+        CNAME,
+        [down("lb.test"), ipv6_target(WEB, priority=2), up(CDN, priority=3)],
+        [CDN],
+    ),
+    "3 other target is down": (CNAME, [down(CDN), ipv6_target(WEB, priority=2)], [WEB]),
+    "3 other target is drained": (CNAME, [up(CDN, override="drain"), ipv6_target(WEB, priority=2)], [WEB]),
     "4 down": ({}, [EndpointFacts(A), down(B)], [A]),
     "4 on hold": ({}, [up(A), up(B, hold="flapping")], [A]),
+    "4 on hold but forced up": ({}, [up(A), up(B, hold="flapping", override="up")], [A, B]),
     "4 on hold but needed": ({}, [down(A), up(B, hold="flapping")], [B]),
     "4 on hold but needed for IPv4": (STANDBY, [down(A), up(IPV6), up(B, priority=2, hold="flapping")], [B]),
     "5 all down": ({}, [down(A), down(B)], [A, B]),
@@ -48,26 +97,46 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
     "6": (STANDBY, [up(A), up(B, priority=2)], [A]),
     "6 in fail-open": (STANDBY | HALF, [down(A), down(B), up(C, priority=2)], [C]),
     "6 without IPv4": (STANDBY, [down(A), up(IPV6), up(B, priority=2)], [B]),
+    "6 first standby with IPv4": (STANDBY, [down(A), up(IPV6), up(B, priority=2), up(C, priority=3)], [B]),
     "6 drained IPv4": (STANDBY, [up(A, override="drain"), up(IPV6), up(B, priority=2)], [B]),
+    "6 has lost IPv4": (STANDBY, [up(IPV6, host=WEB, lacks_ipv4=True), up(B, priority=2)], [B]),
     "6 never had IPv4": (STANDBY, [up(IPV6), up(B, priority=2)], [IPV6]),
-    "7": ({"selection": "weighted"}, [up(A, weight=0), up(B)], [B]),
-    "7 in fail-open": ({"selection": "weighted"} | HALF, [up(A, weight=0), down(B), down(C)], [A]),
+    "7": (WEIGHTED, [up(A, weight=0), up(B)], [B]),
+    "7 in fail-open": (WEIGHTED | HALF, [up(A, weight=0), down(B), down(C)], [A]),
+    "7 needs a selection by weight": ({"max_answers": 2}, [up(A, weight=0), up(B)], [A, B]),
+    "7 within a priority": (STANDBY | WEIGHTED, [up(A, weight=0), up(B, priority=2)], [A]),
     "8": ({"max_answers": 1}, [up(A), up(B, weight=2), up(C, priority=2, weight=3)], [B]),
+    "8 by weight": (WEIGHTED | {"max_answers": 1}, [up(A), up(B)], [A]),
+    "8 in fail-open": (HALF | {"max_answers": 1}, [down(A), down(B), up(C, priority=2)], [C]),
+    "8 families": ({"max_answers": 1}, [up(A), up(IPV6)], [A]),
+    "8 host name": ({"max_answers": 1}, [up(key, host=WEB) for key in (A, B, IPV6, OTHER_IPV6)], [A, IPV6]),
+    "8 host name counts once": ({"max_answers": 2}, [up(A, host=WEB), up(IPV6, host=WEB), up(B)], [A, IPV6, B]),
+    "8 CNAME": (CNAME, [up(WEB), up(CDN)], [WEB]),
+    "8 CNAME by weight": (CNAME | WEIGHTED, [up(WEB), up(CDN)], [WEB, CDN]),
+    "8 CNAME by weight, with a standby": (CNAME | WEIGHTED, [up(WEB), up(CDN, priority=2)], [WEB]),
     "9": ({}, [down(A), busy(B)], [B]),
     "9 standby": (STANDBY, [down(A), busy(B, priority=2)], [A]),
     "9 standby has taken over": (STANDBY, [down(A), busy(B, priority=2, has_served=True)], [B]),
+    "9 standby by weight": (WEIGHTED, [down(A), busy(B, weight=0)], [A]),
+    "9 no standby if chosen": ({"max_answers": 2}, [down(A), busy(B, priority=2, weight=0)], [B]),
     "9 share": (HALF, [down(A), busy(B)], [A, B]),
     "10 fallback": (FALLBACK, [down(A), busy(B)], [C]),
     "10 fallbacks keep their order": (FALLBACK | {"fallback": (C, A)}, [down(A), down(B)], [C, A]),
     "10 nodata": ({"when_down": "nodata"}, [down(A)], []),
     "10 last good": ({"when_down": "last_good"}, [down(A), down(B)], [A]),
+    "10 weight 0": (WEIGHTED | {"when_down": "all"}, [down(A, weight=0), down(B)], [B]),
     "11": ({}, [down(A), busy(B), up(IPV6)], [B, IPV6]),
     "11 fallback": (FALLBACK, [down(A), up(IPV6)], [IPV6, C]),
+    "11 nothing is chosen": (STANDBY | FALLBACK, [down(A), down(IPV6)], [C]),
+    "11 no IPv6 fallback": (FALLBACK | {"fallback": (C, OTHER_IPV6)}, [down(A), up(IPV6)], [IPV6, C]),
     "11 active priority": (STANDBY, [down(A), up(IPV6), down(B, priority=2)], [A, IPV6]),
-    "11 weight 0": ({"selection": "weighted"}, [up(A, weight=0), up(IPV6)], [A, IPV6]),
-    "uncheckable": (FALLBACK, [down(A), EndpointFacts(IPV6, is_uncheckable=True)], [C]),
-    "families": ({"separate_families": True}, [up(A), down(B), down(IPV6)], [A, IPV6]),
-    "example": ({}, [up(A, override="drain"), down(B), EndpointFacts(C, is_new=True)], [C]),
+    "11 weight 0": (WEIGHTED, [up(A, weight=0), up(IPV6)], [A, IPV6]),
+    "uncheckable": (FALLBACK, [down(A), unchecked(IPV6)], [C]),
+    "uncheckable beside one that is up": ({}, [down(A), up(B), unchecked(IPV6)], [B, IPV6]),
+    "uncheckable IPv4": (FALLBACK, [unchecked(A), down(IPV6)], [C]),
+    "uncheckable, unresolved": (FALLBACK, [down(A), up(WEB, is_unresolved=True), unchecked(IPV6)], [C]),
+    "families": (SEPARATE, [up(A), down(B), down(IPV6)], [A, IPV6]),
+    "example": ({}, [up(A, override="drain"), down(B), new(C)], [C]),
     "example, later": ({}, [up(A, override="drain"), busy(B), down(C, is_new=True)], [B]),
 }
 
@@ -75,5 +144,49 @@ CASES: dict[str, tuple[dict[str, Any], list[EndpointFacts], list[str]]] = {
 @pytest.mark.parametrize("rule", CASES)
 def test_rule(rule: str) -> None:
     settings, endpoints, expected = CASES[rule]
-    definition = service(*(endpoint.key for endpoint in endpoints), **settings)
-    assert list(select(definition, endpoints, last=[A]).published) == expected
+    assert list(apply_rules(settings, endpoints).published) == expected
+
+
+@pytest.mark.parametrize(
+    ("rule", "reasons"),
+    [
+        ("1 unresolved", ["unresolved", "up"]),
+        ("2 forced up", ["up", "forced up"]),
+        ("3", ["up", "down"]),
+        ("3 target has lost IPv4", ["standby", "up"]),
+        ("9 standby", ["kept", "standby"]),
+    ],
+)
+def test_reasons(rule: str, reasons: list[str]) -> None:
+    settings, endpoints, _ = CASES[rule]
+    assert [reason for _, reason in apply_rules(settings, endpoints).reasons] == reasons
+
+
+@pytest.mark.parametrize(
+    ("settings", "endpoints", "alerts"),
+    [
+        ({}, [down(A, override="drain")], set()),
+        ({}, [down(WEB, is_unresolved=True)], {"is_down"}),
+        ({}, [EndpointFacts(WEB, is_unresolved=True)], set()),
+        ({}, [down(A)], {"is_down", "fail_open"}),
+        (FALLBACK, [up(IPV6), down(A, priority=2)], {"is_down", "is_only_ipv4_down"}),
+        (STANDBY, [up(IPV6), down(A, priority=2)], set()),
+        (STANDBY, [up(IPV6), down(A)], {"is_down", "is_only_ipv4_down", "fail_open"}),
+        (SEPARATE, [up(IPV6), down(A)], {"is_down", "is_only_ipv4_down", "fail_open"}),
+    ],
+)
+def test_causes_of_alerts(settings: dict[str, Any], endpoints: list[EndpointFacts], alerts: set[str]) -> None:
+    selection = apply_rules(settings, endpoints)
+    assert {
+        name for name in ("is_down", "is_only_ipv4_down", "fail_open") if getattr(selection, name)
+    } == alerts
+
+
+def test_each_endpoint_counts_once() -> None:
+    selection = apply_rules({}, [up(A), up(B), down(C), down(WEB, is_unresolved=True)])
+    assert selection.counted == 4
+    assert selection.down == 2
+
+
+def test_separate_families_are_like_two_services() -> None:
+    assert split_families(service(A, IPV6, **SEPARATE)) == (service(A), service(IPV6))

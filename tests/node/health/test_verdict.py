@@ -3,7 +3,7 @@
 import itertools
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node.health.terms import HealthVerdict
@@ -14,6 +14,7 @@ from node.health.verdict import (
     Rule,
     decide_by_majority,
     evaluate_votes,
+    is_verdict_kept,
     quorum,
     rule_problem,
     update_streak,
@@ -32,6 +33,8 @@ CASES = [
     (Rule(), "+++..", "up"),
     (Rule(), "++---", "down"),
     (Rule(), "++--.", "held"),
+    (Rule(min_voters=1), "--...", "held"),
+    (Rule(min_voters=4), "---..", "held"),
     (Rule("any"), "++++-", "down"),
     (Rule("any"), "+++..", "up"),
     (Rule("any"), "-....", "held"),
@@ -43,6 +46,7 @@ CASES = [
     (Rule("count", 2), "-++++", "up"),
     (Rule("count", 2), "-++..", "up"),
     (Rule("count", 4), "---..", "held"),
+    (Rule("fraction", 20), "-++++", "down"),
     (Rule("fraction", 40), "--+++", "down"),
     (Rule("fraction", 41), "--+++", "up"),
     (Rule("regions"), "----+", "down"),
@@ -57,6 +61,16 @@ def test_rules(rule: Rule, votes: str, expected: str) -> None:
     for last in ("up", "down", "undecided"):
         expected_ = last if expected == "held" else expected
         assert evaluate_votes(rule, votes_of(votes), SITES, last) == expected_  # type: ignore[arg-type]
+        is_kept = expected == "held" and last != "undecided"
+        assert is_verdict_kept(rule, votes_of(votes), SITES, last, is_push=False) == is_kept
+
+
+@pytest.mark.parametrize(("percent", "expected"), [(66, "down"), (67, "up")])
+def test_share_is_a_minimum(percent: int, expected: str) -> None:
+    assert (
+        evaluate_votes(Rule("fraction", percent), votes_of("--+"), dict.fromkeys("abc", ""), "undecided")
+        == expected
+    )
 
 
 @pytest.mark.parametrize("unnamed", ["ab", "ace", "cde", "abcde"])
@@ -91,11 +105,17 @@ def test_no_votes_keep_verdict(kind: str, last: HealthVerdict) -> None:
     assert last == evaluate_votes(rule, {"a": False}, {}, last)
 
 
+@pytest.mark.parametrize(("votes", "expected"), [("----+", "up"), ("---..", "down"), (".....", "undecided")])
+def test_one_heartbeat_is_enough(votes: str, expected: str) -> None:
+    assert evaluate_votes(Rule(), votes_of(votes), SITES, "undecided", is_push=True) == expected
+
+
 def test_invalid_rules() -> None:
     assert "needs a number" in (rule_problem(Rule("count")) or "")
     assert "takes no number" in (rule_problem(Rule("any", 3)) or "")
     assert "min_voters" in (rule_problem(Rule(min_voters=100)) or "")
     assert rule_problem(Rule("fraction", 100)) is None
+    assert rule_problem(Rule("count", 1, min_voters=99)) is None
 
 
 def test_quorum() -> None:
@@ -137,6 +157,8 @@ def vote_from_history(results: list[bool], rise: int, fall: int) -> bool | None:
 
 
 @given(st.lists(st.booleans(), max_size=30), st.integers(1, 5), st.integers(1, 5))
+@example([False, True, True, False], 3, 2)
+@example([False, True, False], 3, 2)
 def test_votes_follow_streaks(results, rise, fall):
     streak = ProbeStreak()
     for up in results:

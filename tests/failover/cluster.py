@@ -73,9 +73,9 @@ class FailoverCluster(World):
         self._has_new_entry = asyncio.Event()
         self._was_probed = {server: asyncio.Event() for server in (*SERVERS, None)}
         self._clearings: dict[str, asyncio.TimerHandle] = {}
-        self._resolver = StubResolver()
+        self.resolver = StubResolver()
         for name, address in HOST_NAMES.items():
-            self._resolver.put(name, address, ttl_s=300)
+            self.resolver.put(name, address, ttl_s=300)
         super().__init__(nodes=settings.nodes)
         for definition in settings.services:
             self.save(definition)
@@ -134,7 +134,7 @@ class FailoverCluster(World):
     async def start_node(self, node: str) -> None:
         if clearing := self._clearings.pop(node, None):
             clearing.cancel()
-        await self.prober(node, resolver=self._resolver, egress=_EGRESS).start()
+        await self.prober(node, resolver=self.resolver, egress=_EGRESS).start()
 
     async def stop_node(self, node: str) -> None:
         await self.probers.pop(node).stop()

@@ -4,6 +4,8 @@ Two promises hold, as long as enough nodes can vote:
 
 1. A working server stays. It gets no verdict "down" and no hold, and its votes do not expire.
 2. A failed server leaves within the time of ``limits.limit_s``, also right after a disturbance.
+
+Besides, probes use an edited check, and all their places are free once they have ended.
 """
 
 import asyncio
@@ -25,10 +27,13 @@ from tests.failover.cluster import (
 )
 from tests.failover.limits import limit_s
 from tests.failover.settings import SERVERS, draw_settings
+from tests.support.probe.probers import taken_places
 from tests.support.probe.virtual_time import run_virtually
 
 FAILURES: tuple[Failure, ...] = ("error", "refusal", "power cut", "power cut", "hang")
 ISOLATION_HOLD_S = 15.0
+_EDIT_DELAY_S = 0.1
+"""The probers know of an edit after this time."""
 
 
 def run_seed(seed: int) -> None:
@@ -48,6 +53,7 @@ class FailoverRun:
         self._settings = draw_settings(self._random)
         self._cluster = FailoverCluster(self._settings)
         self._steps: list[str] = []
+        self._edited_s = 0.0
 
     async def play(self) -> None:
         disturbances = (
@@ -72,6 +78,7 @@ class FailoverRun:
         finally:
             for prober in self._cluster.probers.values():
                 await prober.stop()
+        self._check_places()
 
     async def _take_step(self, disturbances: Sequence[Callable[[], Awaitable[str | None]]]) -> None:
         """Play one of these disturbances, the failure of a server, and its repair."""
@@ -92,6 +99,19 @@ class FailoverRun:
         self._note("repair the servers")
         self._cluster.failures.clear()
         await self._wait_until_all_are_up()
+        self._check_started_probes()
+
+    def _check_started_probes(self) -> None:
+        for probe in self._cluster.started:
+            check = self._cluster.state.services[probe.fqdn].service.check
+            if probe.at_s > self._edited_s + _EDIT_DELAY_S and probe.check != check:
+                raise self._broken_promise(f"{probe.at_s:.2f}: {probe.node} sends a former check")
+        self._cluster.started.clear()
+
+    def _check_places(self) -> None:
+        for node, prober in self._cluster.probers.items():
+            if taken := taken_places(prober):
+                raise self._broken_promise(f"all probes of {node} have ended, but places are taken: {taken}")
 
     def _is_large(self) -> bool:
         return len(self._settings.services) >= 100
@@ -122,6 +142,7 @@ class FailoverRun:
 
     def _edit(self, what: str, change: Callable[[Service], Service]) -> None:
         self._note(f"edit all services: {what}")
+        self._edited_s = now_s()
         for _, stored in sorted(self._cluster.state.services.items()):
             self._cluster.save(change(stored.service))
 

@@ -2,6 +2,7 @@
 
 import contextlib
 
+from node.probe.prober import Prober
 from node.state.model.command import CastVotes
 from tests.support.probe.virtual_time import run_virtually
 
@@ -26,6 +27,18 @@ def run_probers(world, script, *nodes, **options):
             return await script(prober)
 
     return run_virtually(main)
+
+
+def taken_places(prober: Prober) -> dict[str, int]:
+    """Return each of the prober's counts of taken places that is not zero."""
+    shares = prober._shares
+    counts = {
+        "node": prober.summary().running,
+        "all zones": prober._limits.probes_max // 2 - shares._free_connections,
+        "zone": sum(share.connections for share in shares._shares.values()),
+        "server": sum(share.server_connections.total() for share in shares._shares.values()),
+    }
+    return {limit: count for limit, count in counts.items() if count}
 
 
 def vote_commands(world):

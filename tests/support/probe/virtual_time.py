@@ -3,6 +3,7 @@
 import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from node.config.schema import ChecksTable
 from node.health.check import Check
@@ -60,6 +61,17 @@ def service(name: str, *addresses: str, probe_from: tuple[str, ...] = (), **fiel
     return Service(from_text(f"{name}.example.test"), ZONE, check, endpoints, **fields)
 
 
+class StartedProbe(NamedTuple):
+    """A probe of any kind, with the settings that the prober gave it."""
+
+    at_s: float
+    node: str
+    fqdn: Name
+    address: str
+    check: Check
+    timeout_s: float | None
+
+
 class World:
     """A state with its log, and the results of each node's probes."""
 
@@ -70,6 +82,7 @@ class World:
         self.answers: dict[object, ProbeResult] = {}
         """By (node, fqdn, address), (node, address), address or node; the first found counts."""
         self.probed: list[tuple[float, str, Name, str]] = []
+        self.started: list[StartedProbe] = []
         self.resumed: list[tuple[Name, str, bool]] = []
         """Which probes were allowed to take up a session."""
         self.running_by_key: dict[tuple[str, Name, str], int] = {}
@@ -104,6 +117,7 @@ class World:
 
     def prober(self, node: str = "ns1", **options) -> Prober:
         async def run(check, fqdn, address, timeout_s, resources, resumes):
+            self.started.append(StartedProbe(loop.time(), node, fqdn, address, check, timeout_s))
             self.resumed.append((fqdn, address, resumes))
             if check.kind == "push":
                 return await checks.run(check, fqdn, address, timeout_s, resources)

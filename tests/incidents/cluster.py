@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -77,8 +77,6 @@ class IncidentCluster:
     """The log, the faults of the moment, and a record of all that has happened."""
 
     def __init__(self, receivers: Sequence[Receiver], folder: Path, *, sends_events: bool) -> None:
-        self.settings = NotifierSettings("prod", {receiver.name: receiver for receiver in receivers})
-        self.inboxes = {receiver.name: Inbox(receiver) for receiver in receivers}
         self.folder = folder
         self.sends_events = sends_events
         self.state = State()
@@ -99,6 +97,7 @@ class IncidentCluster:
         self.node_changes: list[tuple[float, frozenset[str], frozenset[str]]] = []
         """The time of each change, the running nodes, and those with a quorum."""
         self.problem_changes: list[tuple[float, dict[ProblemKey, str]]] = []
+        self.set_receivers(receivers)
         self.commit(Seed(tuple(map(Member, NODES)), (PutZone(ORG, SETTINGS),)))
 
     def reached_by(self, name: str) -> frozenset[str]:
@@ -131,6 +130,12 @@ class IncidentCluster:
         self.note_node_change()
         await node.stop()
 
+    def set_receivers(self, receivers: Sequence[Receiver]) -> None:
+        self.settings = NotifierSettings("prod", {receiver.name: receiver for receiver in receivers})
+        self.inboxes = {receiver.name: Inbox(receiver) for receiver in receivers}
+        for node in self.nodes.values():
+            node.reload()
+
     def note_node_change(self) -> None:
         if self.majority and self.leader not in self.majority:
             self.leader = self.majority[-1]
@@ -138,6 +143,7 @@ class IncidentCluster:
 
     async def receive(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
         inbox = self.inboxes[receiver.name]
+        assert astuple(receiver) == astuple(inbox.receiver), f"{node} uses former settings"
         events = [event for sent in notifications for event in (sent.event, *sent.others)]
         singles = [Notification("prod", event) for event in events]
         bodies = [single.body() | {"incident": single.incident} for single in singles]
@@ -197,6 +203,9 @@ class Node:
             self._monitor.result()  # raises what has ended it
         self._monitor.cancel()
         await asyncio.gather(self._notifier.stop(), self.alarms.stop())
+
+    def reload(self) -> None:
+        self._notifier.reload(self._cluster.settings)
 
     def catch_up(self) -> None:
         if self.state is not self._cluster.state:

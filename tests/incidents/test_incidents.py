@@ -5,6 +5,7 @@ Set ``QDNS_INCIDENTS_SEEDS`` to a range such as ``100-199`` to run other seeds, 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -42,6 +43,12 @@ starts a maintenance.
 """
 NODE_SEEDS = (*range(9), 57)
 """In the last one, a critical problem returns as a warning before the pager has accepted its end."""
+FORMER_SETTINGS = (
+    {},
+    {"channel": Webhook("https://hooks.example.net/", b"former secret")},
+    {"subscription": Subscription(("zone.*",))},
+)
+"""The nodes start with receivers that differ in one of these ways. They are changed before the first step."""
 
 Note = Callable[[str | None], None]
 
@@ -129,10 +136,13 @@ def _run(
         receivers = [HOOK, OTHER_RECEIVERS[seed % len(OTHER_RECEIVERS)]]
         if play is _fail_services:
             receivers.append(Receiver("filtered", HOOK.channel, FILTERS[seed % len(FILTERS)]))
-        cluster = IncidentCluster(receivers, folder, sends_events=play is _fail_services)
+        former_settings = FORMER_SETTINGS[seed % len(FORMER_SETTINGS)]
+        former_receivers = [replace(receiver, **former_settings) for receiver in receivers]
+        cluster = IncidentCluster(former_receivers, folder, sends_events=play is _fail_services)
         random = Random(seed)
         await ClusterSteps(cluster, random).restore_nodes()
         await asyncio.sleep(1)
+        cluster.set_receivers(receivers)
         await play(cluster, random, note)
 
         end_s = now_s()

@@ -29,6 +29,7 @@ RULE_TESTS = (
     "tests/failover/",
     "tests/node/push/",
     "tests/node/notify/",
+    "tests/node/daemon/test_table_follower.py::",
     "tests/node/api/rights/",
     "tests/node/api/test_authentication.py::",
     "tests/node/api/test_check_permissions.py::",

@@ -31,6 +31,8 @@ class World:
         self.messages: list[list[str]] = []
         """The titles of the notifications in each message."""
         self.attempts: list[tuple[float, str]] = []
+        self.last_receiver: Receiver | None = None
+        """The settings with which the last message was sent."""
         self.error: NotificationError | None = None
         self.unreachable: set[str] = set()
         self.without_quorum: set[str] = set()
@@ -52,6 +54,7 @@ class World:
         async def send(receiver: Receiver, notifications: Sequence[Notification], by: str) -> str:
             await asyncio.sleep(0.01)
             self.attempts.append((asyncio.get_running_loop().time(), by))
+            self.last_receiver = receiver
             if self.error is not None:
                 raise self.error
             self.accepted += [(by, each.key) for each in notifications]

@@ -8,10 +8,18 @@ from typing import Any
 from node.push.pusher import Pusher
 from node.push.settings import PusherSettings
 from node.state.model.command import Command
-from node.state.model.command_types import ReportPush
+from node.state.model.command_types import ReportPush, Target
 from node.state.rendezvous import rendezvous_order
 from raft.proposal import Committed, NotCommitted, Outcome
-from tests.support.push.memory_target import NODES, Log, MemoryServer, run_virtually, state_of, with_target
+from tests.support.push.memory_target import (
+    NODES,
+    Log,
+    MemoryClient,
+    MemoryServer,
+    run_virtually,
+    state_of,
+    with_target,
+)
 
 FIRST, SECOND, THIRD = rendezvous_order(NODES, "far")
 
@@ -27,6 +35,8 @@ class PusherNodes:
         self.index_reads = 0
         self.attempts: list[bool] = []
         """Whether each attempt succeeded, as the metrics count them."""
+        self.last_client_arguments: dict[str, tuple[Target, PusherSettings]] = {}
+        """The target and the secrets with which each node has made its last attempt."""
         self.pushers = {node: self._pusher(node, PusherSettings(**settings)) for node in NODES}
 
     def _pusher(self, node: str, settings: PusherSettings) -> Pusher:
@@ -41,6 +51,10 @@ class PusherNodes:
             await asyncio.sleep(0.001)
             return node not in self.without_quorum
 
+        def create_client(target: Target, present_settings: PusherSettings) -> MemoryClient:
+            self.last_client_arguments[node] = target, present_settings
+            return self.server.client_for(node)
+
         return Pusher(
             node,
             lambda: self.log.state,
@@ -48,7 +62,7 @@ class PusherNodes:
             is_current,
             settings,
             reachable=lambda: self.reachable,
-            create_client=lambda _target, _settings: self.server.client_for(node),
+            create_client=create_client,
             random_share=lambda: 0.5,
             on_attempt=lambda _target, is_ok, _took_s: self.attempts.append(is_ok),
         )

@@ -156,6 +156,8 @@ class WatchedTarget(MemoryServer):
         if definition is None:
             self.require(False, "a deleted target gets an update")
             return
+        used_definition, _ = self.nodes.last_client_arguments[node]
+        self.require(used_definition == definition, f"{node} uses former settings of the target")
         is_paused = self.delivery.paused and now() > self.unpaused_at + IN_FLIGHT_S
         self.require(not is_paused, "a paused target gets an update")
         cut_off_s = now() - self.quorum_lost_at.get(node, now())

@@ -160,6 +160,9 @@ def test_new_failure_is_not_abandoned_with_an_old_one(receiver: Receiver) -> Non
         (MAIL, 0),
         (HOOK, 1),
         (Receiver("team", CHAT.channel, Subscription(events=("node.votes_cleared",))), 1),
+        (Receiver("team", CHAT.channel, Subscription(events=("node.*",))), 1),
+        (Receiver("team", CHAT.channel, Subscription(events=("node.*", "problem.started"))), 0),
+        (Receiver("ops", HOOK.channel, Subscription(services=("?*",))), 0),
     ],
 )
 def test_dead_node_is_reported_to_people_only_by_its_alarm(receiver: Receiver, count: int) -> None:

@@ -1,6 +1,7 @@
 """Expected failures open no alert, and every alert gets its end."""
 
 import pytest
+from immutables import Map
 
 from node.health.fail_open import FailOpen
 from node.health.flap_damping import FlapLimit
@@ -19,6 +20,7 @@ from node.state.model.command_types import (
     Target,
 )
 from node.state.notification import event_name
+from node.state.state import Event, State
 from tests.node.notify.world import HOOK, MAIL
 from tests.support.push.memory_target import WWW, Log, service
 
@@ -57,6 +59,7 @@ def sent_names(log: Log, receiver: Receiver, muted: MutedEvents, since: int = 0)
         ("up freeze down thaw freeze thaw", ["endpoint.down"]),
         ("up freeze down thaw freeze up thaw", ["endpoint.down", "endpoint.up"]),
         ("down freeze thaw freeze drain undrain up thaw", ["endpoint.down", "endpoint.up"]),
+        ("down freeze drain undrain down up", ["endpoint.down", "endpoint.up"]),
         ("down freeze up down thaw", ["endpoint.down", "endpoint.up", "endpoint.down"]),
         ("up freeze down drain thaw up", []),
         ("up freeze down drain undrain thaw up", []),
@@ -69,6 +72,10 @@ def sent_names(log: Log, receiver: Receiver, muted: MutedEvents, since: int = 0)
         ("limit up down up down failback", ["endpoint.down"]),
         ("limit up down up down failback up", ["endpoint.down", "endpoint.up"]),
         ("limit up down up unlimit", ["endpoint.down", "endpoint.up"]),
+        (
+            "limit up down up unlimit down drain undrain down",
+            ["endpoint.down", "endpoint.up", "endpoint.down", "endpoint.down"],
+        ),
         ("limit up down up remove", ["endpoint.down", "endpoint.left"]),
         ("limit up down up delete", ["endpoint.down", "endpoint.left"]),
         ("limit up down up drain down up failback", ["endpoint.down", "endpoint.up"]),
@@ -115,6 +122,19 @@ def test_people_hear_of_fail_open_only_if_it_is_news(events: str, threshold: int
     assert [name.removeprefix("service.") for name in sent] == expected.split()
 
 
+def test_people_hear_the_end_of_fail_open_that_outlasts_the_outage() -> None:
+    log = Log(PutService(service(A, B, fail_open=FailOpen(0))))
+    log.vote(A, up=False)
+    log.vote(B, up=False)
+    log.do(PutService(service(A, B, fail_open=FailOpen(2, "endpoints"))))
+    log.vote(A, up=True)
+    log.vote(B, up=True)
+
+    sent = sent_names(log, Receiver("team", MAIL.channel, Subscription(("service.*",))), MutedEvents())
+
+    assert sent == ["service.down", "service.up", "service.fail_open_ended"]
+
+
 def test_people_do_not_hear_of_fail_open_that_starts_later_in_an_outage() -> None:
     log = Log(PutService(service(A, fail_open=FailOpen(0))))
     log.vote(A, up=False)
@@ -138,3 +158,32 @@ def test_one_failed_push_alerts_nobody() -> None:
 
     assert "push.failed" in [event.kind for event in log.state.events.values()]
     assert sent_names(log, HOOK, MutedEvents()) == []
+
+
+@pytest.mark.parametrize(
+    ("kind", "data", "is_sent"),
+    [
+        ("notification.failed", {"receiver": "other"}, True),
+        ("notification.failed", {"receiver": "ops"}, False),
+        ("notification.abandoned", {"receiver": "ops"}, False),
+        ("vote.cast", {"maintenance": "yes"}, False),
+        ("vote.withdrawn", {"maintenance": "yes"}, False),
+        ("service.down", {"cause": "maintenance_ended"}, True),
+        ("service.up", {}, True),  # its beginning is no longer known
+        *((sent_as_alarm, {}, False) for sent_as_alarm in ("node.down", "node.up", "problem.ended")),
+    ],
+)
+def test_single_event_for_a_receiver_of_everything(kind: str, data: dict[str, str], is_sent: bool) -> None:
+    state = State(events=Map({0: Event(1, 0, 0, kind, "www", data)}), events_next=1)
+    receiver = Receiver("ops", HOOK.channel, Subscription(severity="info"))
+    assert any(matching_events(state, receiver, 0, MutedEvents())) == is_sent
+
+
+def test_events_stay_muted_while_they_age_and_after_a_restore() -> None:
+    down = Event(1, 0, 0, "service.down", "www", {"maintenance": "yes"})
+    up = Event(2, 0, 0, "service.up", "www")
+    muted = MutedEvents()
+    for number in (0, 2, 4, 6, 0):
+        state = State(older_events=Map({number: down}), events=Map({number + 1: up}), events_next=number + 2)
+        assert muted.find_reason(state, number) == "maintenance"
+        assert muted.find_reason(state, number + 1) == "maintenance"

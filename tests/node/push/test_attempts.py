@@ -75,7 +75,8 @@ def test_idle_target_is_read_at_the_documented_intervals(
 
 
 @pytest.mark.parametrize(
-    ("kind", "ceilings_s"), [("retryable", [0.5, 1, 2, 4, 8, 16, 30, 30]), ("permanent", [30, 30, 30])]
+    ("kind", "ceilings_s"),
+    [("retryable", [0.5, 1, 2, 4, 8, 16, 30, 30]), ("permanent", [30, 30, 30]), ("stale", [30, 30, 30])],
 )
 def test_wait_after_failures(monkeypatch: pytest.MonkeyPatch, kind: Kind, ceilings_s: list[float]) -> None:
     """The random share of these nodes is always three quarters of the ceiling."""

@@ -4,7 +4,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from node.health.service import Endpoint
@@ -44,7 +44,7 @@ from node.state.rendezvous import rendezvous_order
 from node.state.state import Delivery, PushAttempt
 from node.state.texts.problems import describe_delivery
 from node.zone.name import from_text, to_text
-from node.zone.rrset import NS, SOA, RRset, make_rrset
+from node.zone.rrset import DNAME, NS, SOA, RRset, make_rrset
 from node.zone.zone import HISTORY_DELTAS_MAX, new_zone
 from tests.support.push.memory_target import (
     AAAA,
@@ -60,6 +60,7 @@ from tests.support.push.memory_target import (
     target,
     with_target,
 )
+from tests.support.state.hosts import LB, put_alias
 
 
 def desired_of(log: Log, since: int = 0, name: str = "far") -> dict[Any, DesiredRRset]:
@@ -123,6 +124,23 @@ def test_kept_records_are_never_removed(records: str, own: str) -> None:
         )
 
 
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({}, []),
+        ({"ownership": "name"}, ["192.0.2.1"]),
+        ({"records": "all"}, ["192.0.2.1"]),
+        ({"records": "all", "zones": (from_text("example.net"),)}, ["192.0.2.1"]),
+    ],
+)
+def test_ordinary_record_in_place_of_a_deleted_service(fields: dict[str, Any], expected: list[str]) -> None:
+    """A target that gets ordinary records, or gives us the whole name, does not lose it with the service."""
+    log = Log(PutService(service("192.0.2.1")), TARGET.put(target()), zones=True)
+    log.do(DeleteService(WWW), ChangeZone(ZONE, (PutRRset(rrset("www", "A", "192.0.2.1")),)))
+    log.do(TARGET.put(target(**fields)))
+    assert desired_of(log)[WWW, A].rdatas == addresses(*expected)
+
+
 def test_recreated_service_knows_former_addresses() -> None:
     log = with_target("192.0.2.1")
     log.do(DeleteService(WWW), PutService(service("192.0.2.9")))
@@ -144,6 +162,24 @@ def test_unrelated_entries_make_no_new_plan() -> None:
     assert goal == latest_change_index(log.state, log.state.targets["far"].spec)
     log.do(PutEndpoint(WWW, Endpoint("192.0.2.7")))
     assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
+
+
+def test_verdict_makes_a_new_plan_even_if_the_answer_stays() -> None:
+    """The address may have become ours without a plan, as that of a host name, and the target may have it."""
+    log = with_target("192.0.2.1")
+    log.vote("192.0.2.1", up=False)
+    assert log.state.services[WWW].published_index < log.state.index
+    assert log.state.index == latest_change_index(log.state, log.state.targets["far"].spec)
+
+
+def test_unsigned_zone_is_pushed_with_its_own_keys_but_without_aliases() -> None:
+    log = Log(TARGET.put(target(records="all")), zones=True)
+    rrsets = [rrset(f"host{number}", "A", "192.0.2.1") for number in range(10)]
+    rrsets.append(rrset("@", "CDS", "0 0 0 00"))
+    log.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
+    log.do(*(put_alias(from_text(f"alias{number}", ZONE), ZONE, LB) for number in range(10)))
+    assert len(log.state.aliases) == 10
+    assert desired_of(log).keys() == {(stored.name, stored.type) for stored in rrsets}
 
 
 def test_all_records_except_soa_and_apex_ns() -> None:
@@ -262,14 +298,13 @@ def test_import_into_large_zone_makes_target_partial(monkeypatch: pytest.MonkeyP
         assert is_forgotten == log.state.deliveries.get("far", Delivery()).forgotten
 
 
-def test_too_large_zone_is_omitted() -> None:
-    import msgspec
-
+@pytest.mark.parametrize(("count", "omitted", "pushed"), [(100_000, (), [ZONE]), (100_001, (ZONE,), [])])
+def test_too_large_zone_is_omitted(count: int, omitted: object, pushed: object) -> None:
     log = Log(TARGET.put(target(records="all")), zones=True)
-    large = msgspec.structs.replace(log.state.zones[ZONE], rrset_count=100_001)
+    large = msgspec.structs.replace(log.state.zones[ZONE], rrset_count=count)
     state = msgspec.structs.replace(log.state, zones=log.state.zones.set(ZONE, large))
-    assert too_large(state, state.targets["far"].spec) == (ZONE,)
-    assert desired_rrsets(state, state.targets["far"].spec) == ()
+    assert too_large(state, state.targets["far"].spec) == omitted
+    assert [plan.zone for plan in desired_rrsets(state, state.targets["far"].spec)] == pushed
 
 
 steps = st.lists(
@@ -281,6 +316,7 @@ steps = st.lists(
 
 
 @given(before=steps, after=steps, records=st.sampled_from(["services", "all"]))
+@example(before=[], after=[("static", 1), ("static", 2)], records="all")
 def test_incremental_plan_gives_same_records(before: Any, after: Any, records: str) -> None:
     log = Log(PutService(service("192.0.2.1")), TARGET.put(target(records=records)), zones=True)
     apply_steps(log, before)
@@ -288,6 +324,32 @@ def test_incremental_plan_gives_same_records(before: Any, after: Any, records: s
     present = apply_desired({}, desired_of(log))
     apply_steps(log, after)
     assert apply_desired({}, desired_of(log)) == apply_desired(present, desired_of(log, plan))
+
+    # The same holds if the zone's history no longer reaches back to that plan.
+    zone = log.state.zones[ZONE]
+    zone = msgspec.structs.replace(zone, history=zone.history[-1:])
+    log.state = msgspec.structs.replace(log.state, zones=log.state.zones.set(ZONE, zone))
+    assert apply_desired({}, desired_of(log)) == apply_desired(present, desired_of(log, plan))
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [("www", {"www": A}), ("ns.sub", {"ns.sub": A, "sub": NS}), ("gone.old", {"old": DNAME})],
+)
+def test_retried_name_comes_with_our_records_that_hide_it(name: str, expected: dict[str, int]) -> None:
+    log = Log(PutService(service("192.0.2.1")), zones=True)
+    rrsets = rrset("sub", "NS", "ns.sub"), rrset("ns.sub", "A", "192.0.2.2"), rrset("old", "DNAME", "new")
+    log.do(ChangeZone(ZONE, tuple(map(PutRRset, rrsets))))
+    (plan,) = desired_rrsets(log.state, target(records="all"), log.state.index, again=[from_text(name, ZONE)])
+    expected_keys = {(from_text(owner, ZONE), type_) for owner, type_ in expected.items()}
+    assert {desired.key for desired in plan.rrsets} == expected_keys
+
+
+def test_changed_glue_comes_with_its_delegation() -> None:
+    log = Log(TARGET.put(target(records="all")), zones=True)
+    rrsets = rrset("sub", "NS", "ns.sub"), rrset("ns.sub", "A", "192.0.2.2")
+    log.do(*(ChangeZone(ZONE, (PutRRset(added),)) for added in rrsets))
+    assert desired_of(log, log.state.index - 1).keys() == {(added.name, added.type) for added in rrsets}
 
 
 def apply_steps(log: Log, changes: Any) -> None:
@@ -384,4 +446,5 @@ def test_zone_without_history_is_searched_once() -> None:
     assert zone_change_index(zone) == 7
     msgspec.structs.force_setattr(zone.nodes[WWW], "index", 8)  # a second search would find this
     assert zone_change_index(zone) == 7
-    assert zone_change_index(new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], 9)) == 9
+    for index in range(9, 99):  # some of these zones get the memory address of an earlier one
+        assert zone_change_index(new_zone(ZONE, [make_rrset(WWW, A, 60, [b"1234"])], index)) == index

@@ -685,6 +685,7 @@ def test_push_targets_and_plans_ignore_generated_records() -> None:
     for since in (0, cluster.state.index - 1):
         (plan,) = desired_rrsets(cluster.state, target, since)
         assert {each.type for each in plan.rrsets} == {A}
+        assert from_text("new", ZONE) in {desired.name for desired in plan.rrsets}
     wanted = PutZone(ZONE, SETTINGS, (rrset("new", "A", "192.0.2.1"),))
     assert {each.kind for each in make_plan(cluster.state, DesiredState((wanted,), (), ())).differences} == {
         "target"

@@ -247,6 +247,7 @@ nav:
       - development/formats.md
       - development/testing.md
       - development/simulations.md
+      - development/mutation-testing.md
       - development/specialized-tests.md
       - development/writing-guides.md
       - development/releases.md

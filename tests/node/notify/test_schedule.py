@@ -69,15 +69,8 @@ def test_next_step(
 
 
 def test_wait_after_failures_doubles_up_to_five_minutes() -> None:
-    assert [back_off_s(failures, SETTINGS) for failures in (0, 1, 2, 3, 8, 9, 9999)] == [
-        0,
-        2,
-        4,
-        8,
-        256,
-        300,
-        300,
-    ]
+    waits_s = [back_off_s(failures, SETTINGS) for failures in (0, 1, 2, 3, 8, 9, 9999)]
+    assert waits_s == [0, 2, 4, 8, 256, 300, 300]
 
 
 @pytest.mark.parametrize(("receiver", "size_max"), [(HOOK, 1), (PEOPLE, SETTINGS.batch_max)])

@@ -28,6 +28,7 @@ PERIOD_S = 1.0
 TIMES_MAX = 500
 """Maximum number of probe times per period. If there are more, a sample is sent with its rate."""
 RESOLVE_EVERY_S = 60.0
+_IPV4_LOOPBACK = (socket.AF_INET, "127.0.0.1")
 
 
 class Statsd:
@@ -133,7 +134,9 @@ class Statsd:
             return
         faults.end("statsd_unknown")
         self._is_resolved = True
-        family, address = addresses[0]
+        # On Debian, localhost is ::1 first, but most StatsD servers listen only on IPv4. For other names, the resolver
+        # knows best: this machine may have no IPv4 route.
+        family, address = _IPV4_LOOPBACK if _IPV4_LOOPBACK in addresses else addresses[0]
         if self._address is None or self._address[0] != family:
             self.close()
             self._socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.soak.figures import SAMPLES_MIN, WARM_UP_WRITES, Sample, compare_samples, read_usage
+from tests.support.gvisor import skip_under_gvisor
 
 STEADY = Sample(
     WARM_UP_WRITES, main_mb=100, workers_mb=20, files=60, threads=12, cpu_ms_per_write=20, achieved_share=0.95
@@ -51,6 +52,7 @@ def test_short_run_does_not_pass() -> None:
     assert complaints([STEADY] * SAMPLES_MIN) == []
 
 
+@skip_under_gvisor("does not report the memory of a process as Linux does")
 def test_usage_of_a_process_is_read() -> None:
     start_s = time.process_time()
     usage = read_usage(os.getpid())

@@ -18,6 +18,7 @@ import secrets
 import time
 import weakref
 from collections import deque
+from contextlib import suppress
 from itertools import compress
 
 from node.dns.table import layout
@@ -128,7 +129,8 @@ class Heap:
                 # Release whole pages only: the first and the last may be shared with other blocks.
                 first = -(-offset // mmap.PAGESIZE) * mmap.PAGESIZE
                 last = (offset + size) // mmap.PAGESIZE * mmap.PAGESIZE
-                self.buffer.madvise(mmap.MADV_REMOVE, first, last - first)
+                with suppress(OSError):  # older versions of gVisor cannot; the block is reused all the same
+                    self.buffer.madvise(mmap.MADV_REMOVE, first, last - first)
             else:
                 self.free_bytes += size
             self._free.setdefault(size, []).append(offset)

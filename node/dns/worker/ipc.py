@@ -22,6 +22,7 @@ FORMAT = 11
 """Version of these messages; increase it with every change.
 
 ``HELLO``, ``PING`` and ``STOP`` must stay as they are: the next version uses them to replace the workers of this one.
+A new field in ``HELLO`` is no change, because other versions ignore it.
 """
 SOCKET_NAME = "workers.sock"
 MESSAGE_BYTES_MAX = 65_535 + 256

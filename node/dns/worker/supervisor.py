@@ -289,6 +289,10 @@ class Supervisor:
     def _slot_for(self, link: socket.socket, hello: dict[str, object], fds: list[int]) -> WorkerSlot | None:
         """Return the slot of a worker that connects, or None."""
         pid = ipc.peer_credentials(link)[0]
+        if pid == os.getpid():
+            # Older versions of gVisor name the caller instead of the other end, so we must believe the worker there.
+            # Linux never names this process, because it does not connect to itself.
+            pid = int(str(hello["pid"]))
         if hello.get("identity") != self._identity:
             return None
         # A version is "format of the messages.format of the table.checksum of the code".

@@ -153,6 +153,7 @@ class UdpWorker:
             hello = {
                 "version": ipc.version(),
                 "number": self._number,
+                "pid": os.getpid(),
                 "identity": self._identity,
                 "ready": self._table is not None,
             }

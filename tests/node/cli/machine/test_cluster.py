@@ -23,6 +23,7 @@ from node.cli.machine.local_cluster import LocalCluster
 from node.config.reader import _find_local_secret, load
 from node.dns.worker.process import start_ticks
 from tests.support.cli.results import Qdns
+from tests.support.gvisor import skip_under_gvisor
 from tests.support.ports import free_ports
 from tests.support.sleeps import replace_sleep
 
@@ -241,6 +242,7 @@ time.sleep(60)"""
     socket.create_server(("127.0.0.1", port)).close()
 
 
+@skip_under_gvisor("does not show in /proc that a process outlives its main thread")
 def test_process_runs_until_its_last_thread_has_ended(tmp_path: Path) -> None:
     """After SIGKILL, the main thread may be a zombie while another thread still has the sockets."""
     code = """import ctypes, threading, time
@@ -347,6 +349,7 @@ def test_signal_stops_all_nodes_in_foreground(
     assert pids(cluster) == [None, None]
 
 
+@skip_under_gvisor("sends no SIGHUP when a terminal closes")
 def test_closing_the_terminal_stops_all_nodes(cluster: LocalCluster, folder: Path) -> None:
     window, terminal = os.openpty()
     # The kernel sends SIGHUP only to a process that has this terminal as its controlling one.

@@ -7,6 +7,8 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from node.dns.table import layout
 from node.dns.table.heap import Heap, Slots
 from node.state.state import Changed
@@ -15,6 +17,7 @@ from node.zone.rrset import make_rrset
 from node.zone.zone import Replacement, with_changes
 from tests.support.dns.answer_table import AnswerTable, packet
 from tests.support.dns.zones import zones
+from tests.support.gvisor import skip_under_gvisor
 
 READER = """
 import sys
@@ -89,8 +92,10 @@ def test_block_is_reused_after_last_reader() -> None:
     heap.close()
 
 
-def test_address_space_of_large_blocks_is_reused() -> None:
+@pytest.mark.parametrize("advice", [mmap.MADV_REMOVE, -1], ids=["pages are released", "the kernel refuses"])
+def test_address_space_of_large_blocks_is_reused(monkeypatch: pytest.MonkeyPatch, advice: int) -> None:
     """The list of thousands of zones is such a block, and each new zone makes it longer."""
+    monkeypatch.setattr(mmap, "MADV_REMOVE", advice)
     heap = Heap()
     offset = heap.put(bytes(5 * 2**18))
     heap.retire(offset)
@@ -136,6 +141,7 @@ def test_slots_grow_and_reuse_deleted_entries() -> None:
     heap.close()
 
 
+@skip_under_gvisor("counts the holes of a file as used blocks")
 def test_new_table_uses_little_memory() -> None:
     heap = Heap()
     assert os.fstat(heap.fd).st_size == layout.MAPPED_BYTES

@@ -30,6 +30,7 @@ from tests.support.dns.answer_table import packet
 from tests.support.dns.tcp_worker import Served, serve
 from tests.support.dns.tls import certificate_name, server_context
 from tests.support.dns.workers import WWW, MainProcess, expected, free_address, running, until, until_answers
+from tests.support.gvisor import skip_under_gvisor
 from tests.support.repository import ROOT
 
 pytestmark = pytest.mark.usefixtures("reader")
@@ -217,7 +218,11 @@ def test_blocking_relay_does_not_block_the_main_process(tmp_path: Path) -> None:
     serve(tmp_path, test)
 
 
-@pytest.mark.parametrize("messages", [[b"E"], [b"P", b""], [b"Q{}"]], ids=range(3))
+@pytest.mark.parametrize(
+    "messages",
+    [[b"E"], pytest.param([b"P", b""], marks=skip_under_gvisor("does not deliver an empty message")), [b"Q{}"]],
+    ids=range(3),
+)
 def test_tcp_worker_leaves_no_descriptors_behind(tmp_path: Path, messages: list[bytes]) -> None:
     """Each of these messages ends it."""
 
@@ -257,6 +262,46 @@ def test_silent_connections_do_not_keep_other_workers_out(tmp_path: Path) -> Non
                     registration._accept()
                 kill(slot)
                 await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+
+    asyncio.run(scenario())
+
+
+def test_worker_is_accepted_if_the_kernel_names_the_caller(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Older versions of gVisor do that."""
+    monkeypatch.setattr(ipc, "peer_credentials", lambda _: (os.getpid(), os.geteuid()))
+
+    async def scenario() -> None:
+        main = MainProcess(tmp_path)
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            assert main.workers.slots[0].link is not None
+
+    asyncio.run(scenario())
+
+
+def test_process_cannot_claim_the_id_of_a_worker(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        main = MainProcess(tmp_path)
+        async with running(main, free_address()) as client:
+            await until_answers(client, packet(WWW, 1), expected(main, packet(WWW, 1)))
+            supervisor = main.workers._supervisor
+            slot = supervisor.slots[0]
+            supervisor._unlink(slot)
+            hello = {
+                "version": ipc.version(),
+                "number": slot.number,
+                "pid": slot.pid,
+                "identity": supervisor._identity,
+                "ready": True,
+            }
+            ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            with ours, theirs, pytest.MonkeyPatch.context() as patch:
+                patch.setattr(ipc, "peer_credentials", lambda _: (os.getppid(), os.geteuid()))
+                assert supervisor._slot_for(ours, hello, []) is None
+                patch.setattr(ipc, "peer_credentials", lambda _: (slot.pid, os.geteuid()))
+                assert supervisor._slot_for(ours, hello, []) is slot
 
     asyncio.run(scenario())
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from node.daemon.conditions import DISK_FREE_BYTES_MIN, DISK_FREE_SHARE_MIN
 from tests.support.documents import ROOT, blocks
 from tests.support.shell import Shell
 
@@ -13,13 +14,39 @@ pytestmark = [pytest.mark.live, pytest.mark.xdist_group("fixed ports")]
 FOLDER = "/var/backups/quorumdns"
 
 
+def backup_command(folder: Path, total_bytes: int, free_bytes: int) -> str:
+    """Return the command of the backup unit for another folder, on a disk for which ``df`` reports these sizes."""
+    unit = (ROOT / "deploy" / "quorumdns-backup.service").read_text().replace("\\\n", " ")
+    (command,) = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)
+    for old, new in {"/usr/bin/qdns": "qdns", FOLDER: str(folder), "%%": "%", "$$": "$"}.items():
+        command = command.replace(old, new)
+    df = folder / "df"
+    df.write_text(f'#!/bin/sh\ncase "$2" in *=size) echo {total_bytes};; *=avail) echo {free_bytes};; esac\n')
+    df.chmod(0o755)
+    return f'PATH="{folder}:$PATH" {command}'
+
+
 @pytest.mark.safety
-def test_backup_of_the_systemd_unit(shell: Shell, tmp_path: Path) -> None:
-    unit = (ROOT / "deploy" / "quorumdns-backup.service").read_text()
-    (start,) = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)
-    shell(start.replace("/usr/bin/qdns", "qdns").replace(FOLDER, str(tmp_path)).replace("%%", "%"))
-    (backup,) = tmp_path.glob("*.qdns")
+@pytest.mark.parametrize("total_bytes", [10**9, 10**12])
+def test_backup_of_the_systemd_unit(shell: Shell, tmp_path: Path, total_bytes: int) -> None:
+    """It leaves twice the space at which ``disk_low`` warns, and otherwise fails without deleting anything."""
+    reserve_bytes = int(2 * min(DISK_FREE_BYTES_MIN, DISK_FREE_SHARE_MIN * total_bytes))
+    folder = tmp_path / "backups"
+    folder.mkdir()
+
+    def fail_without_space() -> str:
+        return shell(f"! {backup_command(folder, total_bytes, reserve_bytes + 100)} 2>&1")
+
+    assert "file too large" in fail_without_space()
+    assert [path.name for path in folder.iterdir()] == ["df"]
+
+    shell(backup_command(folder, total_bytes, reserve_bytes + 10**6))
+    (backup,) = folder.glob("*.qdns")
     assert "verified" in shell(f"qdns backup verify {backup}")
+
+    content = backup.read_bytes()
+    assert f"would leave less than {reserve_bytes // 1024**2} MiB free" in fail_without_space()
+    assert backup.read_bytes() == content
 
 
 @pytest.mark.safety

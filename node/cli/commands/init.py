@@ -424,6 +424,7 @@ def _create_first_node(
             say(f"  {join_command(machine.api, token)}{_rehearsal_options(machine, installation, number)}")
     say("")
     _show_setup_link(session, installation.directory, machine.name, machine.api, setup_code)
+    installation.enable_backups(session.out, is_started=not options.no_start)
     say(f"Keep a copy of {installation.directory / 'secrets/encryption'} with your backups.")
     _end_attempt(session, installation.directory)
 

@@ -207,6 +207,7 @@ def join(
         installation.show_dns_addresses(session.out)
     else:
         _show_joined(session, installation, name)
+    installation.enable_backups(session.out, is_started=not options.no_start)
 
 
 def _read_token(session: Session, text: str | None) -> JoinTokenText:

@@ -26,7 +26,7 @@ from node.cli.machine.init_attempt import INIT_ATTEMPT
 from node.cli.machine.stored_data import empty_data_dir
 from node.cli.machine.systemd import SERVICE, is_run_by_systemd, systemctl
 from node.cli.options import combine_options
-from node.cli.output import Printer
+from node.cli.output import Printer, write_stderr
 from node.config.errors import ConfigError
 from node.config.machine import LocalMachine
 from node.config.model import Config
@@ -53,7 +53,8 @@ ADMIN_TOKEN: Final = "admin-token"  # noqa: S105 - a file name
 """The file with the first token. It is outside ``secrets``, because every node gets that folder."""
 HOME: Final = SEARCH[1].parent
 DATA_HOME: Final = Path("/var/lib/quorumdns")
-"""The name of the systemd unit, and of its user."""
+BACKUP_HOME: Final = Path("/var/backups/quorumdns")
+BACKUP_TIMER: Final = f"{SERVICE}-backup.timer"
 START_TIMEOUT_S: Final = 120.0
 LEADER_TIMEOUT_S: Final = 30.0
 """Seconds within which a running node must hear from the leader."""
@@ -226,6 +227,33 @@ class Installation:
         out.line("It runs in the background, and does not start again after a reboot.")
         out.line(f"  stop:  qdns cluster down{self.config_option}")
         out.line(f"  start: {self.start_command}")
+
+    def enable_backups(self, out: Printer, *, is_started: bool) -> None:
+        """Enable the hourly backups of a voter if their timer and folder exist, and print the result.
+
+        If the node is not started, this only prints the command, because each backup would fail.
+        """
+        has_timer = (
+            self.uses_systemd and BACKUP_HOME.is_dir() and systemctl("cat", BACKUP_TIMER).returncode == 0
+        )
+        if not has_timer or check_config(self.config_path.read_text(), self.directory).node.role != "voter":
+            return
+        command = f"systemctl enable --now {BACKUP_TIMER}"
+        if any(BACKUP_HOME.glob("*.qdns")):
+            state = systemctl("is-enabled", BACKUP_TIMER).stdout.strip()
+            out.line(
+                f"The backup timer stays {state}, because {BACKUP_HOME} already has backups. "
+                "They may be all that is left of a cluster, and the timer overwrites its files within a week."
+            )
+            out.line(f"Copy them to another machine, and then make sure that it runs: {command}")
+            return
+        if not is_started:
+            out.line(f"When the node runs, turn on hourly backups: {command}")
+        elif systemctl("enable", "--now", BACKUP_TIMER).returncode == 0:
+            out.line(f"Hourly backups to {BACKUP_HOME} are turned on.")
+        else:
+            write_stderr(f"warning: hourly backups could not be turned on; to see why, run: {command}")
+        out.line(f"Copy the backups and {HOME} to another machine regularly; a restore needs both.")
 
     def machine(self, options: MachineOptions, detect_address: Callable[[], str]) -> LocalMachine:
         """Return the node that the options describe. Raises ``Failure``."""

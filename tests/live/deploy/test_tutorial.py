@@ -161,6 +161,21 @@ def wait_until_healthy(node: Machine) -> None:
     wait_until(lambda: "exit" not in node("qdns status || echo exit $?"), "the cluster is healthy", 300, 1)
 
 
+def check_backup_timer(node: Machine) -> None:
+    assert node("systemctl is-enabled quorumdns-backup.timer") == "enabled\n"
+    assert node("systemctl is-active quorumdns-backup.timer") == "active\n"
+    assert ".qdns" in node("systemctl start quorumdns-backup; ls /var/backups/quorumdns")
+
+
+def check_backup_on_a_full_disk(node: Machine) -> None:
+    folder = "/var/backups/quorumdns"
+    node(f"mount -t tmpfs -o size=10m tmpfs {folder}; fallocate -l 9m {folder}/other")
+    node("! systemctl start quorumdns-backup")
+    assert "less than 2 MiB free" in node("journalctl --sync; journalctl -u quorumdns-backup")
+    assert node(f"ls -A {folder}") == "other\n"
+    node(f"umount {folder}")
+
+
 def with_token(command: str, printed: str) -> list[str]:
     """Return the join commands in an output. They must be the page's command, but for the token."""
     commands = re.findall(re.escape(command).replace("TOKEN", r"\S+") + "$", printed, re.MULTILINE)
@@ -251,6 +266,10 @@ def test_tutorial(package: Path, debian: Path, tmp_path: Path, has_systemd: bool
         ns2(second_join)
         assert "3 voters" in ns3(third_join)
         wait_until_healthy(ns3)
+        if has_systemd:
+            for node in nodes.values():
+                check_backup_timer(node)
+            check_backup_on_a_full_disk(ns2)
 
         (create_zone, create_service), (dig,) = steps("2. Create the domain")
         printed = ns1(create_zone)

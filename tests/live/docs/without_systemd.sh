@@ -8,6 +8,7 @@ systemctl() {
     "start quorumdns" | "enable --now quorumdns") qdns cluster up --detach >/dev/null ;;
     "restart quorumdns") systemctl stop quorumdns && systemctl start quorumdns ;;
     "reload quorumdns") kill -HUP "$(cat /var/lib/quorumdns/*.pid)" ;;
+    "enable --now quorumdns-backup.timer") ;; # make check-deploy tests the timer
     *) return 1 ;;
     esac
 }

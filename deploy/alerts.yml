@@ -194,12 +194,14 @@ groups:
           summary: "the nodes have {{ $value }} different configurations"
           description: "Compare cluster.toml on the nodes."
 
+      # A node forgets its last backup when it restarts, so we look back two days. If no node has reported one in that time,
+      # the rule fires if nodes run now and already ran then, which spares a new cluster.
       - alert: QuorumdnsBackupStale
-        expr: time() - max(qdns_backup_last_success_timestamp_seconds) > 2 * 86400
+        expr: (count(qdns_backup_last_success_timestamp_seconds) or (count(qdns_build_info) and count(last_over_time(qdns_build_info[1h] offset 2d)))) unless time() - max(max_over_time(qdns_backup_last_success_timestamp_seconds[2d])) <= 2 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "the latest backup is {{ $value | humanizeDuration }} old"
-          description: "Run: systemctl status quorumdns-backup.timer"
+          summary: "the cluster has had no backup for more than two days"
+          description: "Check or set up the job that runs qdns backup create. With the Debian package, run on a voter: systemctl status quorumdns-backup.timer quorumdns-backup.service"
 
       - alert: QuorumdnsNotificationsFailing
         expr: max by (receiver) (qdns_notification_consecutive_failures) > 5

@@ -1,5 +1,6 @@
 """The Prometheus alert rules."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -177,3 +178,35 @@ def test_alert_on_several_series_fires(
             f"        exp_samples: [{{labels: '{{}}', value: {firing}}}]\n"
         )
         promtool("test", "rules", str(test))
+
+
+BACKUP_HISTORIES = {
+    "never a backup": ("1x72", [], 1),
+    "a new cluster": ("_x30 1x42", [], 0),
+    "no node runs any more": ("1x60", [], 0),
+    "hourly backups": ("1x72", ["0+3600x72"], 0),
+    "a restart after the last backup": ("1x72", ["0+3600x70"], 0),
+    "a restart, and an old backup of another node": ("1x72", ["0+3600x70", "0x72"], 0),
+    "the machine with the timer was replaced": ("1x72", ["0+3600x20"], 1),
+    "the timer has stopped": ("1x72", ["3600x72"], 1),
+}
+"""Hourly samples of three days: when nodes ran, and the times of each node's last backup. Then the number of alerts."""
+
+
+@with_promtool
+@pytest.mark.parametrize("history", BACKUP_HISTORIES)
+def test_alert_on_missing_backups(tmp_path: Path, history: str) -> None:
+    running, backups, alert_count = BACKUP_HISTORIES[history]
+    series = [{"series": "qdns_build_info", "values": running}]
+    for number, values in enumerate(backups):
+        name = f'qdns_backup_last_success_timestamp_seconds{{instance="ns{number}"}}'
+        series.append({"series": name, "values": values})
+    expectation = {
+        "expr": 'count(ALERTS{alertname="QuorumdnsBackupStale",alertstate="firing"}) or vector(0)',
+        "eval_time": "72h",
+        "exp_samples": [{"labels": "{}", "value": alert_count}],
+    }
+    test = {"interval": "1h", "input_series": series, "promql_expr_test": [expectation]}
+    path = tmp_path / "test.yml"
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "1h", "tests": [test]}))
+    promtool("test", "rules", str(path))

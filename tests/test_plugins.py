@@ -42,6 +42,19 @@ def test_skip_fails_only_if_forbidden(kind: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.release
+@pytest.mark.parametrize(("reason", "last_line"), [("missing", "there is no C compiler"), ("", "1 passed")])
+def test_run_ends_with_the_cause_of_skipped_reader_tests(reason: str, last_line: str, tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(
+        "from node.dns.worker import native\n"
+        f"native.rejection_reason = lambda: {reason!r}\n"
+        "def test_it(reader): pass\n"
+    )
+    done = run_pytest("compiled_reader", tmp_path, PATH="", CC="")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert last_line in done.stdout.splitlines()[-1]
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("kind", MEMORY_FILES)
 def test_only_a_leaked_memory_file_fails(kind: str, tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(

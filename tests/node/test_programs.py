@@ -4,10 +4,11 @@ import asyncio
 import contextlib
 import os
 import socket
-from pathlib import Path
 from subprocess import PIPE, STDOUT
 
+from node.util import threads
 from node.util.programs import read_output, running_program
+from tests.support.probe.faulty_servers import descriptors
 from tests.support.wait import wait_until
 
 
@@ -56,9 +57,9 @@ def test_descriptors_are_closed_when_the_caller_is_cancelled() -> None:
         task.cancel()
         await asyncio.wait([task])
 
-    asyncio.run(cancel_after(0))  # libuv opens some descriptors once
-    before = len(list(Path("/proc/self/fd").iterdir()))
-    for turns in range(1, 10):
+    before = descriptors()
+    for turns in range(10):
         asyncio.run(cancel_after(turns))
-    # A thread discards a program that starts after the cancellation.
-    wait_until(lambda: len(list(Path("/proc/self/fd").iterdir())) <= before, "the descriptors are closed")
+        # A thread discards a program that starts after the cancellation.
+        wait_until(lambda: "sleep" not in threads._abandoned, "the start has ended")
+    wait_until(lambda: descriptors() <= before, "the descriptors are closed")

@@ -1,9 +1,7 @@
 """``qdns run`` and ``qdns dev`` pass their options to the node."""
 
-import gc
 import shutil
 import socket
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +25,7 @@ def _free_ports(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(name="arguments")
-def fixture_arguments(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
+def fixture_arguments(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """Arguments of a fake node that becomes ready and ends with exit code 70."""
     arguments: list[Any] = []
 
@@ -40,8 +38,7 @@ def fixture_arguments(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Any]]:
 
     monkeypatch.setattr("node.daemon.run.run", run)
     monkeypatch.setattr("node.daemon.run.run_dev", run)
-    yield arguments
-    gc.enable()
+    return arguments
 
 
 def test_run(qdns: Qdns, arguments: list[Any]) -> None:

@@ -75,6 +75,7 @@ def answerer(request: pytest.FixtureRequest) -> Answerer:
     return Answerer(is_compiled=request.param == "compiled reader")
 
 
+@pytest.mark.usefixtures("reader")
 def test_both_languages_have_one_layout() -> None:
     library = load_library()
     assert library is not None

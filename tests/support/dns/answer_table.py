@@ -2,12 +2,13 @@
 
 import struct
 from collections.abc import Mapping
+from unittest import SkipTest
 
 from node.dns.query import Query
 from node.dns.query_types import Send, View
 from node.dns.respond import respond
 from node.dns.table.writer import TableWriter
-from node.dns.worker.native import NativeReader
+from node.dns.worker.native import NativeReader, rejection_reason
 from node.state.state import Changed
 from node.zone.name import Name
 from node.zone.zone import Zone
@@ -17,9 +18,11 @@ LOOPBACK = b"\x7f\x00\x00\x01"
 
 
 class AnswerTable:
-    """A table writer, the compiled reader, and the zones that they serve."""
+    """A table writer, the compiled reader, and the zones that they serve. Skips the test without that reader."""
 
     def __init__(self, zones: Mapping[Name, Zone]) -> None:
+        if reason := rejection_reason():
+            raise SkipTest(reason)  # not pytest.skip, because benchmarks also use this class
         self.zones = dict(zones)
         self.native = NativeReader()
         self.words = self.native.line

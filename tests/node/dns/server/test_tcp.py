@@ -16,7 +16,7 @@ import trustme
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import Messages, StreamListeners, StreamSettings
 from node.dns.sockets import open_stream, read_address
-from node.dns.worker.native import StreamReader, load_library
+from node.dns.worker.native import StreamReader
 from node.util.tls import TlsProtocol
 from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.server import framed, read_frame, serve, until
@@ -123,8 +123,6 @@ def test_connection_with_transfer_is_not_idle() -> None:
 
 def use_table(server: DnsServer) -> AnswerTable:
     """Let the server answer TCP queries from an answer table, which the caller must keep alive."""
-    if load_library() is None:
-        pytest.skip("the compiled reader was not built")
     table = AnswerTable(server.view().zones)
     reader = StreamReader()
     reader.use_table(table.writer.heap.buffer)

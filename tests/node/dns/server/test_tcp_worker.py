@@ -18,7 +18,6 @@ from node.certificates.files import CertificateFiles
 from node.dns.server import tcp_supervisor
 from node.dns.server.tcp import Messages
 from node.dns.worker import ipc, stats
-from node.dns.worker.native import load_library
 from node.dns.worker.policy import Policy
 from tests.support.dns.answer_table import AnswerTable
 from tests.support.dns.server import framed, read_frame, until
@@ -26,7 +25,7 @@ from tests.support.dns.tcp_worker import HOST, WWW, Served, serve
 from tests.support.dns.tls import certificate_name, client_context, server_context
 from tests.support.dns.zones import zones
 
-pytestmark = pytest.mark.skipif(load_library() is None, reason="the compiled reader was not built")
+pytestmark = pytest.mark.usefixtures("reader")
 
 
 def test_new_connections_are_answered_while_the_main_process_is_blocked(tmp_path: Path) -> None:

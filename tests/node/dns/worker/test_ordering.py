@@ -16,6 +16,8 @@ import pytest
 from scripts import build_native
 from tests.support.repository import ROOT
 
+pytestmark = pytest.mark.usefixtures("reader")
+
 _DATA_RACE = 66
 """The sanitizer's exit code."""
 

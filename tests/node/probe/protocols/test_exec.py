@@ -12,6 +12,7 @@ from node.dns.worker.process import start_ticks
 from node.health.check import Check
 from node.probe.checks import ProbeResources, run
 from node.probe.deadline import Deadline
+from node.util import threads
 from node.util.programs import read_output
 from node.zone.name import from_text
 from tests.support.probe import faulty_servers
@@ -151,6 +152,7 @@ def test_cancelled_start_leaves_no_process(tmp_path):
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
+            await eventually(lambda: argv[0] not in threads._abandoned)  # or slow starts exceed ABANDONED_MAX
         pids = pid_file.read_text().split() if pid_file.exists() else []
         await eventually(lambda: not any(start_ticks(int(pid)) for pid in pids))
 

@@ -6,7 +6,7 @@ They report what receivers reject or ignore, not what could be stricter. Nothing
 import base64
 import re
 from collections.abc import Iterator
-from ipaddress import IPv4Network, IPv6Network
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from itertools import islice
 from typing import NamedTuple
 
@@ -48,6 +48,10 @@ class SpfMechanism(NamedTuple):
     def allows(self) -> bool:
         """Whether a sender that matches it passes."""
         return not self.term.startswith(("-", "~", "?"))
+
+    def covers(self, address: bytes) -> bool:
+        """Return whether this is an ``ip4`` or ``ip6`` whose network has the address of an A or AAAA record."""
+        return self.name in ("ip4", "ip6") and ip_address(address) in ip_network(self.target, strict=False)
 
 
 def read_spf_mechanisms(rrset: RRset) -> list[SpfMechanism]:

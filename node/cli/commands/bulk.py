@@ -45,6 +45,7 @@ def replace_records(
 
     Shows the changes and asks for confirmation. Up to 10,000 RRsets change at once: all of them, or none.
     Services, leased records and zones that are signed elsewhere are listed, but not changed.
+    So are SPF records whose ip4: or ip6: covers the old address but not the new one.
     """
     body: Json = {"type": type_, "data": old, "new_data": new, "zone": zone, "name": name}
     return _change(session, body)

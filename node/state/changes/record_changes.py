@@ -1,19 +1,25 @@
 """Plan one change of many records in all zones."""
 
-from collections.abc import Callable, Container, Sequence
-from itertools import chain
+from collections.abc import Callable, Container, Iterator, Sequence
+from ipaddress import ip_address
+from itertools import chain, islice
 
 import msgspec
 
 from node.health.selection import SERVICE_TYPES
 from node.state.apply.signing import is_kept
 from node.state.changes.plan import Plan, PlanBuilder, record_name
+from node.state.changes.plan_difference import PlanDifference
 from node.state.state import State, is_read_only, why_read_only
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
+from node.zone.mail_records import read_spf_mechanisms
 from node.zone.name import Name, format_name, sort_key
-from node.zone.rrset import AAAA, DS, NS, SOA, A, RRset, lowercase_names, rdata_to_text, with_rdatas
+from node.zone.rrset import AAAA, DS, NS, SOA, TXT, A, RRset, lowercase_names, rdata_to_text, with_rdatas
 from node.zone.zone import Zone, sort_names
+
+SPF_RECORDS_LISTED_MAX = 30
+"""A longer list would push the changes themselves out of a preview."""
 
 Pair = tuple[RRset | None, RRset | None]
 """An RRset as it is and as it should be; None if there is none."""
@@ -78,7 +84,8 @@ def plan_change(
         return not selected.names or pattern.matches(format_name(name))
 
     _keep_services(builder, selected, is_named)
-    for apex in sort_names(state.zones) if selected.zone is None else (selected.zone,):
+    apexes = list(sort_names(state.zones)) if selected.zone is None else [selected.zone]
+    for apex in apexes:
         zone = state.zones[apex]
         pairs: list[tuple[RRset, RRset]] = []
         for name, node in zone.nodes.items():
@@ -90,6 +97,8 @@ def plan_change(
                         pairs.append((rrset, after))
         pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
         builder.add_zone(zone, pairs)
+    if selected.type in (A, AAAA) and selected.rdata and rdata:
+        _keep_spf_records(builder, apexes, selected.rdata, rdata)
     return builder.finish()
 
 
@@ -122,3 +131,36 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
         has_address = address is None or any(endpoint.key == address for endpoint in service.endpoints)
         if has_address and selected.zone in (None, service.zone) and is_named(fqdn):
             builder.keep("service", format_name(fqdn), f"change it with: qdns service edit {format_name(fqdn)}")
+
+
+def _keep_spf_records(builder: PlanBuilder, apexes: Sequence[Name], old: bytes, new: bytes) -> None:
+    """List the SPF records with a term that covers the old address but not the new one.
+
+    The pattern of names does not apply, because the SPF record of a mail server is usually at another name.
+    """
+    outdated = _iter_outdated_spf_terms(builder, apexes, old, new)
+    reasons = [
+        (name, f"its SPF term {term} stays, and does not cover {ip_address(new)}; edit it by hand")
+        for name, term in islice(outdated, SPF_RECORDS_LISTED_MAX)
+    ]
+    advice = f"this SPF record stays too, and there may be more; see: qdns find TXT {ip_address(old)}"
+    reasons += [(name, advice) for name, _ in islice(outdated, 1)]
+    # They come first, because a long preview is cut off. They do not count towards the limit of a plan.
+    builder.differences[:0] = [
+        PlanDifference("left", "record", record_name(name, TXT), why) for name, why in reasons
+    ]
+
+
+def _iter_outdated_spf_terms(
+    builder: PlanBuilder, apexes: Sequence[Name], old: bytes, new: bytes
+) -> Iterator[tuple[Name, str]]:
+    """Yield the name and the first outdated term of each SPF record, in the same order on every node."""
+    for apex in apexes:
+        terms: dict[Name, str] = {}
+        for name, node in builder.state.zones[apex].nodes.items():
+            builder.pause()
+            rrset = node.get(TXT)
+            for mechanism in read_spf_mechanisms(rrset) if rrset else ():
+                if mechanism.covers(old) and not mechanism.covers(new):
+                    terms.setdefault(name, mechanism.term)
+        yield from ((name, terms[name]) for name in sort_names(terms))

@@ -6,17 +6,18 @@ from typing import Any
 import pytest
 
 from node.state import draft
-from node.state.changes import staging
+from node.state.apply import tokens
+from node.state.changes import record_changes, staging
 from node.state.model.command import BatchCommand, ChangeZone, PutZone
-from node.state.model.command_types import LeaseRequest, PutRRset, SignZone
+from node.state.model.command_types import ApiToken, LeaseRequest, PutRRset, SignZone
 from node.zone.lease import LeaseKey
-from node.zone.name import format_name, from_text
+from node.zone.name import Name, format_name, from_text
 from node.zone.rrset import A, make_rrset
 from tests.support.api.fake_cluster import KEYRING, SETTINGS, ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden, send
 from tests.support.api.pages import text
 from tests.support.api.rrsets import rrset
-from tests.support.api.tokens import ADMIN, SECRET, bearer, body
+from tests.support.api.tokens import ADMIN, SECRET, bearer, body, digest_of
 
 OLD = "192.0.2.80"
 NEW = "192.0.2.81"
@@ -100,6 +101,75 @@ def test_records_that_stay(api: Api) -> None:
         "leased.example.org A": "it is leased",
     }
     assert len(plan["changes"]) == 2
+
+
+def put_txt(api: Api, zone: Name, data: str = f'"v=spf1 ip4:{OLD} -all"') -> None:
+    api.cluster.do(ChangeZone(zone, (PutRRset(rrset(format_name(zone), "TXT", data)),)))
+
+
+def list_unchanged(api: Api, headers: Any = None, **change: Any) -> list[str]:
+    changes = post(api, "plan", headers, **change).json()["changes"]
+    return [row["name"] for row in changes if row["change"] == "left"]
+
+
+@pytest.mark.parametrize(
+    ("data", "old", "new", "is_listed"),
+    [
+        ('"v=spf1 mx ip4:192.0.2.80 -all"', OLD, NEW, True),
+        ('"V=SPF1 +IP4:192.0.2.80/32"', OLD, NEW, True),
+        ('"v=spf1 -ip4:192.0.2.80 mx"', OLD, NEW, True),
+        ('"v=spf1 ip4:192.0." "2.80"', OLD, NEW, True),
+        ('"v=spf1 ip6:2001:DB8:0::80"', "2001:db8::80", "2001:db8::81", True),
+        ('"v=spf1 ip4:192.0.2.1/24"', OLD, "198.51.100.8", True),
+        ('"v=spf1 ip4:192.0.2.0/24"', OLD, NEW, False),
+        ('"v=spf1 ip4:192.0.2.80"', "192.0.2.8", NEW, False),
+        ('"v=spf1 ip4:192.0.2.8 ip4:192.0.2.800 ip6:::192.0.2.80"', OLD, NEW, False),
+        ('"it was ip4:192.0.2.80"', OLD, NEW, False),
+    ],
+)
+def test_outdated_spf_record_is_listed(api: Api, data: str, old: str, new: str, is_listed: bool) -> None:
+    put_txt(api, ZONES[0], data)
+    assert list_unchanged(api, data=old, new_data=new) == (["customer0.test TXT"] if is_listed else [])
+
+
+@pytest.mark.parametrize(
+    ("change", "is_listed"),
+    [
+        (MOVE | {"name": "www.*"}, True),
+        (MOVE | {"zone": "customer1.test"}, False),
+        ({"data": OLD, "new_ttl": 5}, False),
+        ({"type": "CNAME", "data": "old.test.", "new_data": "new.test."}, False),
+    ],
+)
+def test_selection_of_spf_records(api: Api, change: dict[str, Any], is_listed: bool) -> None:
+    put_txt(api, ZONES[0])
+    assert ("customer0.test TXT" in list_unchanged(api, **change)) == is_listed
+
+
+def test_spf_records_of_other_customers_are_not_listed(api: Api) -> None:
+    for zone in ZONES:
+        put_txt(api, zone)
+    token = ApiToken("customer", bytes.fromhex(digest_of(SECRET)), ("write zone=customer1.test",))
+    api.cluster.do(tokens.TOKEN.put(token, force=True))
+    assert list_unchanged(api, bearer(SECRET), **MOVE) == ["customer1.test TXT"]
+
+
+def test_many_spf_records_neither_hide_nor_prevent_changes(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(record_changes, "SPF_RECORDS_LISTED_MAX", 1)
+    monkeypatch.setattr("node.state.changes.plan.DIFFERENCES_MAX", len(ZONES))
+    for zone in ZONES:
+        put_txt(api, zone)
+    changes = post(api, "plan", **MOVE).json()["changes"]
+    assert [row["change"] for row in changes] == ["left"] * 2 + ["changed"] * 3
+    assert changes[1]["text"].endswith(f"there may be more; see: qdns find TXT {OLD}")
+
+
+def test_preview_lists_an_spf_record_when_nothing_else_matches(api: Api) -> None:
+    put_txt(api, ZONES[0])
+    apply(api, **MOVE)
+    shown = text(send(api, "/records", **MOVE).text)
+    assert "Not changed customer0.test TXT" in shown
+    assert f"its SPF term ip4:{OLD} stays, and does not cover {NEW}; edit it by hand" in shown
 
 
 def test_undo_keeps_later_changes(api: Api) -> None:

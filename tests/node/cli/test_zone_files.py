@@ -82,6 +82,15 @@ def test_change_and_undo_of_many_records(run_commands: RunCommands, cluster: Fak
     assert again.out == "no changes\n"
 
 
+def test_replace_lists_an_spf_record_with_the_old_address(run_commands: RunCommands) -> None:
+    Path("example.org.zone").write_text(f'{TEXT}@ TXT "v=spf1 ip4:192.0.2.25 -all"\n')
+    _, replaced = run_commands(
+        "zone import example.org.zone --yes",
+        "record replace A 192.0.2.25 192.0.2.26 --yes",
+    )
+    assert replaced.out.startswith("  ! record example.org TXT   its SPF term ip4:192.0.2.25 stays")
+
+
 def test_zone_name_from_file_name_is_reported(run_commands: RunCommands) -> None:
     Path("example.org.zone").write_text(TEXT)
     guessed, given = run_commands(

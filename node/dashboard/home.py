@@ -35,12 +35,24 @@ ACTIVITY_SHOWN = 8
 PROBLEMS_SHOWN = 100
 _TONES = {"critical": "bad", "warning": "warn", "note": "info"}
 _TONE_ORDER = ("bad", "warn", "info", "", "ok")
+
+
+@dataclass(frozen=True, slots=True)
+class _NextPage:
+    """The page behind the button of a banner."""
+
+    button: str
+    path: str
+    commands: tuple[str, ...]
+    """The beginnings of the commands that show the same, without ``qdns``. The banner leaves those out."""
+
+
 _PAGES_OF_COMMANDS = {
-    "push": ("Open push targets", "/settings/push"),
-    "notify": ("Open notifications", "/settings/notifications"),
-    "class": ("Open client classes", "/settings/classes"),
-    "token": ("Open tokens", "/settings/tokens"),
-    "user": ("Open users", "/settings/users"),
+    "push": _NextPage("Open push targets", "/settings/push", ("push list", "push show")),
+    "notify": _NextPage("Open notifications", "/settings/notifications", ("notify list",)),
+    "class": _NextPage("Open client classes", "/settings/classes", ("class list",)),
+    "token": _NextPage("Open tokens", "/settings/tokens", ("token list",)),
+    "user": _NextPage("Open users", "/settings/users", ("user list",)),
 }
 """The page that replaces a problem's suggested command, by the second word of that command."""
 
@@ -151,9 +163,10 @@ def _iter_banners(status: ClusterStatus, names: set[str]) -> Iterator[ProblemBan
         cause = ""
         if service is not None and problem.code in ("endpoint_down", "service_down", "fail_open"):
             title, text, cause = _describe_failure(problem, service)
-        button, path = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
+        target = _next_page(problem, is_service=service is not None, is_zone=problem.subject in zones)
+        command = "" if join(problem.next[1:]).startswith(target.commands) else join(problem.next)
         yield ProblemBanner(
-            _TONES[problem.severity], title, text, cause, problem.since_at, join(problem.next), button, path
+            _TONES[problem.severity], title, text, cause, problem.since_at, command, target.button, target.path
         )
 
 
@@ -182,19 +195,21 @@ def _describe_failure(problem: StatusProblem, service: ServiceSummary) -> tuple[
     )
 
 
-def _next_page(problem: StatusProblem, *, is_service: bool, is_zone: bool) -> tuple[str, str]:
-    """Return the text and path of a problem's button."""
+def _next_page(problem: StatusProblem, *, is_service: bool, is_zone: bool) -> _NextPage:
     topic = problem.next[1] if len(problem.next) > 1 else ""
     if topic in _PAGES_OF_COMMANDS:
         return _PAGES_OF_COMMANDS[topic]
     if problem.code == "secondary_behind":
-        return "Open secondaries", "/settings/secondaries"
+        return _NextPage("Open secondaries", "/settings/secondaries", ("zone secondaries",))
+    subject = url_part(problem.subject)
     if is_zone and topic == "dnssec":
-        return "Open DNSSEC", f"/zones/{url_part(problem.subject)}/dnssec"
+        return _NextPage("Open DNSSEC", f"/zones/{subject}/dnssec", ("dnssec status", "dnssec ds"))
     if is_zone and (topic == "zone" or not is_service):
-        return "Open zone", f"/zones/{url_part(problem.subject)}"
+        return _NextPage("Open zone", f"/zones/{subject}", ("record list",))
     if is_service:
-        return "Open service", f"/services/{url_part(problem.subject)}"
+        return _NextPage("Open service", f"/services/{subject}", ("service show",))
     if topic == "explain":
-        return "Explain answer", f"/query?name={url_part(problem.subject)}"
-    return ("Open services", "/services") if topic in ("service", "endpoint") else ("Open nodes", "/nodes")
+        return _NextPage("Explain answer", f"/query?name={subject}", ("explain",))
+    if topic in ("service", "endpoint"):
+        return _NextPage("Open services", "/services", ("service list",))
+    return _NextPage("Open nodes", "/nodes", ("node list", "node show"))

@@ -8,10 +8,13 @@ from dataclasses import replace
 import httpx
 import pytest
 
+from node.api_types.times import format_time
+from node.dashboard import home
 from node.dashboard.layout import as_sentence, redirect_with_message, time_since
 from node.dashboard.line_chart import line_chart
 from node.health.service import Endpoint
 from node.monitoring.context import Token
+from node.monitoring.problem_rows import problem_row
 from node.state.model.command import PutEndpoint
 from tests.support.api.fake_cluster import CLOSED_PORT, NOW_MS, WWW, Api, FakeCluster
 from tests.support.api.forms import fields, send
@@ -36,6 +39,30 @@ def test_home_shows_a_failure_once_with_its_cause(api: Api) -> None:
         assert expected in shown, expected
     assert 'href="/services/www.example.org">Open service' in page.text
     assert shown.partition("Recent activity")[2].count("2001:db8::12") == 1
+
+
+@pytest.mark.parametrize(
+    ("command", "subject", "expected"),
+    [
+        ("node show", "ns2", "For 6m Open nodes"),
+        ("node list", "", "For 6m Open nodes"),
+        ("service show", "www.example.org", "For 6m Open service"),
+        ("service list", "", "For 6m Open services"),
+        ("dnssec ds", "example.org", "For 6m Open DNSSEC"),
+        ("push show", "knot", "For 6m Open push targets"),
+        ("explain", "alias.example.org", "For 6m Explain answer"),
+        ("explain", "example.org", "qdns explain example.org · for 6m Open zone"),
+        ("node replace", "ns2", "qdns node replace ns2 · for 6m Open nodes"),
+        ("config show", "", "qdns config show · for 6m Open nodes"),
+    ],
+)
+def test_banner_has_no_command_that_its_page_replaces(
+    api: Api, monkeypatch: pytest.MonkeyPatch, command: str, subject: str, expected: str
+) -> None:
+    since_at = format_time(NOW_MS - 360_000)
+    problem = problem_row("example", "warning", "it fails", f"qdns {command}", subject, since_at=since_at)
+    monkeypatch.setattr(home, "merge_problems", lambda _status: [problem])
+    assert f"It fails. {expected}" in text(api.get("/").text)
 
 
 def test_checklist_ticks_what_is_done(api: Api) -> None:

@@ -29,6 +29,7 @@ sync_api = pytest.importorskip("playwright.sync_api", reason="playwright is miss
 def page_of(server: ApiServer | str, errors: list[str], **options: Any) -> Iterator[Any]:
     """Open a page in a new browser, for a server or its address; console errors are added to ``errors``."""
     address = server if isinstance(server, str) else server.addresses[0]
+    options.setdefault("timezone_id", "UTC")  # pages must not depend on the time zone of the machine
     with sync_api.sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         context = browser.new_context(base_url=f"http://{address}", **options)

@@ -10,7 +10,22 @@ const MESSAGE_PARAMETERS = ["done", "drained", "focus", "message", "test", "warn
 
 const byId = (id) => document.getElementById(id);
 const all = (selector, root = document) => [...root.querySelectorAll(selector)];
-const parse = (html) => new DOMParser().parseFromString(html, "text/html");
+
+function showLocalTimes(page) {
+  const format = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
+  for (const element of all("time[data-local]", page)) {
+    const at = new Date(element.dateTime);
+    const clock = new Date(at - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace("T", " ");
+    const zone = format.formatToParts(at).find(({ type }) => type === "timeZoneName").value;
+    element.textContent = `${clock} ${zone}`;
+  }
+}
+
+function parse(html) {
+  const page = new DOMParser().parseFromString(html, "text/html");
+  showLocalTimes(page); // before live regions are compared with those on the screen
+  return page;
+}
 
 function on(type, selector, handle) {
   document.addEventListener(type, (event) => {
@@ -384,6 +399,7 @@ function prepare() {
 }
 
 prepare();
+showLocalTimes(document);
 showTheme();
 document.querySelector("[aria-invalid]:enabled")?.focus();
 if (MESSAGE_PARAMETERS.some((name) => new URLSearchParams(location.search).has(name))) setAddress(location.href);

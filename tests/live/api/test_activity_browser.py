@@ -1,5 +1,7 @@
 """The DNSSEC tab and Activity in Chromium."""
 
+import re
+
 import dns.dnssec
 import dns.rdata
 import pytest
@@ -54,6 +56,26 @@ def test_export_follows_the_filter_while_typing(cluster: FakeCluster) -> None:
             page.get_by_label("User or token").fill("nobody")
             page.get_by_text("Nothing matches").wait_for()
             assert page.get_by_role("link", name="Export").get_attribute("href") == "/audit/export?actor=nobody"
+
+    run_in_thread(cluster, work)
+    assert errors == []
+
+
+@pytest.mark.parametrize(
+    ("time_zone", "pattern"),
+    [("Asia/Kolkata", r"2023-11-15 03:43:\d\d GMT\+5:30"), ("America/New_York", r"2023-11-14 17:13:\d\d EST")],
+)
+def test_times_of_events_are_local(cluster: FakeCluster, time_zone: str, pattern: str) -> None:
+    errors: list[str] = []
+
+    def work(server: ApiServer) -> None:
+        with page_of(server, errors, timezone_id=time_zone, locale="en-US") as page:
+            page.goto("/activity")
+            assert re.fullmatch(pattern, page.locator("td time").first.inner_text())
+
+            page.request.put("/v1/zones/example.org/rrsets/new.example.org/A", data={"rdatas": ["192.0.2.1"]})
+            new_row = page.get_by_role("row").filter(has_text="new.example.org")
+            assert re.fullmatch(pattern, new_row.locator("time").inner_text())
 
     run_in_thread(cluster, work)
     assert errors == []

@@ -368,6 +368,7 @@ def name_problem(code: str, subject: str) -> str:
     """Return a name such as ``node halted (ns3)``; ``subject`` may be empty.
 
     It stands for a problem that has ended, whose own text has consequences and advice that no longer apply.
+    The alert has it too, so that a reader can pair the two messages.
     """
     words = code.replace("_", " ")
     return f"{words} ({subject})" if subject else words

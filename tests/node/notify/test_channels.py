@@ -439,8 +439,8 @@ def test_node_that_noticed_an_event_is_not_its_author(kind: str, is_observation:
 def test_body_repeats_only_a_title_that_was_cut_off() -> None:
     detail = "failover is frozen"
     notification = Notification("prod", local_event("problem.started", 1, 1, "frozen", "key", detail=detail))
-    assert notification.lines_below(f"[prod] {detail}") == []
-    assert notification.lines_below("failover is ...") == [detail]
+    assert notification.lines_below(f"[prod] {detail}") == ["Problem: frozen"]
+    assert notification.lines_below("failover is ...") == [detail, "Problem: frozen"]
 
 
 def ntfy_url(scheme: str, receiver: WebhookServer) -> str:

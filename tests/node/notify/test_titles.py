@@ -41,6 +41,16 @@ def test_title_of_a_problem_has_no_code(kind: str, subject: str, detail: str, ti
     assert notification.incident == f"prod problem.ended {subject}"
 
 
+@pytest.mark.parametrize(
+    ("subject", "name"), [("probes_stale ns1", "probes stale (ns1)"), ("memory_low", "memory low")]
+)
+def test_alert_has_the_name_that_its_end_has(subject: str, name: str) -> None:
+    alert = Notification("prod", local_event("problem.started", 1, 1, subject, "key", detail="ns1 is slow"))
+    end = Notification("prod", local_event("problem.ended", 2, 2, subject, "key"))
+    assert alert.lines_below(alert.title) == [f"Problem: {name}"]
+    assert end.lines_below("") == [f"Resolved: {name}"]
+
+
 def test_event_list_quotes_the_text_of_a_resolved_problem() -> None:
     log = Log(PutService(service(A)))
     log.do(ReportProblem("node_halted", "ns3", "Its disk is full.", 0, 60_000))

@@ -554,7 +554,7 @@ def _show_next_remote(session: Session, new: NewCluster, out: Path) -> None:
         say(f"  {_copy(node, out)}")
     say("Start the node there with systemd:")
     say(f"  chown -R quorumdns: {HOME} && systemctl enable --now quorumdns")
-    say(f"Or start it by hand, as root or as the owner of {HOME}:")
+    say(f"Without that service, start it as root or as the owner of {HOME}:")
     say("  qdns config check && qdns run")
     say("The cluster begins when all nodes run.")
     say(f"Keep {out / ADMIN_TOKEN} on this machine: the nodes have only its hash. Show the state from here:")

@@ -4,6 +4,7 @@ import contextlib
 import gc
 import os
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 from click.shell_completion import get_completion_class
@@ -18,6 +19,9 @@ from node.cli.stored_login import mark_dev_running, read_login
 from node.cli.writes import dry_run_option, reason_option
 from node.util.import_check import foreign_package
 from node.util.lean_imports import import_requests, import_without
+
+if TYPE_CHECKING:
+    from node.config.model import Config
 
 _SHELLS = ("bash", "zsh", "fish")
 _M_TRIM_THRESHOLD = -1
@@ -61,6 +65,8 @@ def run(session: Session, node: str | None) -> int:
 
     It runs until SIGTERM or Ctrl-C. SIGHUP reloads the configuration. SIGUSR1 ends it for a restart: the UDP
     workers keep answering until the next process adopts them.
+
+    If root starts the node of the systemd service by hand, it runs as the service's user.
     """
     require_own_packages()
     _prepare_process()
@@ -70,9 +76,28 @@ def run(session: Session, node: str | None) -> int:
         if failure.may_pass:
             failure.code = ExitCode.TRY_AGAIN
         raise
+    is_started_by_unit = os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())  # a unit chooses its own user
+    if not is_started_by_unit and (path := _find_service_config(config)):
+        config = _load_as_service_user(path, node)
     from node.daemon import run as daemon
 
     return daemon.run(config)
+
+
+def _find_service_config(config: "Config") -> Path | None:
+    """Return the absolute path of the configuration if root starts the node of the systemd service."""
+    from node.cli.machine.systemd import is_run_by_systemd
+
+    path = config.path and config.path.absolute()
+    return path if os.geteuid() == 0 and path and is_run_by_systemd(path.parent) else None
+
+
+def _load_as_service_user(path: Path, node: str | None) -> "Config":
+    """Give up root's rights, because the service could not use the files that root writes."""
+    from node.cli.machine.service_user import become_service_user
+
+    become_service_user()
+    return load_config(path, os.environ, node)  # reports files that the service cannot read
 
 
 @click.command(
@@ -114,19 +139,15 @@ def restore(session: Session, file: Path, node: str | None, cluster: str | None,
     require_own_packages()
     _prepare_process()
     config = load_config(session.settings.config, os.environ, node)
-    from node.cli.machine.service_user import become_service_user
-    from node.cli.machine.systemd import is_run_by_systemd
     from node.daemon import run as daemon
 
     descriptor = None
-    config_path = config.path and config.path.absolute()
-    if os.geteuid() == 0 and config_path and is_run_by_systemd(config_path.parent):
+    if path := _find_service_config(config):
         try:
             descriptor = os.open(file, os.O_RDONLY)  # usually only root can read a backup
         except OSError as error:
             raise Failure(f"cannot read {file}: {os_reason(error)}", ExitCode.CONFIG) from None
-        become_service_user()
-        config = load_config(config_path, os.environ, node)  # reports files that the service cannot read
+        config = _load_as_service_user(path, node)
     return daemon.run(config, restore=file, restore_cluster=cluster, restore_descriptor=descriptor)
 
 

@@ -30,8 +30,10 @@ expect_no_files_of_root() {
 }
 
 qdns init --name ns1 --address 192.0.2.1 --no-start
-RUNTIME_DIRECTORY=/run/quorumdns qdns run &
+# A unit with User=root keeps that user.
+RUNTIME_DIRECTORY=/run/quorumdns sh -c 'SYSTEMD_EXEC_PID=$$ exec qdns run' &
 until qdns zone create example.com; do kill -0 $!; done
+grep '^Uid:.0' /proc/$!/status
 qdns backup create today.qdns
 kill $!
 wait $!
@@ -44,6 +46,12 @@ until qdns zone show example.com; do kill -0 $!; done
 until dig +short SOA example.com @192.0.2.1 | grep example.com; do kill -0 $!; done
 grep 'CapPrm:.0*400$' /proc/$!/status
 qdns doctor | grep 'clock of ns1 .* ok'
+kill $!
+wait $!
+expect_no_files_of_root
+
+qdns run &
+until qdns zone create example.org; do kill -0 $!; done
 kill $!
 wait $!
 expect_no_files_of_root

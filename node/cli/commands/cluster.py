@@ -16,6 +16,7 @@ from node.cli.commands.status import cluster_status
 from node.cli.errors import ExitCode, Failure, usage
 from node.cli.machine import local_cluster
 from node.cli.machine.local_cluster import LocalCluster, LocalNode, Ready
+from node.cli.machine.systemd import SERVICE
 from node.cli.main import Group
 from node.cli.options import complete_nodes, daemon_options
 from node.cli.output import write_stderr
@@ -48,6 +49,16 @@ def _cluster(session: Session) -> LocalCluster:
     return local_cluster.load(session.settings.config, os.environ, local_cluster.NODE_COMMAND)
 
 
+def _refuse_systemd_service(nodes: LocalCluster, verb: str) -> None:
+    """Raise ``Failure`` if systemd is in charge of the node. ``verb`` is the command of systemctl to use instead."""
+    if nodes.uses_systemd:
+        raise Failure(
+            "the node of this machine is a systemd service",
+            ExitCode.CONFLICT,
+            hint=f"systemctl {verb} {SERVICE}",
+        )
+
+
 @cluster.command(example="qdns cluster up --with-demo --detach\nqdns cluster status\nqdns cluster down")
 @click.option("--with-demo", is_flag=True, help="Add a demo service with three web servers.")
 @click.option("--detach", is_flag=True, help="Return when all nodes are ready and keep them running.")
@@ -64,6 +75,7 @@ def up(session: Session, with_demo: bool, detach: bool) -> int:
     created beside their data.
     """
     nodes = _cluster(session)
+    _refuse_systemd_service(nodes, "start")
     if with_demo and not nodes.is_whole:
         raise usage("--with-demo needs a cluster with all nodes on this machine", "qdns dev --with-demo")
     if nodes.ignores_seed():
@@ -181,6 +193,8 @@ def down(session: Session) -> None:
         stopped = nodes.stop()
     names = ", ".join(member.name for member in stopped)
     session.out.line(f"stopped {names}" if stopped else "no node was running")
+    if nodes.uses_systemd:
+        write_stderr(f"note: this command does not stop the systemd service; use: systemctl stop {SERVICE}")
 
 
 cluster.add_command(cluster_status, "status")
@@ -192,6 +206,7 @@ cluster.add_command(cluster_status, "status")
 def kill(session: Session, node: str) -> None:
     """Kill a node with SIGKILL."""
     nodes = _cluster(session)
+    _refuse_systemd_service(nodes, "kill --kill-whom=main --signal=KILL")
     member = nodes.member(node)
     with nodes.locked():
         if not nodes.kill(member):
@@ -208,6 +223,7 @@ def restart(session: Session, node: str) -> None:
     Its UDP workers keep answering meanwhile. After an upgrade, run qdns upgrade check first.
     """
     nodes = _cluster(session)
+    _refuse_systemd_service(nodes, "restart")
     member = nodes.member(node)
     with nodes.locked():
         nodes.restart(member)

@@ -114,7 +114,7 @@ def _find_local_nodes(session: Session) -> list["LocalNode"]:
     """Return the configured nodes that qdns has ever started on this machine.
 
     The list is empty if the configuration cannot be loaded. That is not an error, because a remote cluster
-    can be used without one.
+    can be used without one. It is also empty under systemd, where old logs say nothing about the service.
     """
     from node.cli.machine import local_cluster
 
@@ -125,7 +125,7 @@ def _find_local_nodes(session: Session) -> list["LocalNode"]:
     started = [member for member in nodes.members if os.path.lexists(member.program.log_path)]
     named_urls = session.settings.api or session.environ.get("QDNS_API")
     is_asked = not named_urls or any(member.api in session.client.urls for member in started)
-    return started if is_asked else []
+    return started if is_asked and not nodes.uses_systemd else []
 
 
 def _find_pids(value: ClusterStatus, members: Sequence["LocalNode"]) -> dict[str, int]:

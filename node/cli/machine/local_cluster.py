@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 from node.cli.api_address import config_path, load_config, token
 from node.cli.errors import ConfigFailure, ExitCode, Failure
 from node.cli.machine.atomic_files import PRIVATE, NewFile, write_new
+from node.cli.machine.systemd import is_run_by_systemd
 from node.util.regular_files import NotRegularFile, open_regular
 from node.util.text import format_seconds
 
@@ -250,10 +251,13 @@ class LocalCluster:
         is_whole: bool = False,
         names_secret: bool = False,
         has_seed: bool = False,
+        uses_systemd: bool = False,
     ) -> None:
         """``ca`` verifies the API certificates; by default the system's CA certificates do."""
         self.is_whole = is_whole
         """Whether all nodes of the cluster are on this machine."""
+        self.uses_systemd = uses_systemd
+        """Whether the configuration is that of the systemd service."""
         self._names_secret = names_secret
         self._has_seed = has_seed
         self._may_send_token = may_send_token
@@ -485,6 +489,7 @@ def load(path: Path | None, environ: Mapping[str, str], command: Sequence[str]) 
         is_whole=is_whole,
         names_secret=bool(config.tables_of(config.node.name).encryption.secret),
         has_seed=bool(config.zones or config.services or config.objects),
+        uses_systemd=is_run_by_systemd(config_file.parent),
     )
 
 

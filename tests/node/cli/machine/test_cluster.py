@@ -17,6 +17,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from node.cli.errors import ExitCode
 from node.cli.machine import local_cluster
 from node.cli.machine import local_cluster as processes
 from node.cli.machine.local_cluster import LocalCluster
@@ -508,3 +509,32 @@ def test_hostile_list_of_workers_does_not_stop_down(qdns: Qdns, cluster: LocalCl
     (folder / "lock").touch()
     (folder / "workers.json").write_text(text)
     assert qdns("cluster", "down").code == 0
+
+
+@pytest.mark.parametrize(
+    ("command", "hint"),
+    [
+        ("up --detach", "systemctl start quorumdns"),
+        ("restart ns1", "systemctl restart quorumdns"),
+        ("kill ns1", "systemctl kill"),
+    ],
+)
+def test_systemd_service_is_left_to_systemctl(
+    qdns: Qdns, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, command: str, hint: str
+) -> None:
+    monkeypatch.setattr(local_cluster, "is_run_by_systemd", lambda _: True)
+    result = qdns("cluster", *command.split())
+    assert result.code == ExitCode.CONFLICT
+    assert hint in result.err
+    assert not cluster.directory.exists()
+
+
+def test_down_stops_nodes_that_were_started_before_systemd_took_over(
+    qdns: Qdns, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert qdns("cluster", "up", "--detach").code == 0
+    monkeypatch.setattr(local_cluster, "is_run_by_systemd", lambda _: True)
+    down = qdns("cluster", "down")
+    assert down.out == "stopped ns1, ns2\n"
+    assert "systemctl stop quorumdns" in down.err
+    assert "cluster up" not in qdns("cluster", "status").err

@@ -50,6 +50,11 @@ kill $!
 wait $!
 expect_no_files_of_root
 
+for name in . checkpoint journal; do
+    chown root: /var/lib/quorumdns/ns1/$name
+    qdns run 2>&1 | grep -o 'chown -R quorumdns: /var/lib/quorumdns/ns1' >repair
+    sh repair
+done
 qdns run &
 until qdns zone create example.org; do kill -0 $!; done
 kill $!

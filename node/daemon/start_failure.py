@@ -1,0 +1,32 @@
+"""Explains why a node did not start."""
+
+import contextlib
+import os
+import pwd
+import shlex
+from pathlib import Path
+
+
+def explain_start_failure(error: Exception, data_dir: Path | None) -> str:
+    """Return the text of the error, or the repair if a start as root has left data that this user cannot use."""
+    cause = error.__cause__ or error
+    if data_dir is None or not isinstance(cause, PermissionError) or os.geteuid() == 0:
+        return str(error)
+    path = Path(str(cause.filename))
+    if not os.path.lexists(path):  # the node cannot enter the folder, or cannot create the file there
+        path = path.parent
+    with contextlib.suppress(OSError):
+        if path.is_relative_to(data_dir) and path.stat().st_uid == 0:
+            return (
+                f"the node cannot use {path}, which belongs to root. If a node still runs as root, stop it. "
+                f"Then run `chown -R {_own_user()} {shlex.quote(str(data_dir))}` as root, and start the node again"
+            )
+    return str(error)
+
+
+def _own_user() -> str:
+    """Return this process's user and group as an argument of chown."""
+    try:
+        return f"{pwd.getpwuid(os.geteuid()).pw_name}:"
+    except KeyError:  # usual in a container
+        return f"{os.geteuid()}:{os.getegid()}"

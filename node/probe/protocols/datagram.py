@@ -95,7 +95,8 @@ async def probe_udp(check: Check, address: str, progress: Progress) -> str:
 _ECHO_REQUEST = {socket.AF_INET: 8, socket.AF_INET6: 128}
 _ECHO_REPLY = {socket.AF_INET: 0, socket.AF_INET6: 129}
 _NOT_PERMITTED = (
-    "this node may not ping: net.ipv4.ping_group_range does not include its group, and it lacks CAP_NET_RAW"
+    "this node may not ping: write `net.ipv4.ping_group_range = 0 2147483647` to /etc/sysctl.d/60-ping.conf, "
+    "and run `sysctl -p /etc/sysctl.d/60-ping.conf`"
 )
 
 

@@ -52,6 +52,8 @@ def boot(lab: Lab, number: int, root: Path) -> Iterator[list[str]]:
     name = lab.namespace(number)
     options = ["--boot", "--register=no", "--keep-unit", "--console=passive", "--resolv-conf=off"]
     words = [
+        "env",
+        "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network",  # the machine may change the sysctls of its own network
         "systemd-nspawn",
         *options,
         "-M",

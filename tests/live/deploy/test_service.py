@@ -1,0 +1,74 @@
+"""What differs for a node that runs as the package's systemd service: its user, and the limits of its unit."""
+
+import contextlib
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.live.deploy.machines import boot, overlay
+from tests.live.release import run
+from tests.support.documents import ROOT, blocks
+from tests.support.installations import needs
+from tests.support.netns import Lab
+from tests.support.wait import wait_until
+
+pytestmark = [
+    pytest.mark.live,
+    pytest.mark.release,
+    pytest.mark.machines,
+    needs("systemd-nspawn"),
+    pytest.mark.timeout(1800),  # with the fixtures, which build the package and install Debian
+    pytest.mark.xdist_group("package"),
+]
+
+
+@pytest.fixture(name="ssh")
+def _ssh(package: Path, debian: Path, tmp_path: Path) -> Iterator[list[str]]:
+    """The words that run a command on a machine whose node serves example.test."""
+    lab = Lab(1)
+    with contextlib.ExitStack() as stack:
+        stack.callback(lab.stop)
+        lab.start()
+        root = stack.enter_context(overlay(tmp_path / "machine", debian))
+        shutil.copy(package, root / "quorumdns.deb")
+        ssh = stack.enter_context(boot(lab, 1, root))
+        run(*ssh, f"dpkg -i /quorumdns.deb; qdns init --name ns1 --address {Lab.address(1)}")
+        run(*ssh, "qdns zone create example.test --ns ns.example.net")
+        yield ssh
+
+
+def wait_for_output(ssh: list[str], command: str, text: str) -> None:
+    wait_until(lambda: text in run(*ssh, f"{command} || true"), f"{command} prints {text}", 60)
+
+
+def test_service_starts_after_root_has_run_the_node(ssh: list[str]) -> None:
+    run(*ssh, "systemctl stop quorumdns")
+    assert "systemctl start quorumdns" in run(*ssh, "! qdns cluster up --detach 2>&1")
+    assert "systemctl restart quorumdns" in run(*ssh, "! qdns cluster restart ns1 2>&1")
+    create_zone = "qdns zone create by-hand.test --ns ns.example.net"
+    run(*ssh, f"qdns run & until {create_zone}; do kill -0 $!; done; kill $!; wait $!")
+    assert run(*ssh, "find /var/lib/quorumdns ! -user quorumdns") == ""
+    run(*ssh, "qdns cluster down; systemctl start quorumdns")
+    wait_for_output(ssh, "qdns zone list", "by-hand.test")
+
+
+def test_log_names_the_repair_for_data_of_root(ssh: list[str]) -> None:
+    run(*ssh, "systemctl stop quorumdns; chown root: /var/lib/quorumdns/ns1/*")
+    run(*ssh, "! systemctl start quorumdns")
+    repairs = re.findall("`(chown .+?)`", run(*ssh, "journalctl --sync; journalctl -u quorumdns"))
+    assert repairs
+    run(*ssh, f"{repairs[0]}; systemctl start quorumdns")
+    wait_for_output(ssh, "qdns zone list", "example.test")
+
+
+def test_ping_works_with_the_setting_of_the_guide(ssh: list[str]) -> None:
+    """The setting belongs to the machine's network namespace, so that of the host does not change."""
+    run(*ssh, f"qdns service create vpn.example.test {Lab.extra(1)} --check 'icmp://{{}}'")
+    wait_for_output(ssh, "qdns service test vpn.example.test", "sysctl -p /etc/sysctl.d/")
+    (script,) = blocks(ROOT / "docs/guides/health-checks.md", "sh")
+    # This minimal Debian has no sysctl, so use the program that loads the file at boot.
+    run(*ssh, script.replace("sysctl -p", "/lib/systemd/systemd-sysctl"))
+    wait_for_output(ssh, "qdns service test vpn.example.test", "echo reply")

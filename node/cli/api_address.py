@@ -69,7 +69,7 @@ def urls_with_login(
     if flag is not None or environ.get("QDNS_API") or not login_urls:
         return api_urls(flag, config, environ)
     has_named_config = config is not None or bool(environ.get("CONF"))
-    if has_named_config or SEARCH[0].is_file():
+    if has_named_config or has_config_here():
         urls = api_urls(None, config, environ)
         if not {*urls} & {*login_urls}:
             return urls
@@ -91,7 +91,7 @@ def urls_for_token(
     because another user may listen there. Raises ``Failure`` if the first URL comes only from such a file.
     """
     is_named = flag is not None or config is not None or environ.get("QDNS_API") or environ.get("CONF")
-    if is_named or not SEARCH[0].is_file() or Path.cwd() == SEARCH[1].parent.resolve():
+    if is_named or not has_config_here() or Path.cwd() == SEARCH[1].parent.resolve():
         return urls
     defaults = (DEFAULT_URL, unix_url(str(SOCKET)))
     if urls[0] not in defaults:  # a later URL may be that of another cluster
@@ -109,7 +109,7 @@ def shown(url: str) -> str:
 
 def _socket_urls(path: Path) -> tuple[str, ...]:
     """Return the URL of a Unix socket if it exists and is writable."""
-    return (unix_url(str(path)),) if path.is_socket() and os.access(path, os.W_OK) else ()
+    return (unix_url(str(path)),) if os.access(path, os.W_OK) and path.is_socket() else ()
 
 
 def unix_url(path: str) -> str:
@@ -182,7 +182,13 @@ def config_path(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
         return flag
     if environ.get("CONF"):
         return Path(environ["CONF"])
-    return next((path for path in SEARCH if path.is_file()), None)
+    # Path.is_file raises an error in a folder that the user may not enter, such as the package's /etc/quorumdns.
+    return next(filter(os.path.isfile, SEARCH), None)
+
+
+def has_config_here() -> bool:
+    """Return whether the current directory has a ``cluster.toml``."""
+    return config_path(None, {}) == SEARCH[0]
 
 
 def node_names(path: Path) -> list[str]:

@@ -5,6 +5,7 @@ response, its outcome is unknown until a node returns the result from the log. A
 so the next one is tried.
 """
 
+import os
 import secrets
 import ssl
 import time
@@ -15,7 +16,7 @@ import click
 import requests
 import urllib3
 
-from node.cli.api_address import OwnNode, shown
+from node.cli.api_address import DEFAULT_URL, SOCKET, OwnNode, shown
 from node.cli.errors import BusyFailure, ExitCode, Failure, NoTokenFailure, PreconditionFailure, RefusedDryRun
 from node.cli.output import Json
 from node.health.terms import ALLOW_EMPTY_OPTION, ALLOW_EMPTY_PARAMETER, ZONE_FIELD, ZONE_OPTION
@@ -254,6 +255,12 @@ def unreachable(passed: list[tuple[str, Exception]]) -> Failure:
             message = f"this machine's node {reason.node.name} did not answer"
             return Failure(message, ExitCode.UNREACHABLE, facts=facts, hint=_own_node_hint(reason.node))
     hint = "check that the node is running, or use another one: --api URL"
+    if (
+        [url for url, _ in passed] == [DEFAULT_URL]
+        and SOCKET.parent.exists()
+        and not os.access(SOCKET.parent, os.X_OK)
+    ):
+        hint = "use sudo to reach the node of this machine, or log in to it: qdns login URL"
     if any(UNTRUSTED in fact for fact in facts):
         hint = "use the CA certificate of the cluster, tls/ca.pem on its nodes: --ca FILE or QDNS_CA=FILE"
     return Failure(

@@ -1,6 +1,7 @@
 """Find, parse and validate the file."""
 
 import itertools
+import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -42,7 +43,7 @@ def find(
     if environ.get("CONF"):
         return Path(environ["CONF"]), f"[main] config overridden by envvar CONF: {environ['CONF']}"
     for candidate in search:
-        if candidate.is_file():
+        if os.path.isfile(candidate):  # noqa: PTH113 - Path.is_file raises if the user may not enter the folder
             return candidate, ""
     looked = ", ".join(str(candidate) for candidate in search)
     raise ConfigError(

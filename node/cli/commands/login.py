@@ -69,7 +69,7 @@ def login(session: Session, addresses: str, fingerprint: str | None) -> None:
     for variable in ("QDNS_API", "CONF"):
         if session.environ.get(variable):
             session.warnings.append(f"{variable} is set, and takes priority over this login")
-    if api_address.SEARCH[0].is_file() and not {*urls} & {*api_address.api_urls(None, None, {})}:
+    if api_address.has_config_here() and not {*urls} & {*api_address.api_urls(None, None, {})}:
         session.warnings.append("in this directory, cluster.toml takes priority over this login")
 
 

@@ -57,6 +57,12 @@ for name in . checkpoint journal; do
 done
 qdns run &
 until qdns zone create example.org; do kill -0 $!; done
+# Other users may enter neither root's home nor the package's folder.
+chown root:quorumdns /etc/quorumdns
+chmod 750 /etc/quorumdns .
+runuser -u quorumdns qdns config check
+runuser -u nobody qdns status 2>&1 | grep 'use sudo'
+QDNS_TOKEN=secret runuser -u nobody -- qdns status --api https://192.0.2.1:7380 2>&1 | grep 'unknown CA'
 kill $!
 wait $!
 expect_no_files_of_root
@@ -71,4 +77,4 @@ expect_no_files_of_root
 def test_recovery_as_root(tmp_path: Path) -> None:
     namespaces = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
     environ = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin", "HOME": str(tmp_path)}
-    subprocess.run([*namespaces, "bash", "-exc", SCRIPT], cwd=tmp_path, env=environ, check=True, timeout=100)
+    subprocess.run([*namespaces, "bash", "-exc", SCRIPT], cwd=tmp_path, env=environ, check=True, timeout=300)

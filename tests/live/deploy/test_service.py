@@ -72,3 +72,21 @@ def test_ping_works_with_the_setting_of_the_guide(ssh: list[str]) -> None:
     # This minimal Debian has no sysctl, so use the program that loads the file at boot.
     run(*ssh, script.replace("sysctl -p", "/lib/systemd/systemd-sysctl"))
     wait_for_output(ssh, "qdns service test vpn.example.test", "echo reply")
+
+
+def test_script_serves_as_check_and_as_receiver(ssh: list[str]) -> None:
+    tables = """
+        [checks.exec.greet]
+        argv = ["greet"]
+        [[notify]]
+        name = "pager"
+        type = "script"
+        argv = ["greet"]
+    """
+    script = "#!/bin/sh -e\nlogger hello; echo hello from $(id -un)"
+    run(*ssh, f"echo '{script}' >/usr/local/bin/greet; chmod 755 /usr/local/bin/greet")
+    run(*ssh, f"echo '{tables}' >>/etc/quorumdns/cluster.toml")
+    run(*ssh, "cd /root; runuser -u quorumdns qdns config check; systemctl restart quorumdns")
+    run(*ssh, f"qdns service create www.example.test {Lab.extra(1)} --check exec://greet")
+    wait_for_output(ssh, "qdns service test www.example.test", "hello from quorumdns")
+    assert "accepted" in run(*ssh, "qdns notify test pager")

@@ -20,6 +20,8 @@ from node.zone.zone import Zone, sort_names
 
 SPF_RECORDS_LISTED_MAX = 30
 """A longer list would push the changes themselves out of a preview."""
+_SPF_TERM_LENGTH_MAX = 60
+"""Any network fits. A term can be far longer, as in ``ip4:192.0.2.1/000...032``."""
 
 Pair = tuple[RRset | None, RRset | None]
 """An RRset as it is and as it should be; None if there is none."""
@@ -97,9 +99,13 @@ def plan_change(
                         pairs.append((rrset, after))
         pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
         builder.add_zone(zone, pairs)
+    plan = builder.finish()
     if selected.type in (A, AAAA) and selected.rdata and rdata:
-        _keep_spf_records(builder, apexes, selected.rdata, rdata)
-    return builder.finish()
+        # These come first, because a long preview is cut off. They are not in the digest, so that the user can edit
+        # them and then still confirm the plan.
+        spf_records = _list_spf_records(builder, apexes, selected.rdata, rdata)
+        return msgspec.structs.replace(plan, differences=(*spf_records, *plan.differences))
+    return plan
 
 
 def _is_selected(rrset: RRset, selected: RecordSelection) -> bool:
@@ -133,7 +139,9 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
             builder.keep("service", format_name(fqdn), f"change it with: qdns service edit {format_name(fqdn)}")
 
 
-def _keep_spf_records(builder: PlanBuilder, apexes: Sequence[Name], old: bytes, new: bytes) -> None:
+def _list_spf_records(
+    builder: PlanBuilder, apexes: Sequence[Name], old: bytes, new: bytes
+) -> list[PlanDifference]:
     """List the SPF records with a term that covers the old address but not the new one.
 
     The pattern of names does not apply, because the SPF record of a mail server is usually at another name.
@@ -145,10 +153,7 @@ def _keep_spf_records(builder: PlanBuilder, apexes: Sequence[Name], old: bytes, 
     ]
     advice = f"this SPF record stays too, and there may be more; see: qdns find TXT {ip_address(old)}"
     reasons += [(name, advice) for name, _ in islice(outdated, 1)]
-    # They come first, because a long preview is cut off. They do not count towards the limit of a plan.
-    builder.differences[:0] = [
-        PlanDifference("left", "record", record_name(name, TXT), why) for name, why in reasons
-    ]
+    return [PlanDifference("left", "record", record_name(name, TXT), why) for name, why in reasons]
 
 
 def _iter_outdated_spf_terms(
@@ -162,5 +167,5 @@ def _iter_outdated_spf_terms(
             rrset = node.get(TXT)
             for mechanism in read_spf_mechanisms(rrset) if rrset else ():
                 if mechanism.covers(old) and not mechanism.covers(new):
-                    terms.setdefault(name, mechanism.term)
+                    terms.setdefault(name, mechanism.term[:_SPF_TERM_LENGTH_MAX])
         yield from ((name, terms[name]) for name in sort_names(terms))

@@ -164,6 +164,20 @@ def test_many_spf_records_neither_hide_nor_prevent_changes(api: Api, monkeypatch
     assert changes[1]["text"].endswith(f"there may be more; see: qdns find TXT {OLD}")
 
 
+def test_spf_record_can_be_edited_before_the_plan_is_confirmed(api: Api) -> None:
+    put_txt(api, ZONES[0])
+    digest = post(api, "plan", **MOVE).json()["plan"]
+    put_txt(api, ZONES[0], f'"v=spf1 ip4:{NEW} -all"')
+    assert post(api, "plan", **MOVE).json()["plan"] == digest
+
+
+def test_long_spf_term_is_shortened(api: Api) -> None:
+    put_txt(api, ZONES[0], f'"v=spf1 ip4:{OLD}/{"0" * 200}32"')
+    text = post(api, "plan", **MOVE).json()["changes"][0]["text"]
+    assert text.startswith("its SPF term")
+    assert len(text) < 150
+
+
 def test_preview_lists_an_spf_record_when_nothing_else_matches(api: Api) -> None:
     put_txt(api, ZONES[0])
     apply(api, **MOVE)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 from click.shell_completion import get_completion_class
 
-from node.cli.api_address import load_config
+from node.cli.api_address import SEARCH, load_config
 from node.cli.errors import ConfigFailure, ExitCode, Failure, os_reason, usage
 from node.cli.main import Command
 from node.cli.options import client_options, daemon_options, output_options
@@ -88,8 +88,9 @@ def _find_service_config(config: "Config") -> Path | None:
     """Return the absolute path of the configuration if root starts the node of the systemd service."""
     from node.cli.machine.systemd import is_run_by_systemd
 
-    path = config.path and config.path.absolute()
-    return path if os.geteuid() == 0 and path and is_run_by_systemd(path.parent) else None
+    if os.geteuid() == 0 and config.path and is_run_by_systemd(config.path.parent):
+        return SEARCH[1].with_name(config.path.name)  # the service's user cannot follow /root/../etc/quorumdns
+    return None
 
 
 def _load_as_service_user(path: Path, node: str | None) -> "Config":

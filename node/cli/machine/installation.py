@@ -180,9 +180,10 @@ class Installation:
     """The files and the process of the node on this machine."""
 
     def __init__(self, out: Path | None, environ: Mapping[str, str]) -> None:
-        self.directory = (out or HOME).absolute()
+        directory = (out or HOME).absolute()
+        self.is_system_wide = os.path.realpath(directory) == os.path.realpath(HOME)
+        self.directory = HOME if self.is_system_wide else directory
         self.config_path = self.directory / CONFIG_NAME
-        self.is_system_wide = self.directory == HOME
         self.data_root = DATA_HOME if self.is_system_wide else self.directory / "data"
         self.uses_systemd = is_run_by_systemd(self.directory)
         self._environ = {name: value for name, value in environ.items() if name not in ("CONF", "LOCAL_NODE")}

@@ -1,5 +1,6 @@
 """The systemd service that the Debian package installs."""
 
+import os
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -12,7 +13,7 @@ SERVICE: Final = "quorumdns"
 def is_run_by_systemd(directory: Path) -> bool:
     """Return whether the node with this configuration directory is the systemd service."""
     return (
-        directory == SEARCH[1].parent
+        os.path.realpath(directory) == os.path.realpath(SEARCH[1].parent)
         and Path("/run/systemd/system").is_dir()
         and systemctl("cat", SERVICE).returncode == 0
     )

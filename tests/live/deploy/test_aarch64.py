@@ -86,6 +86,7 @@ def unpack_python(root: Path, downloads: Path) -> None:
         *locks,
         "pytest",
         "pytest-timeout",
+        "pytest-xdist",
         "hypothesis",
         "trustme",
         "httpx",

@@ -13,7 +13,7 @@ from node.state.changes.plan_difference import PlanDifference
 from node.state.state import State, is_read_only, why_read_only
 from node.util.text import Glob
 from node.zone.dnssec.signer import SIGNING_TYPES
-from node.zone.mail_records import read_spf_mechanisms
+from node.zone.mail_records import SpfMechanism, read_spf_mechanisms
 from node.zone.name import Name, format_name, sort_key
 from node.zone.rrset import AAAA, DS, NS, SOA, TXT, A, RRset, lowercase_names, rdata_to_text, with_rdatas
 from node.zone.zone import Zone, sort_names
@@ -142,7 +142,7 @@ def _keep_services(builder: PlanBuilder, selected: RecordSelection, is_named: Ca
 def _list_spf_records(
     builder: PlanBuilder, apexes: Sequence[Name], old: bytes, new: bytes
 ) -> list[PlanDifference]:
-    """List the SPF records with a term that covers the old address but not the new one.
+    """List the SPF records that have a term for the old address, but none with the same effect for the new one.
 
     The pattern of names does not apply, because the SPF record of a mail server is usually at another name.
     """
@@ -165,7 +165,16 @@ def _iter_outdated_spf_terms(
         for name, node in builder.state.zones[apex].nodes.items():
             builder.pause()
             rrset = node.get(TXT)
-            for mechanism in read_spf_mechanisms(rrset) if rrset else ():
-                if mechanism.covers(old) and not mechanism.covers(new):
-                    terms.setdefault(name, mechanism.term[:_SPF_TERM_LENGTH_MAX])
+            if rrset is None:
+                continue
+            mechanisms = read_spf_mechanisms(rrset)
+            old_match = _find_match(mechanisms, old)
+            new_match = _find_match(mechanisms, new)
+            if old_match and (new_match is None or new_match.allows != old_match.allows):
+                terms[name] = old_match.term[:_SPF_TERM_LENGTH_MAX]
         yield from ((name, terms[name]) for name in sort_names(terms))
+
+
+def _find_match(mechanisms: Sequence[SpfMechanism], address: bytes) -> SpfMechanism | None:
+    """Return the first ``ip4`` or ``ip6`` that covers an address; later ones do not count (RFC 7208 section 4.6.2)."""
+    return next((mechanism for mechanism in mechanisms if mechanism.covers(address)), None)

@@ -124,6 +124,8 @@ def list_unchanged(api: Api, headers: Any = None, **change: Any) -> list[str]:
         ('"v=spf1 ip4:192.0.2.0/24"', OLD, NEW, False),
         ('"v=spf1 ip4:192.0.2.80"', "192.0.2.8", NEW, False),
         ('"v=spf1 ip4:192.0.2.8 ip4:192.0.2.800 ip6:::192.0.2.80"', OLD, NEW, False),
+        ('"v=spf1 ip4:192.0.2.0/24 ip4:198.51.100.8"', OLD, "198.51.100.8", False),
+        ('"v=spf1 ip4:192.0.2.80 -ip4:192.0.2.0/24"', OLD, NEW, True),
         ('"it was ip4:192.0.2.80"', OLD, NEW, False),
     ],
 )

@@ -183,7 +183,7 @@ def config_path(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
     if environ.get("CONF"):
         return Path(environ["CONF"])
     # Path.is_file raises an error in a folder that the user may not enter, such as the package's /etc/quorumdns.
-    return next(filter(os.path.isfile, SEARCH), None)
+    return next((path for path in SEARCH if os.path.isfile(path)), None)  # noqa: PTH113
 
 
 def has_config_here() -> bool:

@@ -89,7 +89,7 @@ def _find_service_config(config: "Config") -> Path | None:
     from node.cli.machine.systemd import is_run_by_systemd
 
     if os.geteuid() == 0 and config.path and is_run_by_systemd(config.path.parent):
-        return SEARCH[1].with_name(config.path.name)  # the service's user cannot follow /root/../etc/quorumdns
+        return SEARCH[1].with_name(config.path.name)  # the given path may lead through root's home
     return None
 
 

@@ -26,6 +26,7 @@ ServerAddress = tuple[str, int]
 """An IP address and a port."""
 
 NOERROR = 0
+SERVFAIL = 2
 NXDOMAIN = 3
 REFUSED = 5
 UDP_PAYLOAD_BYTES = 1232

@@ -24,3 +24,6 @@ class Confirmation(Struct):
         dict[str, str],
         doc('why a server has not confirmed, by "NODE", "secondary IP:PORT" or "push target NAME"'),
     ]
+    unchecked: Annotated[
+        str, doc("a warning about name servers that were not asked; empty if there are none")
+    ] = ""

@@ -63,7 +63,7 @@ class DelegationStatus(Struct):
     state: Annotated[
         DelegationState,
         doc(
-            "lame: a name server does not answer; differs: the parent's name servers or glue are not those of the zone"
+            "lame: a name server fails to answer; differs: the parent's name servers or glue are not those of the zone"
         ),
     ]
     ds: Annotated[DsState, doc("none: the zone needs no DS; wrong: the DS matches none of its keys")]

@@ -187,10 +187,14 @@ def finish_write(session: Session) -> None:
     writes = session.writes
     waits = [decode(CacheWait, sent) for sent in writes.cache_waits]
     # A command may have found nothing to do because it is repeated after an interrupted wait.
-    if not writes.has_written and writes.wait == "all":
-        confirm_changes(session, 0)
-    elif not writes.has_written:
-        waits = [use.cached for use in _read_confirmed_uses(session, [read_use(session, writes.server)])[0]]
+    if not writes.has_written:
+        if writes.wait == "all":
+            confirmation = confirm_changes(session, 0)
+        else:
+            uses, confirmation = _read_confirmed_uses(session, [read_use(session, writes.server)])
+            waits = [use.cached for use in uses]
+        if confirmation.unchecked:
+            session.warnings.append(confirmation.unchecked)
     longest = max(waits, key=lambda cached: cached.left_s, default=None)
     if longest is None or session.unconfirmed:
         return

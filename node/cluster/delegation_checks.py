@@ -1,6 +1,7 @@
 """Ask the parent zones where they delegate our zones, and whether those servers run.
 
-Each voter asks for itself and keeps the results in memory, so they cost no log entries. The checks only report.
+Each voter asks for itself and keeps the results in memory, so they cost no log entries. The checks change nothing.
+They also find the addresses of name servers outside our zones, to which the leader sends NOTIFY.
 The steps of DNSSEC keys depend on a stricter question, which ``signing_tasks`` puts to all servers of the parent.
 """
 
@@ -31,6 +32,7 @@ from node.dns_client import (
     NOERROR,
     NXDOMAIN,
     REFUSED,
+    SERVFAIL,
     BadResponse,
     LookupFailed,
     ask,
@@ -65,7 +67,7 @@ ZONES_PER_ROUND = 8
 INTERVAL_S = 600.0
 """Seconds between two checks of a zone, unless its name servers or the nodes change."""
 RETRY_S = 60.0
-"""The same for a zone with a dead name server or a wrong DS."""
+"""The same for a zone with a dead name server, a wrong DS, or a name server whose lookup has yet to succeed."""
 RECHECKS_MAX = 20
 """Maximum number of zones that are being checked on request."""
 RECHECK_PAUSE_S = 1.0
@@ -79,7 +81,7 @@ PORT = 53
 _DS_MAX = 16
 _REMEMBERED_MAX = 10_000
 T = TypeVar("T")
-ProbeResult = Literal["answers", "refuses", "silent", "unknown"]
+ProbeResult = Literal["answers", "refuses", "fails", "silent", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,12 +94,14 @@ class ParentView:
     """The name servers in the parent zone, each with its addresses there."""
     ds: frozenset[bytes] = frozenset()
     resolved: Mapping[Name, list[str]] = field(default_factory=dict)
-    """The addresses of name servers outside our zones, if the resolver answered."""
+    """The addresses of name servers outside our zones, from the last lookup that succeeded."""
+    has_unresolved: bool = False
+    """Whether such a name server is missing there."""
     nodes: frozenset[str] = frozenset()
     """The addresses of the nodes."""
     has_wrong_ds: bool = False
     dead: Mapping[str, ProbeResult] = field(default_factory=dict)
-    """Addresses that refuse queries for the zone, or are silent."""
+    """Addresses that refuse queries for the zone, answer them with SERVFAIL, or are silent."""
     faulty: tuple[Name, ...] = ()
     """The name servers that have a dead address, or none."""
     checked_s: float = 0.0
@@ -112,6 +116,16 @@ class ParentView:
         """Return the addresses of a name server without the glue; None if they are unknown."""
         addresses = own_addresses(state, server)
         return self.resolved.get(server) if addresses is None else addresses
+
+    def public_addresses(self, server: Name) -> list[str]:
+        """Return the public addresses that the resolver has given for a name server.
+
+        A private one may be meant for another network, and a client could use it to explore ours.
+        """
+        return [address for address in self.resolved.get(server, ()) if _is_public(address)]
+
+
+_NO_VIEW = ParentView()
 
 
 def why_internal(state: State, apex: Name) -> str:
@@ -137,6 +151,8 @@ class DelegationChecks:
         self.views: Mapping[Name, ParentView] = {}
         self.has_tenant: Callable[[Name], bool] = lambda _name: False
         """Whether a client that is limited to some zones or names can write the addresses of a name."""
+        self.on_new_addresses: Callable[[Name], None] = lambda _apex: None
+        """Called in the main loop when ``outside_addresses`` of a zone has gained an address."""
         self.parent_servers: Mapping[Name, Sequence[str]] = {}
         """The servers that the configuration names for the DS records of a zone."""
         self._shared: dict[Hashable, asyncio.Future[Any]] = {}
@@ -157,6 +173,14 @@ class DelegationChecks:
             servers = all_name_servers(state)
             cached = self._servers = (state.zones, servers, list(iter_node_records(state, servers)))
         return cached[1:]
+
+    def outside_addresses(self, apex: Name) -> dict[Name, list[str]]:
+        """Return the public addresses of a zone's name servers outside our zones, without those of the nodes."""
+        view = self.views.get(apex, _NO_VIEW)
+        return {
+            server: [address for address in view.public_addresses(server) if address not in view.nodes]
+            for server in view.resolved
+        }
 
     async def run(self, cluster: Cluster, egress: EgressPolicy) -> None:
         """Check the zones in turn. Replicas do not, as there may be hundreds of them."""
@@ -225,7 +249,7 @@ class DelegationChecks:
             view = views.get(apex)
             if view is None or apex in self._outdated:
                 waiting.append((-inf, apex))
-            elif now_s - view.checked_s >= (RETRY_S if view.has_fault else INTERVAL_S):
+            elif now_s - view.checked_s >= (RETRY_S if view.has_fault or view.has_unresolved else INTERVAL_S):
                 waiting.append((view.checked_s, apex))
         heapq.heapify(waiting)
         due: list[Name] = []
@@ -280,12 +304,18 @@ class DelegationChecks:
                 if apex in self.parent_servers:
                     with contextlib.suppress(DsUnknown):
                         view = replace(view, ds=(await find_parent_ds(apex, self.parent_servers[apex])).rdatas)
-                view = await self._check_servers(state, apex, view, egress)
+                view = await self._check_servers(state, apex, replace(view, resolved=former.resolved), egress)
         except TimeoutError:
             view = replace(former, error="the check took too long")
         view = replace(view, has_wrong_ds=matches_no_key(state.zones[apex], view.ds), checked_s=now_s)
         if now_s >= self.views.get(apex, view).checked_s:  # a check on request may have overtaken this one
-            self.views = {**self.views, apex: view}
+            self._store(apex, view)
+
+    def _store(self, apex: Name, view: ParentView) -> None:
+        known = set(chain.from_iterable(self.outside_addresses(apex).values()))
+        self.views = {**self.views, apex: view}
+        if not known.issuperset(chain.from_iterable(self.outside_addresses(apex).values())):
+            self.on_new_addresses(apex)
 
     async def _ask_parents(self, state: State, apex: Name, egress: EgressPolicy) -> ParentView:
         if reason := why_internal(state, apex):
@@ -338,16 +368,22 @@ class DelegationChecks:
         return replace(view, dead=dead, faulty=faulty)
 
     async def _add_addresses(self, state: State, view: ParentView, servers: Iterable[Name]) -> ParentView:
-        """Add the addresses of the nodes, and of those servers whose names are not in our zones."""
-        outside = [server for server in servers if view.glue and own_addresses(state, server) is None]
+        """Add the addresses of the nodes, and of those servers whose names are not in our zones.
+
+        If a lookup fails, the server keeps the addresses that it has in ``view``. An outage may hit the resolver and
+        an endpoint together, and the secondary must still get the NOTIFY for that failover.
+        """
+        outside = [server for server in servers if own_addresses(state, server) is None]
         answers = zip(outside, await self._resolve(map(format_name, outside)), strict=True)
 
         hosts = node_addresses(state).values()
         nodes = {host for host in hosts if not is_host_name(host)}
         nodes.update(*filter(None, await self._resolve(filter(is_host_name, hosts))))
 
-        resolved = {server: addresses for server, addresses in answers if addresses is not None}
-        return replace(view, resolved=resolved, nodes=frozenset(nodes))
+        resolved = {server: view.resolved[server] for server in outside if server in view.resolved}
+        resolved |= {server: addresses for server, addresses in answers if addresses is not None}
+        has_unresolved = len(resolved) < len(outside)
+        return replace(view, resolved=resolved, has_unresolved=has_unresolved, nodes=frozenset(nodes))
 
     def _find_dead(
         self,
@@ -360,15 +396,16 @@ class DelegationChecks:
         """Return the addresses that count as dead, and remember those that have answered."""
         dead: dict[str, ProbeResult] = {}
         for address, result in results:
+            # The status knows by itself whether a node runs, and why it answers SERVFAIL.
+            counts_failure = is_in_use and address not in nodes
             # Silence may be the fault of this machine: many cannot reach their own public address through NAT, or
-            # have a broken route for IPv6. And the status knows by itself whether a node runs.
+            # have a broken route for IPv6.
             is_doubtful = address in current and (is_ipv6(address) or _is_behind_nat(address))
-            counts_silence = (
-                is_in_use and address not in nodes and (not is_doubtful or address in self._has_answered)
-            )
+            counts_silence = counts_failure and (not is_doubtful or address in self._has_answered)
+            has_failed = (result == "fails" and counts_failure) or (result == "silent" and counts_silence)
             if result == "answers" and len(self._has_answered) < _REMEMBERED_MAX:
                 self._has_answered.add(address)
-            elif result == "refuses" or (result == "silent" and counts_silence):
+            elif result == "refuses" or has_failed:
                 dead[address] = result
         return dead
 
@@ -432,11 +469,18 @@ def _is_behind_nat(address: str) -> bool:
 
 
 async def _query(address: str, apex: Name) -> ProbeResult:
-    """Query an address for a zone. A closed port refuses, and so does a server that does not have the zone."""
+    """Query an address for a zone. A closed port refuses, and so does a server that does not have the zone.
+
+    A secondary fails if its copy has expired, or if it has never got one (RFC 1912 section 2.8).
+    """
+    result: ProbeResult = "silent"
     for _ in range(ATTEMPTS):
         try:
             response = await ask((address, PORT), apex, SOA, PROBE_TIMEOUT_S)
-            return "refuses" if response.read_sections().rcode == REFUSED else "answers"
+            rcode = response.read_sections().rcode
+            if rcode != SERVFAIL:
+                return "refuses" if rcode == REFUSED else "answers"
+            result = "fails"
         except (BadResponse, BadName, BadRdata):
             return "answers"
         except ConnectionRefusedError:
@@ -444,7 +488,7 @@ async def _query(address: str, apex: Name) -> ProbeResult:
         except OSError as error:
             if not isinstance(error, TimeoutError) and error.errno != errno.EHOSTUNREACH:
                 return "unknown"  # this machine cannot send to it
-    return "silent"
+    return result
 
 
 async def _is_own_router(address: str) -> bool:

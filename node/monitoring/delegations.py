@@ -239,6 +239,8 @@ def _iter_server_faults(
         elif address := min(dead.intersection(addresses or ()), default=""):
             if view.dead[address] == "refuses":
                 yield server, f"refuses queries at {address}; check [dns] listen and the firewall there"
+            elif view.dead[address] == "fails":
+                yield server, f"answers SERVFAIL at {address}; check that it can transfer the zone"
             else:
                 yield server, f"does not answer at {address}"
         elif address := min(dead.intersection(view.glue.get(server, ())), default=""):

@@ -84,7 +84,11 @@ def _stub_components() -> dict[str, Any]:
                 frozen_reason=str,
             ),
             monitor=SimpleNamespace(
-                survey=survey, warnings=(), has_secondaries=lambda _zone: False, find_ns_host=lambda *_: None
+                survey=survey,
+                warnings=(),
+                has_secondaries=lambda _zone: False,
+                find_ns_host=lambda *_: None,
+                find_unchecked=lambda _zones: set(),
             ),
             is_collector_paused=False,
             stats_directory=Path("/nonexistent"),

@@ -28,6 +28,7 @@ from node.api_types.secondaries import SecondaryLag
 from node.push.desired_rrsets import change_indexes
 from node.state.apply.catalogs import catalog_of
 from node.state.endpoints import describe_replacement
+from node.state.event_values import format_some
 from node.state.shares import client_of
 from node.state.state import Delivery, State, ZoneView, iter_publishers
 from node.state.terms import UNWRITABLE
@@ -84,7 +85,16 @@ async def confirm(
         state.index,
         ConfirmedServers(sorted(nodes.confirmed), sorted(secondaries.confirmed), sorted(targets.confirmed)),
         _merge(nodes, secondaries, targets).unconfirmed,
+        await asyncio.to_thread(describe_unchecked_servers, context, own),
     )
+
+
+def describe_unchecked_servers(context: ApiContext, zones: Iterable[Name]) -> str:
+    """Return a warning about the name servers of these zones that a wait does not ask; empty if there are none."""
+    servers = sorted(map(format_name, context.dns.monitor.find_unchecked(zones)))
+    if not servers:
+        return ""
+    return f"some name servers were not checked ({format_some(servers)}); to check a secondary, list it in also_notify"
 
 
 async def wait_for_zones(context: ApiContext, zones: Collection[Name]) -> ServerProgress:

@@ -130,17 +130,19 @@ def find_use(context: ApiContext, server: str, after_index: int = 0) -> ServerUs
             if (reason := why_needed(state.services[fqdn], keys))
         },
         twins=exposure.twins,
-        unchecked=_describe_unchecked(context),
+        unchecked=_describe_unchecked(context, exposure.zones),
     )
 
 
-def _describe_unchecked(context: ApiContext) -> str:
+def _describe_unchecked(context: ApiContext, zones: Iterable[Name]) -> str:
     """Return where else a server may be published; empty if nowhere."""
     sentences = []
     if context.has_zone_view:  # whether other zones exist or use the server must not show
         sentences.append("Only your zones were checked; others may still use it.")
     if context.state().whole.targets:
         sentences.append("The other records of the push targets, and their secondaries, were not checked.")
+    if warning := all_servers.describe_unchecked_servers(context, zones):
+        sentences.append(f"{warning.capitalize()}.")
     return " ".join(sentences)
 
 

@@ -25,8 +25,8 @@ _INCREMENT_MAX = MODULUS // 2 - 1
 
 UNSIGNED_TEXT = "answers without a valid TSIG signature; check its key and its clock"
 
-Serial = int | Literal["missing", "unsigned", "unreachable"]
-"""The serial in a secondary's answer, or why there is none."""
+Serial = int | Literal["missing", "failing", "unsigned", "unreachable"]
+"""The serial in a secondary's answer, or why there is none. "failing" is SERVFAIL for a zone that it should have."""
 
 
 def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: int) -> SecondaryLag:
@@ -63,14 +63,12 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
     # A change that has a time in the future must not hide a lag.
     behind_s = None if event is None else abs(now_ms - event.at_ms) // 1000
     is_late = behind_s is None or behind_s > min(LATE_S, zone_settings(zone).refresh_s)
-    if serial == "missing":  # only a catalog says that the secondary should have the zone
-        catalog = catalog_of(state, name)
-        is_expected = is_late and catalog is not None and secondary in catalog.secondaries
-        warning = f"{secondary} does not serve {text}" if is_expected else ""
+    if isinstance(serial, str):
+        warning = _describe_missing_zone(state, name, secondary, serial) if is_late else ""
         return SecondaryLag(
             zone=text,
             secondary=secondary,
-            state=serial,
+            state="missing",
             serial=None,
             cluster_serial=zone.serial,
             behind_s=None,
@@ -98,6 +96,17 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
         behind_s=behind_s,
         warning=warning if is_late else "",
     )
+
+
+def _describe_missing_zone(state: State, name: Name, secondary: str, serial: Serial) -> str:
+    """Return the warning for a secondary that does not serve a zone; empty if it need not."""
+    if serial == "failing":
+        return f"{secondary} answers SERVFAIL for {format_name(name)}; check that it can transfer the zone"
+    # also_notify is for all zones, so only a catalog says that the secondary should have this one.
+    catalog = catalog_of(state, name)
+    if catalog is not None and secondary in catalog.secondaries:
+        return f"{secondary} does not serve {format_name(name)}"
+    return ""
 
 
 def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:

@@ -49,7 +49,8 @@ COLUMNS: Sequence[Column[SecondaryLag]] = (
 def list_secondaries(session: Session, name: str | None) -> None:
     """Show which serial each secondary has.
 
-    It checks all servers that get NOTIFY messages. Exit code 10 if there are warnings.
+    It checks the servers in also_notify and in catalogs, and name servers whose addresses are in your zones.
+    Exit code 10 if there are warnings.
     """
     rows = list(session.client.read_items(SecondaryLag, "/v1/secondaries", zone=name))
     session.out.rows(rows, COLUMNS, lambda row: row.secondary)

@@ -26,7 +26,8 @@ def wait(session: Session, server: str, dry_run: bool) -> ExitCode:
     addresses. Its own records do not count.
 
     The command cannot see open connections, caches in applications, resolvers that serve expired answers, glue
-    at the parent zone, or the other records and the secondaries of a push target.
+    at the parent zone, or the other records and the secondaries of a push target. It checks a provider's
+    secondary only if that is in also_notify or a catalog.
     """
     # Imported here, because --help does not need msgspec.
     from node.cli import cache_wait

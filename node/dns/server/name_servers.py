@@ -15,6 +15,7 @@ from itertools import islice
 from typing import NamedTuple
 
 import structlog
+from immutables import Map
 
 from node.dns.message import notify_message
 from node.dns.server.requester import Requester
@@ -56,14 +57,18 @@ def find_name_servers(
     own_addresses: Collection[str],
     egress: EgressPolicy,
     configured: Collection[ListenAddress],
+    outside: Mapping[Name, Sequence[str]] = Map(),
 ) -> NameServers:
-    """Return the name servers with addresses in our zones, except the nodes, the SOA's primary and ``configured``."""
+    """Return the name servers of a zone, except the nodes, the SOA's primary and ``configured``.
+
+    Their addresses come from our zones and from ``outside``, which has the results of lookups by host name.
+    """
     if name not in state.zones or not is_loaded(state, name):
         return NameServers([])
     targets: dict[ListenAddress, None] = {}
     left_out = ""
     permits_private = None
-    for number, address in enumerate(_iter_records(state.zones, state.zones[name])):
+    for number, address in enumerate(_iter_records(state.zones, state.zones[name], outside)):
         if number == EXAMINED_MAX:
             return NameServers(list(targets), _TOO_MANY)
         if address is None or address in own_addresses or egress.is_node(address, PORT):
@@ -106,18 +111,27 @@ def find_host(state: State, name: Name, address: str) -> Name | None:
     )
 
 
-def _iter_records(zones: Mapping[Name, Zone], zone: Zone) -> Iterator[str | None]:
-    """Yield None for each NS record, so that those without addresses count too, and then its addresses."""
+def _iter_records(
+    zones: Mapping[Name, Zone], zone: Zone, outside: Mapping[Name, Sequence[str]]
+) -> Iterator[str | None]:
+    """Yield None for each NS record, so that those without addresses count too, and then its addresses.
+
+    The addresses from ``outside`` come last, so that a provider with many of them displaces none of our own servers.
+    """
     apex = zone.node(zone.name)
     servers = enabled_rrset(apex, NS)
     soa = enabled_rrset(apex, SOA)
     if servers is None:
         return
+    looked_up: list[str] = []
     for rdata in servers.rdatas:
         yield None
         # An SOA starts with the name of the primary, which gets no NOTIFY (RFC 1996 section 2.1).
         if soa is None or not soa.rdatas[0].lower().startswith(rdata.lower()):
-            yield from _iter_addresses(zones, from_wire(rdata))
+            host = from_wire(rdata)
+            yield from _iter_addresses(zones, host)
+            looked_up += outside.get(host, ())
+    yield from looked_up
 
 
 def _iter_addresses(zones: Mapping[Name, Zone], name: Name) -> Iterator[str]:

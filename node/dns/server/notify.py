@@ -17,14 +17,14 @@ import asyncio
 import contextlib
 import functools
 import heapq
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
 import structlog
 
 from node.dns.message import notify_message
-from node.dns.server.name_servers import NameServerNotifier, NameServers, Timing, find_name_servers
+from node.dns.server.name_servers import NameServerNotifier, Timing, find_name_servers
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
@@ -51,8 +51,6 @@ class NotifySettings:
     """IP addresses of the cluster's nodes, which need no NOTIFY."""
     listen: tuple[ListenAddress, ...] = ()
     """This node's DNS addresses, from which it sends."""
-    name_servers: bool = True
-    """Notify the zone's name servers whose addresses are in our zones."""
     keys: Mapping[ListenAddress, SharedKey] = field(default_factory=dict)
     """TSIG keys by target; others get unsigned messages."""
     reminder_s: float = 10.0
@@ -92,14 +90,6 @@ def configured_targets(state: State, name: Name, settings: NotifySettings) -> di
         return {}
     catalog = state.catalogs[name].spec if name in state.catalogs else catalog_of(state, name)
     return _read_addresses(settings.also) | _read_addresses(catalog.secondaries if catalog else ())
-
-
-def other_targets(state: State, name: Name, settings: NotifySettings, egress: EgressPolicy) -> NameServers:
-    """Return the zone's name servers that are not configured as targets."""
-    if not settings.name_servers:
-        return NameServers([])
-    configured = configured_targets(state, name, settings)
-    return find_name_servers(state, name, settings.own_addresses, egress, configured)
 
 
 class _Secondary:
@@ -152,11 +142,14 @@ class NotifySender:
         state: Callable[[], State],
         is_leader: Callable[[], bool],
         egress: EgressPolicy,
+        outside_addresses: Callable[[Name], Mapping[Name, Sequence[str]]] = lambda _zone: {},
     ) -> None:
+        """``outside_addresses`` returns the addresses of a zone's name servers that are not in our zones."""
         self.settings = settings
         self.state = state
         self.is_leader = is_leader
         self._egress = egress
+        self._outside_addresses = outside_addresses
         self._name_servers = NameServerNotifier(state, is_leader, egress, self._timing, settings.listen)
         self._secondaries: dict[ListenAddress, _Secondary] = {}
         self._recent: dict[Name, bool] = {}
@@ -194,7 +187,8 @@ class NotifySender:
                 secondary = self._secondaries[target] = _Secondary(settings.listen)
                 secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
             self._secondaries[target].add(name)
-        others = other_targets(state, name, settings, self._egress)
+        outside = self._outside_addresses(name)
+        others = find_name_servers(state, name, settings.own_addresses, self._egress, configured, outside)
         self._name_servers.announce(name, others, settings.keys, is_change=is_change)
         return len(configured) + bool(others.targets or others.left_out)
 

@@ -2,20 +2,22 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import replace
+from itertools import chain
 
 import structlog
 
 from node.api_types.builders.secondaries import Serial, find_lag
 from node.api_types.secondaries import SecondaryLag
-from node.dns.server.name_servers import find_host
-from node.dns.server.notify import NotifySettings, configured_targets, other_targets
+from node.cluster.delegation_checks import DelegationChecks
+from node.dns.server.name_servers import find_host, find_name_servers
+from node.dns.server.notify import NotifySettings, configured_targets
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
-from node.dns_client import BadResponse, build_query, read_response
+from node.dns_client import SERVFAIL, BadResponse, build_query, read_response
+from node.state.name_servers import is_foreign, name_servers_at
 from node.state.state import State, is_served
 from node.util.egress import EgressPolicy
 from node.zone.name import Name
@@ -34,7 +36,10 @@ _BURST = 32
 
 
 class SecondaryMonitor:
-    """Surveys on request. The leader also goes through all zones, one survey every ``PERIOD_S``."""
+    """Surveys on request. The leader also goes through all zones, one survey every ``PERIOD_S``.
+
+    A name server that is known only from a lookup is never asked: it may be a second provider with its own serials.
+    """
 
     def __init__(
         self,
@@ -42,25 +47,77 @@ class SecondaryMonitor:
         settings: Callable[[], NotifySettings],
         now_ms: Callable[[], int],
         egress: EgressPolicy,
+        delegations: DelegationChecks,
     ) -> None:
+        self._delegations = delegations
         self._egress = egress
         self._state = state
         self._settings = settings
         self._now_ms = now_ms
         self._surveys = asyncio.Semaphore(4)
         self._rest: list[Name] = []
-        self._suspects: list[Name] = []
+        self._suspects: dict[str, Name] = {}
+        """The secondaries that had a problem in the last check, each with one zone that showed it."""
+        self._holders: dict[Name, set[ListenAddress]] = {}
+        """The configured secondaries that have served a zone, and have not refused it since."""
         self.warnings: list[str] = []
-        """A warning for each configured secondary with a problem."""
+        """A warning for each secondary with a problem."""
 
     def has_secondaries(self, name: Name) -> bool:
-        """Return whether servers outside the cluster get NOTIFY for a zone."""
+        """Return whether a survey would ask any server about a zone."""
+        return bool(self._find_secondaries(self._state(), name))
+
+    def _find_secondaries(self, state: State, name: Name) -> list[ListenAddress]:
+        """Return the configured secondaries, and the name servers that have their addresses in our zones."""
+        settings = self._settings()
+        configured = configured_targets(state, name, settings)
+        others = find_name_servers(state, name, settings.own_addresses, self._egress, configured)
+        return [*configured, *others.targets]
+
+    def _find_watched(self, state: State, name: Name) -> list[ListenAddress]:
+        """Return the secondaries that the leader checks by itself."""
+        configured = configured_targets(state, name, self._settings())
+        delegated = self._find_delegated(state, name)
+        if not delegated:
+            return list(configured)
+        secondaries = self._find_secondaries(state, name)
+        return [target for target in secondaries if target in configured or target.host in delegated]
+
+    def _find_delegated(self, state: State, name: Name) -> set[str]:
+        """Return the addresses of the servers that the parent names beside a node, if they should have our serials.
+
+        Without a node, they may be the former servers of an imported zone.
+        """
+        view = self._delegations.views.get(name)
+        if view is None:
+            return set()
+        addresses = {server: view.addresses(state, server) or [] for server in view.glue}
+        queried = {address for server, glue in view.glue.items() for address in glue or addresses[server]}
+        if queried.isdisjoint(view.nodes | self._settings().own_addresses):
+            return set()
+        # A push target counts its own serials, and a customer must not be able to degrade the cluster.
+        is_pushed = any(row.spec.covers(name) for row in state.targets.values())
+        if is_pushed or is_foreign(state, name, self._delegations.has_tenant):
+            return set()
+        return set(chain.from_iterable(addresses.values()))
+
+    def find_unchecked(self, names: Iterable[Name]) -> set[Name]:
+        """Return the name servers of these zones that are known only from a lookup, so that no survey asks them."""
         state = self._state()
         settings = self._settings()
-        return bool(
-            configured_targets(state, name, settings)
-            or other_targets(state, name, settings, self._egress).targets
-        )
+        views = self._delegations.views
+        unchecked = set()
+        for name in names:
+            if name not in views or not is_served(state, name):
+                continue
+            configured = configured_targets(state, name, settings)
+            known = views[name].nodes.union(settings.own_addresses, (target.host for target in configured))
+            for server in name_servers_at(state.zones[name], name):
+                # One address stands for the server: also_notify often has only the IPv4 address.
+                addresses = views[name].public_addresses(server)
+                if addresses and known.isdisjoint(addresses):
+                    unchecked.add(server)
+        return unchecked
 
     def find_ns_host(self, name: Name, secondary: str) -> Name | None:
         """Return the host name of the NS record that makes a server a zone's secondary.
@@ -74,27 +131,27 @@ class SecondaryMonitor:
         return find_host(state, name, target.host)
 
     async def survey(self, names: Sequence[Name]) -> dict[Name, list[SecondaryLag]]:
-        """Ask the targets of NOTIFY about the first of these zones. The result has each zone that is done.
+        """Ask the secondaries about the first of these zones. The result has each zone that is done.
 
         It runs in the API's event loop.
         """
-        return await self._survey(names, self._surveys, name_servers=True)
+        return await self._survey(names, self._surveys, self._find_secondaries)
 
     async def _survey(
-        self, names: Sequence[Name], slot: AbstractAsyncContextManager[object], *, name_servers: bool
+        self,
+        names: Sequence[Name],
+        slot: AbstractAsyncContextManager[object],
+        find_targets: Callable[[State, Name], list[ListenAddress]],
     ) -> dict[Name, list[SecondaryLag]]:
         state = self._state()
         settings = self._settings()
-        if not name_servers:
-            settings = replace(settings, name_servers=False)
         lags: dict[Name, list[SecondaryLag]] = {}
         asked: dict[ListenAddress, list[Name]] = {}
         for name in names[:ZONES_MAX]:
             lags[name] = []
             if not is_served(state, name):
                 continue
-            others = other_targets(state, name, settings, self._egress)
-            for target in (*configured_targets(state, name, settings), *others.targets):
+            for target in find_targets(state, name):
                 asked.setdefault(target, []).append(name)
             await asyncio.sleep(0)
             if sum(map(len, asked.values())) >= QUERIES_MAX:
@@ -109,8 +166,26 @@ class SecondaryMonitor:
         for target, serials in zip(asked, answers, strict=True):
             silence: Serial = "unsigned" if requester.has_answered_unsigned(target) else "unreachable"
             for name in filter(state.zones.__contains__, asked[target]):
-                lags[name].append(find_lag(state, name, str(target), serials.get(name, silence), now_ms))
+                serial = self._record_answer(state, name, target, serials.get(name, silence))
+                lags[name].append(find_lag(state, name, str(target), serial, now_ms))
         return lags
+
+    def _record_answer(self, state: State, name: Name, target: ListenAddress, serial: Serial) -> Serial:
+        """Remember whether a secondary has a zone. Return its answer, but "missing" for a SERVFAIL that is harmless.
+
+        Some servers answer SERVFAIL in place of REFUSED for a zone that they are not meant to have, and
+        ``also_notify`` is for all zones. So it is a problem only if the server had the zone, or its NS records name it.
+        """
+        holders = self._holders.setdefault(name, set())
+        if isinstance(serial, int) and target in configured_targets(state, name, self._settings()):
+            holders.add(target)
+        elif serial == "missing":
+            holders.discard(target)
+        elif serial == "failing" and target not in holders:
+            is_named = find_host(state, name, target.host) is not None
+            if not is_named or is_foreign(state, name, self._delegations.has_tenant):
+                return "missing"
+        return serial
 
     async def _ask(self, requester: Requester, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
         """Return the answers of one secondary; give up when it is silent twice."""
@@ -133,7 +208,10 @@ class SecondaryMonitor:
         """Keep ``warnings`` up to date, until cancelled."""
         while True:
             await asyncio.sleep(PERIOD_S)
-            if not is_leader() or not (self._settings().also or self._state().catalogs):
+            for name in list(self._holders):  # a copy, as the API's thread adds zones
+                if name not in self._state().zones:
+                    del self._holders[name]
+            if not is_leader():
                 self.warnings = []
                 continue
             try:
@@ -143,19 +221,35 @@ class SecondaryMonitor:
 
     async def check_some(self) -> None:
         """Check the next zones. A problem becomes a warning when the following check finds it again."""
-        again = await self._survey(self._suspects, contextlib.nullcontext(), name_servers=False)
+        again = await self._find_problems(sorted(set(self._suspects.values())))
         self._rest = self._rest or list(self._state().zones)
-        fresh = await self._survey(self._rest, contextlib.nullcontext(), name_servers=False)
+        fresh = await self._find_problems(self._rest)
         del self._rest[: len(fresh)]
         warnings: dict[str, str] = {}
         for lags in again.values():
-            warnings |= {lag.secondary: lag.warning for lag in lags if lag.warning}
+            warnings |= {lag.secondary: lag.warning for lag in lags}
         # One zone for each secondary is enough to confirm its problem.
         suspects: dict[str, Name] = {}
         for name, lags in (fresh | again).items():
-            suspects |= {lag.secondary: name for lag in lags if lag.warning}
+            suspects |= {lag.secondary: name for lag in lags}
         self.warnings = sorted(warnings.values())[:WARNINGS_MAX]
-        self._suspects = sorted(set(suspects.values()))
+        self._suspects = suspects
+
+    async def _find_problems(self, names: Sequence[Name]) -> dict[Name, list[SecondaryLag]]:
+        """Like ``survey``, but return only the problems of the watched secondaries."""
+        lags_by_zone = await self._survey(names, contextlib.nullcontext(), self._find_watched)
+        return {
+            name: [lag for lag in lags if self._is_problem(name, lag)] for name, lags in lags_by_zone.items()
+        }
+
+    def _is_problem(self, name: Name, lag: SecondaryLag) -> bool:
+        if not lag.warning:
+            return False
+        if read_address(lag.secondary) in configured_targets(self._state(), name, self._settings()):
+            return True
+        # The delegation checks report a name server that is silent or lame, but up to ten minutes later. So when the
+        # copy of one that is behind expires, its warning stays.
+        return lag.state == "behind" or (lag.state == "missing" and lag.secondary in self._suspects)
 
 
 async def _ask_serial(requester: Requester, target: ListenAddress, zone: Name, key: SharedKey | None) -> Serial:
@@ -169,7 +263,9 @@ async def _ask_serial(requester: Requester, target: ListenAddress, zone: Name, k
     if header is not None and header.is_truncated:  # as from a rate limit; it may well have the zone
         return "unreachable"
     # A secondary that rejects our key may still answer everybody else from an old copy.
-    return "missing" if key is None else await _ask_serial(requester, target, zone, None)
+    unsigned = "missing" if key is None else await _ask_serial(requester, target, zone, None)
+    is_failing = header is not None and header.rcode == SERVFAIL
+    return "failing" if is_failing and unsigned == "missing" else unsigned
 
 
 def read_serial(packet: bytes, zone: Name) -> int | None:

@@ -25,6 +25,7 @@ import trustme
 from immutables import Map
 
 from node.certificates.files import CertificateFiles
+from node.cluster.delegation_checks import DelegationChecks
 from node.cluster.lease_ttl import LeaseAwareZones
 from node.config.reader import loads
 from node.dns.query_types import RespondSettings
@@ -205,7 +206,7 @@ def component(cluster: Any, serve_stale_for_s: float | None = None) -> DnsCompon
     limit_ms = None if serve_stale_for_s is None else int(1000 * serve_stale_for_s)
     table = dns_table(udp_workers=0, serve_stale_for=limit_ms)
     settings = DnsComponentSettings(loads("", {}).node, RespondSettings(table))
-    return DnsComponent(settings, cluster, LeaseAwareZones(cluster), EgressPolicy())
+    return DnsComponent(settings, cluster, LeaseAwareZones(cluster), EgressPolicy(), DelegationChecks())
 
 
 def test_serve_stale_for() -> None:

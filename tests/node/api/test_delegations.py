@@ -24,31 +24,21 @@ from node.cli.commands import doctor
 from node.cli.machine.join_token import parse_join_token
 from node.cluster import delegation_checks, parent_ds
 from node.cluster.address_rights import AddressRights
-from node.cluster.node_records import mark_first_zone, may_follow, plan_changes
+from node.cluster.node_records import mark_first_zone, may_follow
 from node.dashboard import node_pages
 from node.state.model.command import BatchCommand, Command, DeleteZone, Member
-from node.state.name_servers import default_name_servers, node_addresses
+from node.state.name_servers import default_name_servers
 from node.util.addresses import join
 from node.util.cancellation import NeedsThread, run_briefly
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api
 from tests.support.api.forms import send
+from tests.support.api.internet import NEW, ONE, OTHER, PARENT, SERVERS, TWO, Internet, set_nodes
 from tests.support.api.pages import text
 from tests.support.wait import wait_until
 
-# The code treats documentation addresses as private. No packet leaves these tests: see ``Internet``.
-ONE, TWO, NEW, OTHER, PARENT = (f"11.0.0.{number}" for number in range(1, 6))
-SERVERS = ["ns1.first.com.", "ns2.first.com."]
 NS2 = "/v1/zones/first.com/rrsets/ns2.first.com"
-
-
-def set_nodes(api: Api, *addresses: str) -> None:
-    """Change the members, and do what the leader does then."""
-    members = tuple(Member(f"ns{number}", join(address, 7300)) for number, address in enumerate(addresses, 1))
-    state = api.cluster.state = replace(api.cluster.state, members=members)
-    for _, command in plan_changes(state, node_addresses(state)):
-        api.cluster.do(command)
 
 
 def create(api: Api, zone: str, **body: Any) -> list[str]:
@@ -78,67 +68,9 @@ def _api(api: Api) -> Api:
     return api
 
 
-class Internet:
-    """The server of all parent zones, and the addresses at which other servers run."""
-
-    def __init__(self, api: Api) -> None:
-        self.api = api
-        self.now_s = 0.0
-        self.glue = dict(zip(SERVERS, (ONE, TWO), strict=True))
-        self.ds: list[str] = []
-        self.running = {PARENT}
-        self.asked: set[str] = set()
-        self.closed: set[str] = set()
-        """Addresses whose port is closed."""
-        self.without_zones: set[str] = set()
-        self.source = ONE
-        """The address from which this node sends."""
-        self.router = ""
-        self.egress = EgressPolicy()
-
-    async def exchange_one_hop(
-        self, packet: bytes, server: tuple[str, int], timeout_s: float, hops: int
-    ) -> bytes:
-        if server[0] != self.router:
-            raise TimeoutError
-        return await self.exchange(packet, server, timeout_s)
-
-    async def exchange(self, packet: bytes, server: tuple[str, int], _timeout_s: float) -> bytes:
-        if server[0] in self.closed:
-            raise ConnectionRefusedError
-        if server[0] not in self.running:
-            raise TimeoutError
-        response = dns.message.make_response(dns.message.from_wire(packet))
-        name = response.question[0].name
-        type_ = response.question[0].rdtype.name
-        self.asked.add(str(name))
-        if server[0] in self.without_zones:
-            response.set_rcode(dns.rcode.REFUSED)
-        if type_ == "NS" and self.glue:
-            response.authority.append(dns.rrset.from_text(name, 60, "IN", "NS", *self.glue))
-            response.additional += [
-                dns.rrset.from_text(host, 60, "IN", "A", ip) for host, ip in self.glue.items()
-            ]
-        else:
-            response.flags |= dns.flags.AA
-        if type_ == "DS" and self.ds:
-            response.answer.append(dns.rrset.from_text(name, 60, "IN", "DS", *self.ds))
-        return response.to_wire()
-
-    def check(self, after_s: float = delegation_checks.INTERVAL_S) -> None:
-        self.now_s += after_s
-        asyncio.run(self.api.context.delegations.check_once(self.api.cluster.state, self.egress, self.now_s))
-
-
 @pytest.fixture(name="internet")
 def _internet(api: Api, monkeypatch: pytest.MonkeyPatch) -> Internet:
-    internet = Internet(api)
-    monkeypatch.setattr(dns_client, "exchange_udp", internet.exchange)
-    monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=[[PARENT]]))
-    monkeypatch.setattr(delegation_checks, "resolve_addresses", AsyncMock(return_value=[OTHER]))
-    monkeypatch.setattr(delegation_checks, "exchange_udp", internet.exchange_one_hop)
-    monkeypatch.setattr(delegation_checks, "source_address", lambda _address: internet.source)
-    return internet
+    return Internet(api, monkeypatch)
 
 
 def test_later_zones_use_the_names_of_the_first(api: Api) -> None:

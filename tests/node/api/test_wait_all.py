@@ -18,6 +18,7 @@ import pytest
 from immutables import Map
 
 from node.api.waiting import all_servers, nodes
+from node.cluster.delegation_checks import DelegationChecks
 from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server import secondary_monitor
 from node.dns.server.notify import NotifySettings
@@ -149,7 +150,9 @@ def write(api: Api, path: str = PATH, body: Any = BODY, **options: Any) -> tuple
 def with_secondary(cluster: FakeCluster, *also_notify: str, key: SharedKey | None = None, **fields: Any) -> Api:
     keys = {read_address(address): key for address in also_notify if key}
     settings = NotifySettings(also=also_notify, keys=keys)
-    monitor = SecondaryMonitor(lambda: cluster.state, lambda: settings, lambda: cluster.now_ms, EgressPolicy())
+    monitor = SecondaryMonitor(
+        lambda: cluster.state, lambda: settings, lambda: cluster.now_ms, EgressPolicy(), DelegationChecks()
+    )
     return Api(cluster, dns__monitor=monitor, **fields)
 
 

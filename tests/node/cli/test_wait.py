@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from node.cli import cache_wait
+from node.cluster.delegation_checks import DelegationChecks, ParentView
 from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
@@ -584,7 +585,9 @@ def test_old_name_server_of_an_imported_zone(
         return {}
 
     monkeypatch.setattr(SecondaryMonitor, "_ask", stay_silent)
-    monitor = SecondaryMonitor(lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy())
+    monitor = SecondaryMonitor(
+        lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy(), DelegationChecks()
+    )
     monkeypatch.setattr("tests.support.cli.fixtures.serve_api", partial(serve, dns__monitor=monitor))
     put(cluster, "old", "104.236.51.134", 60)
     run_commands("record add example.org NS old.example.org.")
@@ -782,6 +785,26 @@ def test_wait_does_not_vouch_for_the_rest_of_a_push_target(
     ):
         assert result.code == 0
         assert "secondaries, were not checked" in result.out
+        assert "safe" not in result.out
+
+
+def test_wait_says_that_it_has_not_checked_a_provider(
+    run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    provider = from_text("ns.provider.net")
+    delegations = DelegationChecks()
+    delegations.views = {ZONE: ParentView(resolved={provider: ["11.0.0.1"]})}
+    monitor = SecondaryMonitor(
+        lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy(), delegations
+    )
+    monkeypatch.setattr("tests.support.cli.fixtures.serve_api", partial(serve, dns__monitor=monitor))
+    run_commands("record add example.org NS ns.provider.net.")
+    move_mail(cluster, 0)
+    drain = f"endpoint drain */{ENDPOINT} --wait all"
+    commands = (f"wait {SERVER}", f"find {SERVER}", drain, drain)  # the second drain writes nothing
+    for result in run_commands(*commands):
+        assert result.code == 0
+        assert (result.out + result.err).count("were not checked (ns.provider.net)") == 1
         assert "safe" not in result.out
 
 

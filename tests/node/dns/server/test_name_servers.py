@@ -9,6 +9,7 @@ from ipaddress import ip_network
 import pytest
 from immutables import Map
 
+from node.cluster.delegation_checks import DelegationChecks
 from node.dns.message import notify_message
 from node.dns.server import name_servers
 from node.dns.server.name_servers import MESSAGES_PER_S, TARGETS_MAX, TARGETS_MIN
@@ -143,7 +144,9 @@ def test_forbidden_addresses_get_no_notify_and_no_query(monkeypatch: pytest.Monk
         notifier.zones_changed([GOOD])
         await asyncio.sleep(1)
         assert "127.0.0.1 is a loopback address" in notes()[0]
-        await SecondaryMonitor(lambda: state, NotifySettings, lambda: 0, EgressPolicy()).survey([GOOD])
+        await SecondaryMonitor(
+            lambda: state, NotifySettings, lambda: 0, EgressPolicy(), DelegationChecks()
+        ).survey([GOOD])
 
     assert [host for _, host in simulate(monkeypatch, state, script)] == [SECONDARY] * 2
 

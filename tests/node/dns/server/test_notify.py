@@ -11,7 +11,9 @@ import dns.tsig
 import pytest
 from immutables import Map
 
-from node.dns.server.notify import NotifySender, NotifySettings, configured_targets, other_targets
+from node.cluster.delegation_checks import DelegationChecks
+from node.dns.server.name_servers import find_name_servers
+from node.dns.server.notify import NotifySender, NotifySettings, configured_targets
 from node.dns.server.secondary_monitor import SecondaryMonitor
 from node.dns.sockets import ListenAddress
 from node.dns.tsig import SharedKey
@@ -36,6 +38,8 @@ ZONES = zones(
     }
 )
 EXAMPLE = from_text("example.")
+NODES = frozenset({"203.0.113.2", "2001:db8::2", "203.0.113.3"})
+"""With these as the addresses of nodes, no message leaves loopback."""
 
 
 def test_targets_are_name_servers_and_also_notify() -> None:
@@ -44,14 +48,9 @@ def test_targets_are_name_servers_and_also_notify() -> None:
     state = State(zones=Map(ZONES))
     assert [ListenAddress("203.0.113.53", 5353)] == list(configured_targets(state, EXAMPLE, settings))
     servers = [ListenAddress("203.0.113.2", 53), ListenAddress("2001:db8::2", 53)]
-    assert other_targets(state, EXAMPLE, settings, EgressPolicy()) == (servers, "")
-    assert (
-        servers[1:]
-        == other_targets(
-            state, EXAMPLE, NotifySettings(("203.0.113.2:53", "203.0.113.3:53")), EgressPolicy()
-        ).targets
-    )
-    assert not other_targets(state, EXAMPLE, NotifySettings(name_servers=False), EgressPolicy()).targets
+    assert find_name_servers(state, EXAMPLE, settings.own_addresses, EgressPolicy(), ()) == (servers, "")
+    configured = [ListenAddress("203.0.113.2", 53), ListenAddress("203.0.113.3", 53)]
+    assert find_name_servers(state, EXAMPLE, (), EgressPolicy(), configured).targets == servers[1:]
 
 
 def run_notifier(
@@ -75,7 +74,7 @@ def run_notifier(
             settings["keys"] = {ListenAddress("127.0.0.1", port): key}
         chosen = NotifySettings(
             also=(f"127.0.0.1:{port}",),
-            name_servers=False,
+            own_addresses=NODES,
             **{
                 "answer_s": 0.05 if unanswered else 5.0,
                 "retry_first_s": 0.01,
@@ -232,7 +231,7 @@ def test_catalog_is_notified_before_its_members() -> None:
 
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         catalog = Row(Catalog(other, ("*",), secondaries=notifier.settings.also), 1)
-        notifier.settings = NotifySettings(name_servers=False)
+        notifier.settings = NotifySettings(own_addresses=NODES)
         notifier.state = lambda: State(zones=Map(ZONES), catalogs=Map({other: catalog}))
         notifier.zones_changed([EXAMPLE, other])
         await until(is_done(notifier, *ZONES))
@@ -302,7 +301,7 @@ def test_unreachable_secondary_does_not_delay_others() -> None:
             for each in (unanswered, reachable)
         ]
         also = tuple(f"127.0.0.1:{each.get_extra_info('sockname')[1]}" for each in transports)
-        settings = NotifySettings(also, name_servers=False, answer_s=60, batch_max=8)
+        settings = NotifySettings(also, answer_s=60, batch_max=8)
         notifier = NotifySender(settings, lambda: State(zones=Map(many)), lambda: True, EgressPolicy())
         notifier.became_leader()
         async with asyncio.timeout(30):
@@ -321,8 +320,10 @@ def test_monitor_warns_of_a_secondary_that_is_silent_twice() -> None:
     async def test(notifier: NotifySender, secondary: Secondary) -> None:
         answering = notifier.settings
         silent = f"127.0.0.1:{free_port()}"
-        monitor = SecondaryMonitor(notifier.state, lambda: notifier.settings, wall_clock_ms, EgressPolicy())
-        both = NotifySettings(also=(*answering.also, silent), name_servers=False)
+        monitor = SecondaryMonitor(
+            notifier.state, lambda: notifier.settings, wall_clock_ms, EgressPolicy(), DelegationChecks()
+        )
+        both = NotifySettings(also=(*answering.also, silent), own_addresses=NODES)
         for notifier.settings, expected in ((both, []), (both, [f"{silent} does not answer"]), (answering, [])):
             await monitor.check_some()
             assert monitor.warnings == expected
@@ -334,7 +335,9 @@ def test_monitor_tells_an_unsigned_response_from_silence(monkeypatch: pytest.Mon
     async def test(notifier: NotifySender, _secondary: Secondary) -> None:
         (target,) = configured_targets(notifier.state(), EXAMPLE, notifier.settings)
         settings = dataclasses.replace(notifier.settings, keys={target: next(iter(KEYS.values()))})
-        monitor = SecondaryMonitor(notifier.state, lambda: settings, wall_clock_ms, EgressPolicy())
+        monitor = SecondaryMonitor(
+            notifier.state, lambda: settings, wall_clock_ms, EgressPolicy(), DelegationChecks()
+        )
         async with asyncio.timeout(30):  # on a busy machine, a response can come too late
             while (lag := (await monitor.survey([EXAMPLE]))[EXAMPLE][0]).state == "unreachable":
                 pass

@@ -1,0 +1,384 @@
+"""Secondaries that only a zone's NS records name: who gets NOTIFY, who is watched, and what a wait says."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from ipaddress import ip_network
+
+import dns.flags
+import dns.message
+import dns.opcode
+import dns.rcode
+import dns.rrset
+import pytest
+
+from node.cluster.delegation_checks import INTERVAL_S, RETRY_S
+from node.dns.server.name_servers import TARGETS_MAX
+from node.dns.server.notify import NotifySender, NotifySettings
+from node.dns.server.requester import Requester
+from node.dns.server.secondary_monitor import SecondaryMonitor
+from node.dns.sockets import ListenAddress
+from node.dns_client import LookupFailed
+from node.state.apply.push_targets import TARGET
+from node.state.model.command_types import Target
+from node.util.egress import EgressPolicy
+from node.zone.name import from_text
+from tests.support.api.fake_cluster import Api
+from tests.support.api.internet import NEW, ONE, OTHER, PARENT, SERVERS, TWO, Internet, set_nodes
+from tests.support.probe.virtual_time import run_virtually
+
+ZONE = from_text("first.com")
+PATH = "/v1/zones/first.com/rrsets"
+PROVIDER = "ns.provider.net."
+OWN_SECONDARY = "ns5.first.com."
+NODES = frozenset({ONE, TWO})
+Answer = int | dns.rcode.Rcode | None
+"""A serial, an error, or silence."""
+
+
+@dataclass
+class Setup:
+    """The zone first.com on two nodes, and the servers outside the cluster, which all give the same answer."""
+
+    api: Api
+    internet: Internet
+    answer: Answer = None
+    notified: list[str] = field(default_factory=list)
+    queried: list[str] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.settings = NotifySettings(own_addresses=NODES)
+        self.delegations = self.api.context.delegations
+        cluster = self.api.cluster
+        self.monitor = SecondaryMonitor(
+            lambda: cluster.state,
+            lambda: self.settings,
+            lambda: cluster.now_ms,
+            EgressPolicy(),
+            self.delegations,
+        )
+        self.api.context.dns.monitor = self.monitor
+
+    def put(self, name: str, type_: str, *rdatas: str) -> None:
+        self.api.put(f"{PATH}/{name}/{type_}", json={"rdatas": rdatas}).raise_for_status()
+
+    def delegate(self, *servers: str) -> None:
+        """Name the nodes and these servers in the zone and at its parent."""
+        self.put("first.com", "NS", *SERVERS, *servers)
+        self.internet.glue |= dict.fromkeys(servers, OTHER)
+
+    def add_own_secondary(self) -> None:
+        self.put(OWN_SECONDARY, "A", OTHER)
+        self.delegate(OWN_SECONDARY)
+
+    def configure_secondary(self) -> None:
+        self.settings = NotifySettings(also=(f"{OTHER}:53",), own_addresses=NODES)
+
+    @property
+    def serial(self) -> int:
+        return self.api.cluster.state.zones[ZONE].serial
+
+    def ask(self, server: ListenAddress, packet: bytes, *_: object) -> asyncio.Future[bytes | None]:
+        request = dns.message.from_wire(packet)
+        response = dns.message.make_response(request)
+        future = asyncio.get_running_loop().create_future()
+        if request.opcode() == dns.opcode.NOTIFY:
+            self.notified.append(server.host)
+            future.set_result(response.to_wire())
+            return future
+        name = request.question[0].name
+        answer = self.answer if str(name) == "first.com." else dns.rcode.REFUSED
+        self.queried.append(server.host)
+        if isinstance(answer, dns.rcode.Rcode):
+            response.set_rcode(answer)
+        elif answer is not None:
+            response.flags |= dns.flags.AA
+            response.answer.append(dns.rrset.from_text(name, 60, "IN", "SOA", f"a. b. {answer} 1 1 1 1"))
+        future.set_result(None if answer is None else response.to_wire())
+        return future
+
+    def run_leader(self, step: Callable[[NotifySender], Awaitable[None]]) -> list[str]:
+        """Return the addresses that get NOTIFY within a few seconds after a step."""
+
+        async def main() -> None:
+            notifier = NotifySender(
+                self.settings,
+                lambda: self.api.cluster.state,
+                lambda: True,
+                self.internet.egress,
+                self.delegations.outside_addresses,
+            )
+            await step(notifier)
+            await asyncio.sleep(3)
+            await notifier.stop()
+
+        self.notified.clear()
+        run_virtually(main)
+        return self.notified
+
+    def announce_change(self) -> list[str]:
+        async def change(notifier: NotifySender) -> None:
+            notifier.zones_changed([ZONE])
+
+        return self.run_leader(change)
+
+    def watch(self, answer: Answer, checks: int = 2) -> list[str]:
+        """Return the leader's warnings after the secondaries have given an answer for some minutes."""
+        self.answer = answer
+        self.api.cluster.now_ms += 120_000
+        for _ in range(checks):
+            asyncio.run(self.monitor.check_some())
+        return self.monitor.warnings
+
+    def lame_servers(self) -> list[str]:
+        problems = self.api.get("/v1/status").json()["problems"]
+        return [row["text"] for row in problems if row["code"] == "name_server_dead"]
+
+    def wait_warning(self) -> str:
+        response = self.api.put(f"{PATH}/www.first.com/TXT?wait=all", json={"rdatas": ['"x"']})
+        assert "secondary" not in str(response.json().get("unconfirmed"))
+        return response.headers.get("Qdns-Warning", "")
+
+
+@pytest.fixture(name="setup")
+def _setup(api: Api, monkeypatch: pytest.MonkeyPatch) -> Setup:
+    set_nodes(api, ONE, TWO)
+    api.put("/v1/zones/first.com", json={}).raise_for_status()
+    setup = Setup(api, Internet(api, monkeypatch))
+    setup.internet.running = {PARENT, ONE, TWO, OTHER}
+    monkeypatch.setattr(Requester, "ask", setup.ask)
+    return setup
+
+
+# --- NOTIFY ---------------------------------------------------------------------------------------
+
+
+def test_provider_gets_notify(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.announce_change() == [OTHER]
+
+
+def test_provider_gets_notify_before_the_zone_is_delegated(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.glue = {}
+    setup.internet.check()
+    assert setup.announce_change() == [OTHER]
+
+
+def test_server_that_only_the_parent_names_gets_no_notify(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    setup.put("first.com", "NS", *SERVERS)
+    assert setup.announce_change() == []
+
+
+def test_primary_of_the_soa_gets_no_notify(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.put("first.com", "SOA", f"{PROVIDER} hostmaster.first.com. 100 7200 900 1209600 60")
+    setup.internet.check()
+    assert setup.announce_change() == []
+
+
+@pytest.mark.parametrize("address", [NEW, "10.0.0.1", "127.0.0.1", "169.254.169.254", "224.0.0.1", "12.0.0.1"])
+def test_node_and_forbidden_addresses_from_a_lookup_get_no_notify(setup: Setup, address: str) -> None:
+    set_nodes(setup.api, ONE, NEW)
+    setup.put(SERVERS[1], "A", TWO)
+    setup.internet.egress = EgressPolicy(allow=[ip_network("10.0.0.0/8")], deny=[ip_network("12.0.0.0/8")])
+    setup.internet.resolver.return_value = [address, OTHER]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.announce_change() == [OTHER]
+
+
+def test_providers_neither_exceed_the_limit_nor_displace_our_own_secondary(setup: Setup) -> None:
+    setup.internet.resolver.side_effect = lambda host: [f"12.0.{host[0]}.{number}" for number in range(1, 20)]
+    setup.put(OWN_SECONDARY, "A", OTHER)
+    setup.delegate(*(f"{number}.provider.net." for number in range(8)), OWN_SECONDARY)
+    setup.internet.check()
+    notified = setup.announce_change()
+    assert len(notified) == TARGETS_MAX
+    assert OTHER in notified
+
+
+@pytest.mark.parametrize(("result", "expected"), [(LookupFailed("timeout"), [OTHER]), ([], []), ([NEW], [NEW])])
+def test_only_a_failed_lookup_keeps_the_addresses(setup: Setup, result: object, expected: list[str]) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    setup.internet.running.clear()
+    setup.internet.resolver.side_effect = [result]
+    setup.internet.check()
+    assert setup.announce_change() == expected
+
+
+def test_first_lookup_is_repeated_soon(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.resolver.side_effect = [LookupFailed("timeout"), [OTHER]]
+    setup.internet.check()
+    setup.internet.check(after_s=RETRY_S)
+    assert setup.announce_change() == [OTHER]
+
+
+def test_each_new_address_is_reported_once(setup: Setup) -> None:
+    reported = []
+    setup.delegations.on_new_addresses = reported.append
+    setup.delegate(PROVIDER)
+    for addresses, count in (([OTHER], 1), ([OTHER], 1), ([OTHER, NEW], 2), ([NEW], 2), ([NEW, "10.0.0.1"], 2)):
+        setup.internet.resolver.return_value = addresses
+        setup.internet.check(INTERVAL_S)
+        assert reported == [ZONE] * count
+
+
+# --- waits ----------------------------------------------------------------------------------------
+
+
+def test_wait_names_the_provider_and_does_not_ask_it(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert "not checked (ns.provider.net)" in setup.wait_warning()
+    assert "not checked (ns.provider.net)" in setup.api.get("/v1/confirmation").json()["unchecked"]
+    assert setup.queried == []
+
+
+def test_server_is_not_called_safe_to_switch_off_beside_a_provider(setup: Setup) -> None:
+    setup.put("web.first.com", "A", NEW)
+    setup.delegate(PROVIDER)
+    assert "provider" not in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
+    setup.internet.check()
+    assert "(ns.provider.net)" in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
+
+
+@pytest.mark.parametrize("address", [ONE, OTHER])
+def test_node_or_configured_secondary_counts_as_checked(setup: Setup, address: str) -> None:
+    setup.configure_secondary()
+    setup.answer = dns.rcode.REFUSED
+    setup.internet.resolver.return_value = [address, "2a00::1"]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.wait_warning() == ""
+
+
+def test_wait_does_not_reveal_the_private_address_of_a_node(setup: Setup) -> None:
+    setup.settings = NotifySettings(own_addresses=NODES | {"10.0.0.2"})
+    setup.internet.resolver.return_value = [OTHER, "10.0.0.2"]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert "ns.provider.net" in setup.wait_warning()
+
+
+# --- SERVFAIL -------------------------------------------------------------------------------------
+
+
+def test_delegated_server_that_answers_servfail_is_lame(setup: Setup) -> None:
+    setup.internet.resolver.return_value = ["2a00::1"]
+    setup.internet.running.add("2a00::1")
+    setup.internet.failing = {"2a00::1"}
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    (problem,) = setup.lame_servers()
+    assert "ns.provider.net of first.com answers SERVFAIL at 2a00::1" in problem
+
+
+def test_servfail_of_a_node_is_left_to_its_own_problem(setup: Setup) -> None:
+    setup.internet.failing = {TWO}
+    setup.internet.check()
+    assert setup.lame_servers() == []
+
+
+def test_servfail_is_not_lame_before_the_zone_is_delegated(setup: Setup) -> None:
+    setup.add_own_secondary()
+    setup.internet.glue = {}
+    setup.internet.failing = {OTHER}
+    setup.internet.check()
+    assert setup.lame_servers() == []
+
+
+@pytest.mark.parametrize("add_secondary", [Setup.configure_secondary, Setup.add_own_secondary])
+def test_warning_stays_when_the_copy_expires(setup: Setup, add_secondary: Callable[[Setup], None]) -> None:
+    add_secondary(setup)
+    setup.put("www.first.com", "A", NEW)
+    setup.internet.check()
+    assert "has serial" in setup.watch(setup.serial - 1)[0]
+    for _ in range(3):
+        assert "answers SERVFAIL for first.com" in setup.watch(dns.rcode.SERVFAIL, checks=1)[0]
+    assert setup.watch(setup.serial) == []
+
+
+def test_copy_that_expires_without_a_change_is_a_problem(setup: Setup) -> None:
+    setup.configure_secondary()
+    assert setup.watch(setup.serial) == []
+    assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
+
+
+def test_new_leader_warns_of_servfail_from_a_configured_name_server(setup: Setup) -> None:
+    setup.configure_secondary()
+    setup.add_own_secondary()
+    assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
+
+
+def test_customer_cannot_claim_that_a_secondary_should_have_its_zone(setup: Setup) -> None:
+    setup.configure_secondary()
+    setup.add_own_secondary()
+    setup.delegations.has_tenant = lambda _name: True
+    assert setup.watch(dns.rcode.SERVFAIL) == []
+
+
+def test_configured_secondary_need_not_have_every_zone(setup: Setup) -> None:
+    setup.configure_secondary()
+    for answer in (dns.rcode.SERVFAIL, setup.serial, dns.rcode.REFUSED, dns.rcode.SERVFAIL):
+        assert setup.watch(answer) == []
+
+
+# --- name servers in our zones --------------------------------------------------------------------
+
+
+def test_delegated_secondary_is_watched(setup: Setup) -> None:
+    setup.add_own_secondary()
+    setup.internet.check()
+    old = setup.serial - 1
+    assert setup.watch(old) == [f"{OTHER}:53 has serial {old} of first.com, the cluster has {setup.serial}"]
+
+
+@pytest.mark.parametrize("answer", [1_000, None, dns.rcode.REFUSED, dns.rcode.SERVFAIL])
+def test_only_an_older_serial_starts_a_warning(setup: Setup, answer: Answer) -> None:
+    setup.add_own_secondary()
+    setup.internet.check()
+    assert setup.watch(answer, checks=3) == []
+    assert OTHER in setup.queried
+
+
+@pytest.mark.parametrize(
+    "glue",
+    [
+        {SERVERS[0]: ONE},
+        {OWN_SECONDARY: OTHER},
+        {OWN_SECONDARY: OTHER, SERVERS[0]: NEW},  # the registrar still has the former server's address
+    ],
+)
+def test_parent_must_name_both_the_secondary_and_a_node(setup: Setup, glue: dict[str, str]) -> None:
+    setup.add_own_secondary()
+    setup.internet.glue = glue
+    setup.internet.check()
+    assert setup.watch(setup.serial - 1) == []
+    assert setup.queried == []
+
+
+def test_provider_is_not_watched(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.watch(setup.serial - 1) == []
+
+
+def test_zone_of_a_customer_is_not_watched(setup: Setup) -> None:
+    setup.add_own_secondary()
+    setup.internet.check()
+    setup.delegations.has_tenant = lambda _name: True
+    assert setup.watch(setup.serial - 1) == []
+    assert setup.queried == []
+
+
+def test_zone_with_a_push_target_is_not_watched(setup: Setup) -> None:
+    setup.add_own_secondary()
+    setup.internet.check()
+    setup.api.cluster.do(TARGET.put(Target("bind", "rfc2136", f"{OTHER}:53", zones=(ZONE,))))
+    assert setup.watch(setup.serial - 1) == []

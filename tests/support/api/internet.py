@@ -1,0 +1,94 @@
+"""A fake Internet for the delegation checks of a fake cluster."""
+
+import asyncio
+from unittest.mock import AsyncMock
+
+import dns.flags
+import dns.message
+import dns.rcode
+import dns.rrset
+import pytest
+from msgspec.structs import replace
+
+from node import dns_client
+from node.cluster import delegation_checks, parent_ds
+from node.cluster.node_records import plan_changes
+from node.state.model.command import Member
+from node.state.name_servers import node_addresses
+from node.util.addresses import join
+from node.util.egress import EgressPolicy
+from tests.support.api.fake_cluster import Api
+
+# The code treats documentation addresses as private. No packet leaves these tests: see ``Internet``.
+ONE, TWO, NEW, OTHER, PARENT = (f"11.0.0.{number}" for number in range(1, 6))
+SERVERS = ["ns1.first.com.", "ns2.first.com."]
+
+
+def set_nodes(api: Api, *addresses: str) -> None:
+    """Change the members, and do what the leader does then."""
+    members = tuple(Member(f"ns{number}", join(address, 7300)) for number, address in enumerate(addresses, 1))
+    state = api.cluster.state = replace(api.cluster.state, members=members)
+    for _, command in plan_changes(state, node_addresses(state)):
+        api.cluster.do(command)
+
+
+class Internet:
+    """The server of all parent zones, and the addresses at which other servers run."""
+
+    def __init__(self, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.api = api
+        self.now_s = 0.0
+        self.glue = dict(zip(SERVERS, (ONE, TWO), strict=True))
+        self.ds: list[str] = []
+        self.running = {PARENT}
+        self.asked: set[str] = set()
+        self.closed: set[str] = set()
+        """Addresses whose port is closed."""
+        self.without_zones: set[str] = set()
+        self.failing: set[str] = set()
+        """Addresses that answer SERVFAIL."""
+        self.source = ONE
+        """The address from which this node sends."""
+        self.router = ""
+        self.egress = EgressPolicy()
+        self.resolver = AsyncMock(return_value=[OTHER])
+        monkeypatch.setattr(dns_client, "exchange_udp", self.exchange)
+        monkeypatch.setattr(parent_ds, "resolve_parent_servers", AsyncMock(return_value=[[PARENT]]))
+        monkeypatch.setattr(delegation_checks, "resolve_addresses", self.resolver)
+        monkeypatch.setattr(delegation_checks, "exchange_udp", self.exchange_one_hop)
+        monkeypatch.setattr(delegation_checks, "source_address", lambda _address: self.source)
+
+    async def exchange_one_hop(
+        self, packet: bytes, server: tuple[str, int], timeout_s: float, hops: int
+    ) -> bytes:
+        if server[0] != self.router:
+            raise TimeoutError
+        return await self.exchange(packet, server, timeout_s)
+
+    async def exchange(self, packet: bytes, server: tuple[str, int], _timeout_s: float) -> bytes:
+        if server[0] in self.closed:
+            raise ConnectionRefusedError
+        if server[0] not in self.running:
+            raise TimeoutError
+        response = dns.message.make_response(dns.message.from_wire(packet))
+        name = response.question[0].name
+        type_ = response.question[0].rdtype.name
+        self.asked.add(str(name))
+        if server[0] in self.without_zones:
+            response.set_rcode(dns.rcode.REFUSED)
+        if server[0] in self.failing:
+            response.set_rcode(dns.rcode.SERVFAIL)
+        if type_ == "NS" and self.glue:
+            response.authority.append(dns.rrset.from_text(name, 60, "IN", "NS", *self.glue))
+            response.additional += [
+                dns.rrset.from_text(host, 60, "IN", "A", ip) for host, ip in self.glue.items()
+            ]
+        else:
+            response.flags |= dns.flags.AA
+        if type_ == "DS" and self.ds:
+            response.answer.append(dns.rrset.from_text(name, 60, "IN", "DS", *self.ds))
+        return response.to_wire()
+
+    def check(self, after_s: float = delegation_checks.INTERVAL_S) -> None:
+        self.now_s += after_s
+        asyncio.run(self.api.context.delegations.check_once(self.api.cluster.state, self.egress, self.now_s))

@@ -38,6 +38,7 @@ _RECURSION_AVAILABLE = 0x0080
 _IN = 1
 _NAPTR = 35
 _OPT = 41
+_NSID = 3
 _CLIENT_SUBNET = 8
 _LABEL_BYTES_MAX = 63
 _POINTER = 0xC0
@@ -145,6 +146,11 @@ class ReceivedResponse:
         records = _RecordReader(self._packet, self._records_offset).read_records(self.record_count)
         return records[self.answer_count + self._header.authority_count :]
 
+    def read_nsid(self) -> bytes:
+        """Return the server's identifier (RFC 5001); empty if it has sent none. Raises ``BadResponse``."""
+        options = next((record.rdata for record in self.read_additional() if record.type == _OPT), b"")
+        return _find_option(options, _NSID) or b""
+
     def read_sections(self) -> Sections:
         """Read the whole response. Raises ``BadResponse``."""
         reader = _RecordReader(self._packet, self._records_offset)
@@ -159,12 +165,18 @@ class ReceivedResponse:
 
 @lru_cache(maxsize=16_384)
 def build_query(
-    name: Name, type_: int, *, recursion: bool = False, edns: bool = False, client: str | None = None
+    name: Name,
+    type_: int,
+    *,
+    recursion: bool = False,
+    edns: bool = False,
+    client: str | None = None,
+    nsid: bool = False,
 ) -> bytes:
     """Return a query with ID 0. ``client`` is an IP address to send as EDNS Client Subnet (RFC 7871)."""
     question = dnslib.DNSQuestion(dnslib.DNSLabel(list(iter_labels(name))), type_, _IN)
     query = dnslib.DNSRecord(dnslib.DNSHeader(id=0, bitmap=0, rd=int(recursion)), q=question)
-    options = []
+    options = [dnslib.EDNSOption(_NSID, b"")] if nsid else []
     if client:
         address = ipaddress.ip_address(client)
         family = 1 if address.version == 4 else 2
@@ -273,14 +285,23 @@ class _RecordReader(dnslib.DNSBuffer):  # type: ignore[misc]  # dnslib has no ty
 
 def _read_subnet_scope(options: bytes) -> int | None:
     """Return the scope of EDNS Client Subnet in the data of an OPT record. Raises ``BadResponse``."""
+    subnet = _find_option(options, _CLIENT_SUBNET)
+    try:
+        return None if subnet is None else subnet[3]
+    except IndexError:
+        raise BadResponse("an EDNS option of the response is too short") from None
+
+
+def _find_option(options: bytes, wanted_code: int) -> bytes | None:
+    """Return the value of an EDNS option in the data of an OPT record. Raises ``BadResponse``."""
     buffer = dnslib.buffer.Buffer(options)
     try:
         while buffer.remaining():
             code, length = buffer.unpack("!HH")
             value = buffer.get(length)
-            if code == _CLIENT_SUBNET:
-                return int(value[3])
-    except (dnslib.buffer.BufferError, IndexError):
+            if code == wanted_code:
+                return bytes(value)
+    except dnslib.buffer.BufferError:
         raise BadResponse("an EDNS option of the response is too short") from None
     return None
 

@@ -9,18 +9,22 @@ import contextlib
 import heapq
 from collections.abc import Sequence
 
-from node.api.waiting.nodes import ask_dns_port, find_dns_addresses
+from node.api.waiting.nodes import ADDRESSES_MAX, ask_dns_port, find_dns_addresses, find_dns_listeners
 from node.api.waiting.progress import ServerProgress
+from node.dns.server.secondary_monitor import ANSWER_S
 from node.dns.sockets import ListenAddress
 from node.dns.worker.process import make_notice
-from node.dns_client import exchange_udp
+from node.dns_client import BadResponse, build_query, exchange_udp, read_response, with_random_id
 from node.monitoring.context import NodeContext
 from node.push.desired_rrsets import zone_change_index
 from node.state.state import State
+from node.util.addresses import host_of, is_loopback
 from node.util.behind import BEHIND_S
+from node.util.egress import is_own_address
 from node.util.faults import Fault, faults
 from node.util.threads import run_in_own_thread
-from node.zone.name import Name
+from node.zone.name import ROOT, Name
+from node.zone.rrset import SOA
 from raft.status import PeerStatus, RaftStatus
 
 ANSWERS_OUTDATED = "answers_outdated"
@@ -40,7 +44,13 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
     """Send the notices, and report the nodes that still answer with old data."""
     status = context.cluster.status()
     state = context.cluster.state
-    addresses = find_dns_addresses(context, {peer.name: peer for peer in (*status.peers, *status.learners)})
+    peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
+    addresses = find_dns_addresses(context, peers)
+    forwarded = {
+        name: _find_forwarded_addresses(state, name, raft_host, listeners)
+        for name, (raft_host, listeners) in find_dns_listeners(context, peers).items()
+        if name in absent
+    }
     notices = {member.name: make_notice(member.data_dir_id) for member in status.members}
     if not status.tells_of_majority:  # for example, if none of its nodes serves DNS
         notices = {}
@@ -48,10 +58,14 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
     progress = ServerProgress()
 
     async def check(peer: PeerStatus, own: Sequence[ListenAddress]) -> None:
-        if notice := notices.get(peer.name):
-            await asyncio.gather(*(_send(notice, address) for address in own))
+        guessed = [address for address in forwarded.get(peer.name, ()) if address not in own]
+        if notice := notices.get(peer.name):  # it has no effect on other nodes or servers
+            await asyncio.gather(*(_send(notice, address) for address in (*guessed, *own)))
         if peer.last_contact_s is None or peer.last_contact_s > BEHIND_S:
-            await ask_dns_port(progress, peer.name, own, state, zones)
+            zone = min(zones, default=ROOT)
+            confirmed = [address for address in guessed if await _leads_to(context, peer.name, address, zone)]
+            # These come first, as the node's private address may belong to another machine in this network.
+            await ask_dns_port(progress, peer.name, (*confirmed, *own), state, zones)
 
     await asyncio.gather(*(check(peer, addresses.get(name, ())) for name, peer in absent.items()))
     # A node that was starting has answered only after it connected and caught up, so its answer is not old.
@@ -63,6 +77,38 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
             "its answers may point to servers that are down, so repair or stop it"
         )
         faults.begin(Fault(ANSWERS_OUTDATED, "critical", text, name), name)
+
+
+def _find_forwarded_addresses(
+    state: State, node: str, raft_host: str, listeners: Sequence[ListenAddress]
+) -> list[ListenAddress]:
+    """Return the addresses that NAT may forward to the listeners of a node; none if another node has its Raft host.
+
+    For example, a node in another region listens on 10.0.0.5:53 and has the Raft address 192.0.2.3:7300. This
+    machine can reach its DNS port only at 192.0.2.3:53.
+    """
+    other_hosts = {host_of(member.raft) for member in state.all_members if member.name != node}
+    if raft_host in other_hosts or is_own_address(raft_host):
+        return []
+    ports = {address.port for address in listeners if not is_loopback(address.host)}
+    return [ListenAddress(raft_host, port) for port in sorted(ports)[:ADDRESSES_MAX]]
+
+
+async def _leads_to(context: NodeContext, node: str, address: ListenAddress, zone: Name) -> bool:
+    """Return whether the server at an address has the NSID of a node.
+
+    Another server with our zones may have the port: a secondary, a former primary, or a node under another host name.
+    """
+    query = with_random_id(build_query(zone, SOA, nsid=True))
+    config = context.file.config
+    nsid = node if config is None else config.tables_of(node).dns.nsid
+    try:
+        async with asyncio.timeout(ANSWER_S):  # also for the lookup of a host name
+            packet = await exchange_udp(query, (address.host, address.port), ANSWER_S)
+        response = read_response(packet, zone, SOA)
+        return response is not None and response.read_nsid() == nsid.encode()
+    except (OSError, BadResponse):
+        return False
 
 
 def _find_last_changed(state: State) -> list[Name]:

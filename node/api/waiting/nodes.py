@@ -79,8 +79,10 @@ async def ask_nodes(context: ApiContext, state: State, zones: Collection[Name]) 
     return progress
 
 
-def find_dns_addresses(context: NodeContext, peers: Mapping[str, PeerStatus]) -> dict[str, list[ListenAddress]]:
-    """Return for each node the DNS addresses at which no other node answers.
+def find_dns_listeners(
+    context: NodeContext, peers: Mapping[str, PeerStatus]
+) -> dict[str, tuple[str, list[ListenAddress]]]:
+    """Return for each node the host of its Raft address, and the addresses on which it listens for DNS queries.
 
     The addresses are those that the node announced. If it announced none, they come from the configuration file.
     """
@@ -89,7 +91,19 @@ def find_dns_addresses(context: NodeContext, peers: Mapping[str, PeerStatus]) ->
     for name, peer in peers.items():
         if announced := decode(peer.last_tags).dns:
             listeners[name] = peer.address, announced
-    addresses = {name: set(_iter_addresses(host_of(raft), dns)) for name, (raft, dns) in listeners.items()}
+    return {name: (host_of(raft), list(_read_addresses(dns))) for name, (raft, dns) in listeners.items()}
+
+
+def _read_addresses(texts: Sequence[str]) -> Iterator[ListenAddress]:
+    for text in texts:
+        with contextlib.suppress(ListenFailed):  # nobody has checked what a node announces
+            yield read_address(text)
+
+
+def find_dns_addresses(context: NodeContext, peers: Mapping[str, PeerStatus]) -> dict[str, list[ListenAddress]]:
+    """Return for each node the DNS addresses at which no other node answers."""
+    listeners = find_dns_listeners(context, peers)
+    addresses = {name: set(_iter_addresses(raft_host, dns)) for name, (raft_host, dns) in listeners.items()}
     # At an anycast address, a healthy node would confirm in place of the dead one.
     counts = Counter(address for own in addresses.values() for address in own)
     return {
@@ -98,17 +112,15 @@ def find_dns_addresses(context: NodeContext, peers: Mapping[str, PeerStatus]) ->
     }
 
 
-def _iter_addresses(raft_host: str, listeners: Sequence[str]) -> Iterator[ListenAddress]:
+def _iter_addresses(raft_host: str, listeners: Sequence[ListenAddress]) -> Iterator[ListenAddress]:
     """Yield the addresses at which this machine can reach the listeners of a node."""
-    for text in listeners:
-        with contextlib.suppress(ListenFailed):  # nobody has checked what a node announces
-            address = read_address(text)
-            if address.is_wildcard:
-                if (":" in address.host) == (":" in raft_host):  # in the other family its port may be closed
-                    yield ListenAddress(raft_host, address.port)
-            # The 127.0.0.1:53 of another machine, or its floating address that has moved here, would lead to this one.
-            elif not is_own_address(address.host) or is_own_address(raft_host):
-                yield address
+    for address in listeners:
+        if address.is_wildcard:
+            if (":" in address.host) == (":" in raft_host):  # in the other family its port may be closed
+                yield ListenAddress(raft_host, address.port)
+        # The 127.0.0.1:53 of another machine, or its floating address that has moved here, would lead to this one.
+        elif not is_own_address(address.host) or is_own_address(raft_host):
+            yield address
 
 
 async def ask_dns_port(
@@ -118,7 +130,10 @@ async def ask_dns_port(
     state: State,
     zones: Collection[Name],
 ) -> None:
-    """Add a node to ``progress`` by what its DNS port says. If the port is closed, the node serves nobody."""
+    """Add a node to ``progress`` by what its DNS port says. If the port is closed, the node serves nobody.
+
+    Of the addresses that answer, the first one counts.
+    """
     names = sorted(filter(state.zones.__contains__, zones))[:ZONES_MAX] or [ROOT]
     outcomes = await asyncio.gather(*(_ask_serials(address, names) for address in addresses))
     serials = next((outcome for outcome in outcomes if isinstance(outcome, dict)), None)

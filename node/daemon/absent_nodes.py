@@ -21,13 +21,12 @@ from node.state.state import State
 from node.util.addresses import host_of, is_loopback
 from node.util.behind import BEHIND_S
 from node.util.egress import is_own_address
-from node.util.faults import Fault, faults
+from node.util.faults import ANSWERS_OUTDATED, Fault, faults
 from node.util.threads import run_in_own_thread
 from node.zone.name import ROOT, Name
 from node.zone.rrset import SOA
 from raft.status import PeerStatus, RaftStatus
 
-ANSWERS_OUTDATED = "answers_outdated"
 _ZONES_ASKED = 3
 _NOTICE_S = 0.5
 """Time for a notice to arrive. Workers do not reply to it."""

@@ -17,7 +17,7 @@ import structlog
 
 from node.api_types.problems import StatusProblem
 from node.cluster.peers import PeerAnswer, Peers
-from node.daemon.absent_nodes import ANSWERS_OUTDATED, check_absent_nodes, find_absent_nodes
+from node.daemon.absent_nodes import check_absent_nodes, find_absent_nodes
 from node.monitoring.cluster_status import find_own_problems
 from node.monitoring.context import NodeContext
 from node.monitoring.replica_rows import read_replica_problems
@@ -28,7 +28,7 @@ from node.push.pusher import desired_index
 from node.state.apply.push_targets import PushProgress
 from node.state.model.command_types import ReportNode, ReportProblem
 from node.state.state import has_publisher
-from node.util.faults import faults
+from node.util.faults import ANSWERS_OUTDATED, faults
 from node.util.tasks import start_task
 from node.util.threads import run_in_own_thread
 from node.util.timers import next_period

@@ -12,6 +12,7 @@ from node.monitoring.problem_rows import describe_difference, problem_row
 from node.state.memory import MEMORY_HINT, MemoryUse
 from node.state.state import State
 from node.util.addresses import host_of, is_host_name, port_of
+from node.util.faults import ANSWERS_OUTDATED
 from node.util.text import describe_halt, format_seconds, pluralize
 from raft.consensus.clocks import OFFSET_S_MAX
 from raft.status import RaftStatus
@@ -94,6 +95,9 @@ def find_fault_problems(row: NodeStatus) -> Iterator[StatusProblem]:
     """Yield what the components of a node have reported to ``node.util.faults``."""
     name = row.name
     for fault in row.faults:
+        if fault.code == ANSWERS_OUTDATED:  # "ns1: ... stop it" would make an operator stop the healthy leader
+            yield problem_row(fault.code, fault.severity, fault.text, "qdns node show", fault.subject)
+            continue
         problem = problem_row(fault.code, fault.severity, f"{name}: {fault.text}", "qdns node show", name)
         yield replace(problem, subject=fault.subject or name)
 

@@ -20,6 +20,8 @@ WORKER_REPLACED_S = 60.0
 """Seconds for which a replaced worker is a problem. The replacement itself is too quick for monitoring to see."""
 ANSWERS_SLOW = "answers_slow"
 """The code for every cause that makes the main process answer in place of the workers. The text names the cause."""
+ANSWERS_OUTDATED = "answers_outdated"
+"""The code of the leader's fault about another node. Its subject is that node, and its text begins with that name."""
 
 FaultSeverity = Literal["critical", "warning", "note"]
 _SEVERITIES = ("critical", "warning", "note")

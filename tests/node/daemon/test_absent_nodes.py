@@ -15,13 +15,13 @@ import pytest
 from node.api.waiting import nodes
 from node.cli.machine.installation import check_config
 from node.daemon import absent_nodes
-from node.daemon.absent_nodes import ANSWERS_OUTDATED, check_absent_nodes, find_absent_nodes
+from node.daemon.absent_nodes import check_absent_nodes, find_absent_nodes
 from node.dns.worker.process import make_notice
 from node.monitoring.context import FileSettings
 from node.state.model.command import Member, PutService, Seed
 from node.state.node_tags import NodeTags
 from node.util.behind import BEHIND_S
-from node.util.faults import faults
+from node.util.faults import ANSWERS_OUTDATED, faults
 from tests.support.api.fake_cluster import SEED, ZONE, FakeCluster, Peer, service
 
 

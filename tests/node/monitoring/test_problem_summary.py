@@ -13,7 +13,7 @@ from node.cli.terminal import Terminal
 from node.monitoring.cluster_status import build_status
 from node.state.model.command import PutService, PutZone
 from node.state.model.command_types import EndpointKey, SetOverrides
-from node.util.faults import FAULTS_MAX, Fault, faults
+from node.util.faults import ANSWERS_OUTDATED, FAULTS_MAX, Fault, faults
 from node.zone.name import from_text
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import SETTINGS, WWW, Api, FakeCluster
@@ -43,6 +43,19 @@ def test_service_with_a_dead_and_a_healthy_address_is_not_down(cluster: FakeClus
     Api(decided(cluster)).put("/v1/services/www.example.org/maintenance").raise_for_status()
     cluster.vote("192.0.2.10", False)
     assert headline(build_status(cluster.context(), peers(cluster))).startswith("www.example.org is failing.")
+
+
+def test_advice_about_outdated_answers_names_that_node_and_not_the_leader(cluster: FakeCluster) -> None:
+    advice = "ns3 is not connected to the cluster, so repair or stop it"
+    healthy_peers = peers(decided(cluster))
+    faults.begin(Fault(ANSWERS_OUTDATED, "critical", advice, "ns3"), "ns3")
+    status = build_status(cluster.context(), healthy_peers)
+    assert [problem.text for problem in status.problems] == [advice]
+    assert "qdns node show ns3" in printed(status)
+
+    page = text(Api(cluster).get("/").text)
+    assert advice in page
+    assert f"ns1: {advice}" not in page
 
 
 def test_one_cause_is_one_problem(cluster: FakeCluster) -> None:

@@ -381,7 +381,7 @@ class Prober:
             return
 
         result = self.lookups.result(probe.fqdn, host)
-        self._probed.set_addresses(probe, addresses_to_try(result.addresses or host.addresses))
+        self._probed.set_addresses(probe, addresses_to_try(result.reachable_addresses or host.addresses))
         probe.lookup_problem = ""
         if result.error or (host.lookup and result.addresses is None and not host.addresses):
             probe.lookup_problem = f"this node has no current result of a lookup of {probe.target}"

@@ -9,7 +9,7 @@ from msgspec import Struct, structs
 
 from node.health.service import AUTO_TIMEOUT_S, ENDPOINTS_MAX, Endpoint, IpAddress, Service
 from node.probe.endpoint_probe import EndpointProbe, config_of
-from node.probe.hosts.host_lookups import HostLookup, HostLookups
+from node.probe.hosts.host_lookups import HostLookup, HostLookups, HostResult
 from node.probe.hosts.host_probe import addresses_to_try
 from node.probe.result import ProbeResult
 from node.state.endpoints import is_checked_by_address
@@ -99,7 +99,7 @@ class TrialRunner:
             return await self._try_addresses(endpoint, trial.hosts[name].checked)
 
         # The definition is not saved yet, or the name does not resolve.
-        addresses = await self._look_up(name, is_limited=name in trial.limited)
+        addresses = (await self._look_up(name, is_limited=name in trial.limited)).addresses
         if not addresses:
             return {name: ProbeResult(False, 0, f"{name} has no address")}
 
@@ -127,16 +127,16 @@ class TrialRunner:
         if probe.host_name and not endpoint.probe_address:
             probe.sources = trial.hosts[probe.host_name].sources
         if probe.needs_addresses:
-            addresses = await self._look_up(str(endpoint.target), is_limited=is_limited)
-            probe.addresses = addresses_to_try(addresses)
+            result = await self._look_up(str(endpoint.target), is_limited=is_limited)
+            probe.addresses = addresses_to_try(result.reachable_addresses)
 
         return await self.probe_once(probe, trial.probe_s)
 
-    async def _look_up(self, name: str, *, is_limited: bool) -> tuple[str, ...]:
+    async def _look_up(self, name: str, *, is_limited: bool) -> HostResult:
         service = self.trial.service
         host = self.trial.hosts[name]
         if not host.lookup:
-            return host.addresses
+            return HostResult(host.addresses)
 
         started_s = self.clock_s()
         lookup = HostLookup(from_text(host.lookup), is_limited, {service.fqdn: service.zone})
@@ -150,4 +150,4 @@ class TrialRunner:
         if is_limited and not result.addresses:
             # An internal name is answered sooner than one that does not exist. The client must not see that.
             await asyncio.sleep(started_s + LOOKUP_S - self.clock_s())
-        return result.addresses or ()
+        return result

@@ -12,6 +12,8 @@ from urllib.parse import urlsplit
 API_PORT = 7380
 IPV6_PREFIX_BITS = 64
 """Prefix length that identifies an IPv6 client, which can use any address of its network (RFC 6177)."""
+NAT64 = ipaddress.ip_network("64:ff9b::/96")
+"""IPv4 addresses in the form that a translator in the local network forwards (RFC 6052)."""
 _BRACKETED = re.compile(r"\[([^\]]*)\](?::([0-9]{1,5}))?")
 _PLAIN = re.compile(r"([^:\[\]]*)(?::([0-9]{1,5}))?")
 _HOST_NAME = re.compile(

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
-from node.util.addresses import Address, Network, join, read_plain
+from node.util.addresses import NAT64, Address, Network, join, read_plain
 
 _LOOPBACK = "a loopback address"
 _PRIVATE = "a private address"
@@ -32,7 +32,6 @@ _SPECIAL = {
     # IPv4-compatible (RFC 4291), translated (RFC 2765), local NAT64 (RFC 8215) and Teredo (RFC 4380)
     "an IPv4 address in an IPv6 form": "::/96 ::ffff:0:0:0/96 64:ff9b:1::/48 2001::/32",
 }
-_NAT64 = ip_network("64:ff9b::/96")
 _CACHED_ADDRESSES_MAX = 16_384
 _ANY_PORT = 9
 _DENIED = "in [egress] deny"
@@ -117,7 +116,7 @@ def _destinations(host: str) -> tuple[Address, ...]:
     address = read_plain(host)
     if isinstance(address, IPv6Address) and address.sixtofour is not None:
         return address, address.sixtofour
-    if address in _NAT64:
+    if address in NAT64:
         return address, IPv4Address(address.packed[-4:])
     return (address,)
 

@@ -23,6 +23,7 @@ from node.probe.hosts.ttl_estimate import TtlEstimate
 from node.probe.permissions import has_limited_writer
 from node.state.host_targets import find_target
 from node.state.state import State, find_publisher, get_publisher, has_publisher
+from node.util.addresses import NAT64, is_in
 from node.util.egress import EgressPolicy
 from node.util.faults import Fault, faults
 from node.util.text import and_more
@@ -65,6 +66,13 @@ class HostResult(NamedTuple):
     """Seconds for which there has been an ``error``."""
     ttl: int | None = None
     """The TTL of the addresses in seconds, as ``TtlEstimate`` finds it."""
+    nat64_addresses: tuple[str, ...] = ()
+    """Addresses that a resolver with DNS64 has made up. They work only in this network, so they are never reported."""
+
+    @property
+    def reachable_addresses(self) -> tuple[str, ...]:
+        """The addresses at which this node probes the target of a CNAME. A node without IPv4 needs NAT64 for that."""
+        return (*(self.addresses or ()), *self.nat64_addresses)
 
 
 class _Outage(NamedTuple):
@@ -366,14 +374,20 @@ class HostLookups:
                 addresses += host.families[type_].addresses
             else:
                 addresses += in_family(former, "ipv4" if type_ == A else "ipv6")
+        nat64_addresses = [address for address in in_family(addresses, "ipv6") if is_in(address, [NAT64])]
+        addresses = [address for address in addresses if address not in nat64_addresses]
         has_results = [type_ in host.families for type_ in RECORD_TYPES[family]]
         is_conclusive = all(has_results) or (any(has_results) and bool(addresses))
 
         is_writable = not is_limited and has_limited_writer(self._egress.is_writable, self._state(), sources)
-        if is_limited or is_writable:  # a name with forbidden addresses must look like one that does not exist
-            addresses = [address for address in addresses if self._egress.refusal(address, 0) is None]
-        elif sources:
-            addresses = [address for address in addresses if self._egress.registration_refusal(address) is None]
+
+        def is_permitted(address: str) -> bool:
+            # A name with forbidden addresses must look like one that does not exist.
+            if is_limited or is_writable:
+                return self._egress.refusal(address, 0) is None
+            return not sources or self._egress.registration_refusal(address) is None
+
+        addresses = list(filter(is_permitted, addresses))
 
         if self._leads_back(host, fqdn):
             result = HostResult((), f"its CNAME records lead back to {format_name(fqdn)}")
@@ -382,7 +396,11 @@ class HostLookups:
         elif is_conclusive and is_writable and not addresses:
             result = HostResult((), NO_PERMITTED_ADDRESS)
         elif is_conclusive:
-            result = HostResult(limit_addresses(addresses), ttl=host.ttl_of(addresses, former_ttl))
+            result = HostResult(
+                limit_addresses(addresses),
+                ttl=host.ttl_of(addresses, former_ttl),
+                nat64_addresses=tuple(filter(is_permitted, nat64_addresses)),
+            )
         else:
             result = HostResult(None)
 

@@ -804,3 +804,59 @@ def test_family_that_becomes_link_local_loses_its_addresses_while_the_other_has_
     resolver.answers[LB, A] = link_local
     run_for(30, world, resolver)
     assert reports(world) == [("192.0.2.1", "2001:db8::1"), ("192.0.2.1",)]
+
+
+NAT64 = "64:ff9b::c000:201"
+"""What a resolver with DNS64 makes of 192.0.2.1."""
+
+
+@pytest.mark.parametrize(
+    ("found", "expected"),
+    [
+        (("192.0.2.1", NAT64), ("192.0.2.1",)),
+        ((NAT64, "2001:db8::1"), ("2001:db8::1",)),
+        ((NAT64,), ()),
+    ],
+)
+def test_nat64_address_is_not_reported(found, expected):
+    world = World(alias(), nodes=ONE)
+
+    async def script(_):
+        await asyncio.sleep(120)
+        assert failed_lookups() == []
+
+    run_probers(world, script, resolver=resolving(*found))
+    assert reports(world) == [expected]
+
+
+def test_node_without_ipv4_probes_the_target_of_a_cname_through_nat64():
+    world = World(service("www", LB, answer="cname"), nodes=ALONE)
+    world.answers["192.0.2.1"] = UNTRIED
+
+    async def script(_):
+        await until(lambda: world.votes("www") == {LB: True})
+        world.answers[NAT64] = REFUSED
+        await until(lambda: world.votes("www") == {LB: False})
+
+    run_probers(world, script, resolver=resolving("192.0.2.1", NAT64))
+    assert reports(world) == [("192.0.2.1",)]
+
+
+def test_trial_probes_the_target_of_a_cname_through_nat64():
+    world = World(service("www", LB, answer="cname"), nodes=ALONE)
+    world.answers["192.0.2.1"] = UNTRIED
+
+    async def script(prober):
+        results = await prober.run_trial(Trial.of(world.state.services[WWW]))
+        assert results[LB].up
+
+    run_probers(world, script, resolver=resolving("192.0.2.1", NAT64))
+
+
+def test_nat64_address_does_not_reveal_an_internal_name_to_a_limited_client():
+    lookups = host_lookups.HostLookups(
+        "ns1", lambda: World().state, StubResolver(), EgressPolicy(), float, list
+    )
+    lookup = host_lookups.HostLookup(from_text(LB))
+    lookup.update(AddressAnswer(("10.0.0.1",), 60), AddressAnswer(("64:ff9b::a00:1",), 60), 0)
+    assert lookups.derive_result(lookup, WWW, is_limited=True, sources=()).reachable_addresses == ()

@@ -25,6 +25,7 @@ from node.api.http.names import named_zone, read_name, require_zone_name
 from node.api.http.problem_details import Problem, refusal_problem, translate_import_refusal
 from node.api.http.query_params import read_flag
 from node.api.http.routes import FLAG, Route
+from node.api.private_lookups import iter_private_lookups
 from node.api.spf_findings import check_spf_senders
 from node.api.v1.bulk import try_commands
 from node.api_types.imports import ImportReport
@@ -142,6 +143,7 @@ def finding_rows(state: State, zone: Zone) -> list[FindingRow]:
     if zone.name in state.signing:
         findings += iter_signing_findings(zone.iter_rrsets(), zone.name)
     findings += islice(_iter_empty_aliases(state, zone), FINDINGS_SHOWN_MAX)
+    findings += islice(iter_private_lookups(state, zone.name, pause), FINDINGS_SHOWN_MAX)
     fallthroughs = iter_fallthroughs(state, publishers_in(state, zone.name))
     for publisher, wildcard in islice(fallthroughs, FINDINGS_SHOWN_MAX):
         findings.append(

@@ -1,0 +1,53 @@
+"""Warnings about private addresses that a public zone gets from the resolvers of the nodes.
+
+For example, the resolver of a cloud gives the private address of a machine for its public host name.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import cache
+from ipaddress import ip_address
+
+from node.cluster.delegation_checks import why_internal
+from node.health.hosts import LEVELS_MAX, HostState
+from node.state.state import State, find_publisher
+from node.state.wildcard_fallthrough import publishers_in
+from node.zone.dnssec.signatures import Finding
+from node.zone.name import Name
+from node.zone.rrset import ALIAS
+
+
+def iter_private_lookups(state: State, apex: Name, pause: Callable[[], None]) -> Iterator[Finding]:
+    """Yield a warning for each ALIAS and endpoint with such an address. Typed addresses are intended.
+
+    Only ``state`` is read, and not ``state.whole``: a client of some zones must learn nothing about the others.
+    """
+    if why_internal(state, apex):
+        return
+
+    @cache  # hundreds of host names may lead to one service
+    def find_looked_up(fqdn: Name | None, levels: int) -> frozenset[str]:
+        """Return the addresses that a service or ALIAS has from lookups, also through further ones."""
+        publisher = find_publisher(state, fqdn) if fqdn and levels else None
+        hosts = () if publisher is None else publisher.hosts.values()
+        return frozenset(address for host in hosts for address in list_looked_up(host, levels - 1))
+
+    def list_looked_up(host: HostState, levels: int) -> list[str]:
+        pause()
+        inherited = find_looked_up(host.publisher, levels)
+        return [address for address in host.addresses if host.lookup or address in inherited]
+
+    for publisher in publishers_in(state, apex):
+        if publisher.definition.answer == "cname":  # visitors look the target up at their own resolvers
+            continue
+        fqdn = publisher.definition.fqdn
+        for name, host in publisher.hosts.items():
+            private = [
+                address for address in list_looked_up(host, LEVELS_MAX) if not ip_address(address).is_global
+            ]
+            if private:
+                text = (
+                    f"{name} has the private address {private[0]} at the resolvers of the nodes, "
+                    "and visitors from the Internet cannot reach it; use a public host name, "
+                    "and public resolvers in [checks] resolvers"
+                )
+                yield Finding("warning", fqdn, ALIAS if fqdn in state.aliases else 0, text)

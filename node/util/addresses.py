@@ -236,11 +236,20 @@ def is_assigned(address: str) -> bool:
     return True
 
 
+_IPV6_ADDR_PREFERENCES = 72  # Linux (RFC 5014)
+_IPV6_PREFER_SRC_PUBLIC = 2
+
+
 def source_address(destination: str) -> str | None:
-    """Return the address from which this machine would reach a host, None without a route. Nothing is sent."""
+    """Return the address from which this machine can reach a host, None without a route. Nothing is sent.
+
+    A lasting IPv6 address is preferred to a temporary one, which ends within days (RFC 8981).
+    """
     try:
         family, kind, _, _, address = socket.getaddrinfo(destination, API_PORT, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind) as probe:
+            with contextlib.suppress(OSError):  # IPv4 sockets and some systems do not have the option
+                probe.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC)
             probe.connect(address)
             return str(probe.getsockname()[0])
     except OSError:

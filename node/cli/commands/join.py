@@ -53,7 +53,7 @@ from node.config.machine import LocalMachine, for_machine
 from node.config.nodes import is_own_host
 from node.config.secret import SecretError
 from node.util.addresses import API_PORT, host_of, is_host_name, parse_node_address, port_of, source_address
-from node.util.http_client import HttpError, Limits, fetch
+from node.util.http_client import ConnectionPool, HttpError, Limits, fetch
 from node.util.join_token import JoinTokenText, ca_certificates, pin_of
 from node.util.text import pluralize
 from raft.formats import FORMAT, OLDEST_FORMAT
@@ -113,10 +113,20 @@ class ContactVoter:
         self._tls.sslsocket_class = _VoterSocket
         self.dns_port = self._read_info().dns_port
 
-    def request(self, method: str, path: str, body: Json | None = None) -> Json:
-        """Return the JSON object of a successful response. Raises ``Failure``."""
+    def request(self, method: str, path: str, body: Json | None = None, own_host: str = "") -> Json:
+        """Return the JSON object of a successful response. Raises ``Failure``.
+
+        ``own_host`` is the host of the new node, if the request claims one.
+        """
+        pool = ConnectionPool()
+        # A replica must connect from the address that it claims, but the system would prefer a temporary IPv6 address.
+        if ":" in own_host and own_host == source_address(host_of(self.address)):
+            pool.init_poolmanager(1, 1, source_address=(own_host, 0))
         try:
-            response = fetch(method, f"https://{self.address}{path}", _LIMITS, json=body, tls=self._tls)
+            with contextlib.closing(pool):
+                response = fetch(
+                    method, f"https://{self.address}{path}", _LIMITS, json=body, tls=self._tls, pool=pool
+                )
             value = response.json()
         except HttpError as error:
             hint = (
@@ -274,7 +284,7 @@ def _join(
         "api_request": signing_request(api_key, machine.name).decode(),
     }
     try:
-        reply = voter.request("POST", "/v1/join", credentials | requests | _describe(machine))
+        reply = voter.request("POST", "/v1/join", credentials | requests | _describe(machine), machine.host)
     except JoinRefused:
         if not is_repeated:
             attempt_path.unlink()

@@ -15,7 +15,7 @@ import tomli
 from node.cli.machine import local_cluster
 from node.config.toml import toml_document
 from tests.live.machines import Machines, create_cluster, roles, started_machines
-from tests.support.netns import Lab, why_not
+from tests.support.netns import Lab, run_ip, why_not
 from tests.support.nodes import ask
 from tests.support.wait import wait_until
 
@@ -47,6 +47,31 @@ def test_cluster_commands_find_the_node_after_a_restart(machines: Machines) -> N
     assert "ns1 is ready" in machines.run(1, "qdns cluster restart ns1")
     assert node.program.pid() not in (None, old_pid)
     assert "stopped ns1" in machines.run(1, "qdns cluster down")
+
+
+def test_init_and_join_take_the_lasting_ipv6_address(machines: Machines) -> None:
+    """A replica must also connect from that address, or the voter refuses it."""
+    lab = machines.lab
+    lab.inside(lambda: Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1"))
+    for number in (1, 2):
+        namespace = lab.namespace(number)
+        with lab.entered(namespace):
+            Path(f"/proc/sys/net/ipv6/conf/v{number}/use_tempaddr").write_text("2")
+            Path(f"/proc/sys/net/ipv6/conf/v{number}/accept_dad").write_text("0")
+        run_ip("-n", lab.router, "addr", "add", f"2a00:{number}::1/64", "dev", f"r{number}", "nodad")
+        run_ip("-n", namespace, "addr", "add", f"2a00:{number}::2/64", "dev", f"v{number}", "mngtmpaddr")
+        run_ip("-n", namespace, "route", "del", "default")
+        run_ip("-n", namespace, "route", "add", "default", "via", f"2a00:{number}::1")
+        route = lab.command(number, "ip", "route", "get", "2001:db8::1")
+        wait_until(
+            lambda route=route: re.search(r"src 2a00:\d:\S{8}", subprocess.check_output(route, text=True)),
+            "the system prefers a temporary address",
+        )
+
+    machines.run(1, "qdns init --name ns1")
+    assert 'raft = "[2a00:1::2]:7300"' in machines.config(1).read_text()
+    machines.run(2, f"{machines.join_command(1, '--replica')} --name edge")
+    assert 'raft = "[2a00:2::2]:7300"' in machines.config(2).read_text()
 
 
 def passes_doctor(machines: Machines, number: int) -> bool:

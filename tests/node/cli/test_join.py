@@ -43,7 +43,7 @@ class FakeVoter:
             "api_certificate": "chosen by the voter",
         }
 
-    def request(self, _method: str, path: str, _body: object) -> dict[str, Any]:
+    def request(self, _method: str, path: str, _body: object, _own_host: str = "") -> dict[str, Any]:
         self.paths.append(path)
         return self.admission
 

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 import ssl
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.utils import format_datetime
@@ -15,6 +15,12 @@ from node.util.text import and_more, one_line
 DEADLINE_S = 15.0
 _SUBJECT_CHARACTERS_MAX = 150
 _REPLY_CHARACTERS_MAX = 120
+_REPLIES_MAX = 3
+"""Maximum number of rejected recipients for which a message quotes the reply. It names all of them."""
+
+
+class PartlyAcceptedError(NotificationError):
+    """The mail server rejected some recipients, and accepted the mail for the others."""
 
 
 async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str:
@@ -39,7 +45,8 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
     except TimeoutError:
         raise NotificationError("the mail server did not respond in time") from None
     except aiosmtplib.SMTPRecipientsRefused as error:
-        raise _refusal(refusal.recipient for refusal in error.recipients) from None
+        refusals = [(refusal.recipient, refusal.code, refusal.message) for refusal in error.recipients]
+        raise NotificationError(_describe_refusals(refusals)) from None
     except aiosmtplib.SMTPResponseException as error:
         reply = one_line(error.message, _REPLY_CHARACTERS_MAX)
         raise NotificationError(f"the mail server said {error.code}: {reply}") from None
@@ -48,14 +55,19 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
             raise NotificationError("the mail server's certificate cannot be verified") from None
         raise NotificationError(f"the mail server cannot be used ({type(error).__name__})") from None
     if refused:
-        raise _refusal(refused)
+        refusals = [(recipient, reply.code, reply.message) for recipient, reply in refused.items()]
+        raise PartlyAcceptedError(f"{_describe_refusals(refusals)}, but accepted the other recipients")
     return f"{len(notifications)} in a mail"
 
 
-def _refusal(recipients: Iterable[str]) -> NotificationError:
-    return NotificationError(
-        f"the mail server rejected {one_line(', '.join(recipients), _REPLY_CHARACTERS_MAX)}"
-    )
+def _describe_refusals(refusals: Sequence[tuple[str, int, str]]) -> str:
+    """Return a text for rejected recipients, each with the code and the text of the server's reply."""
+    quoted = [
+        f"{recipient} ({code}: {one_line(reply, _REPLY_CHARACTERS_MAX)})"
+        for recipient, code, reply in refusals[:_REPLIES_MAX]
+    ]
+    named = [recipient for recipient, _, _ in refusals[_REPLIES_MAX:]]
+    return f"the mail server rejected {', '.join(quoted + named)}"
 
 
 def build_message(channel: Mail, notifications: Sequence[Notification]) -> EmailMessage:

@@ -16,7 +16,7 @@ import structlog
 from node.notify.chat import send_chat
 from node.notify.grouping import group_events
 from node.notify.links import make_link
-from node.notify.mail import send_mail
+from node.notify.mail import PartlyAcceptedError, send_mail
 from node.notify.muting import MutedEvents
 from node.notify.program import run_script
 from node.notify.schedule import NotificationStep, ReceiverSchedule, next_step
@@ -143,6 +143,17 @@ class Notifier:
         )
 
     async def send(self, receiver: Receiver, notifications: Sequence[Notification], node: str) -> str:
+        """Send one message. Raises ``NotificationError`` if it has to be sent again."""
+        try:
+            return await self._send_with_links(receiver, notifications, node)
+        except PartlyAcceptedError as error:
+            # With retries, one deleted mailbox would give the others copies for a day, and hold back new alerts.
+            logger.warning("notification.recipients_rejected", receiver=receiver.name, detail=str(error))
+            return str(error)
+
+    async def _send_with_links(
+        self, receiver: Receiver, notifications: Sequence[Notification], node: str
+    ) -> str:
         """Add display names and links, and send one message. Raises ``NotificationError``."""
         state = self._state()
         reachable = {self._node, *self._reachable()}
@@ -157,7 +168,7 @@ class Notifier:
     async def test(self, name: str, text: str) -> str | None:
         """Send a test notification from this node; return the reply, or None for an unknown receiver.
 
-        Raises ``NotificationError``.
+        Raises ``NotificationError``, also if a mail server rejects only some recipients.
         """
         receiver = self._settings.receivers.get(name)
         if receiver is None:
@@ -166,7 +177,7 @@ class Notifier:
         event = local_event(
             "notification.test", self._state().index, at_ms, name, f"{name}-{at_ms}", detail=text
         )
-        return await self.send(receiver, (Notification(self._settings.cluster, event),), self._node)
+        return await self._send_with_links(receiver, (Notification(self._settings.cluster, event),), self._node)
 
     async def _run_receiver(self, schedule: ReceiverSchedule, wake: asyncio.Event) -> None:
         while True:

@@ -26,7 +26,7 @@ from urllib3.exceptions import InsecureRequestWarning
 from node.dns.worker.process import start_ticks
 from node.notify import chat, mail, program, webhook
 from node.notify.chat import send_chat, service_name
-from node.notify.mail import build_message, send_mail
+from node.notify.mail import PartlyAcceptedError, build_message, send_mail
 from node.notify.program import run_script
 from node.notify.settings import Chat, Mail, Script, Webhook
 from node.notify.webhook import send_webhook
@@ -284,6 +284,7 @@ class MailServer(socketserver.ThreadingTCPServer):
     def __init__(self, rejected: str = "", extension: str = "") -> None:
         self.messages: list[bytes] = []
         self.lines: list[bytes] = []
+        self.refusal = "550 5.7.1 not you"
         owner = self
 
         class Handler(socketserver.StreamRequestHandler):
@@ -293,7 +294,7 @@ class MailServer(socketserver.ThreadingTCPServer):
                     owner.lines.append(line)
                     command = line.split()[0].upper().decode()
                     if rejected in (command, line.strip().decode()):
-                        self.reply("550 5.7.1 not you")
+                        self.reply(owner.refusal)
                     elif command == "EHLO":
                         self.reply(f"250-here\r\n250-{extension}\r\n250 SIZE" if extension else "250 here")
                     elif command == "DATA":
@@ -361,8 +362,14 @@ def test_mail() -> None:
     [
         ("GREETING", "the mail server said 421: 4.3.2 closing [0m"),
         ("MAIL", "the mail server said 550: 5.7.1 not you"),
-        ("RCPT", "the mail server rejected ops@example.net, b@example.net"),
-        ("RCPT TO:<b@example.net>", "the mail server rejected b@example.net"),
+        (
+            "RCPT",
+            "the mail server rejected ops@example.net (550: 5.7.1 not you), b@example.net (550: 5.7.1 not you)",
+        ),
+        (
+            "RCPT TO:<b@example.net>",
+            "the mail server rejected b@example.net (550: 5.7.1 not you), but accepted the other recipients",
+        ),
         ("DATA", "the mail server said 550: 5.7.1 not you"),
         ("AUTH", "the mail server said 550: 5.7.1 not you"),
     ],
@@ -372,6 +379,33 @@ def test_mail_errors(rejected: str, text: str) -> None:
     with serving(server := MailServer(rejected, "AUTH PLAIN")), pytest.raises(NotificationError) as caught:
         asyncio.run(send_mail(server.channel(**fields), [NOTIFICATION]))
     assert text == str(caught.value)
+
+
+@pytest.mark.parametrize("refusal", ["550 no such mailbox", "450 try later"])
+@pytest.mark.parametrize(
+    ("rejected", "kind", "mails"),
+    [("RCPT TO:<b@example.net>", PartlyAcceptedError, 1), ("RCPT", NotificationError, 0)],
+)
+def test_rejected_recipients(refusal: str, rejected: str, kind: type, mails: int) -> None:
+    server = MailServer(rejected)
+    server.refusal = refusal
+    with serving(server), pytest.raises(NotificationError) as caught:
+        asyncio.run(send_mail(server.channel(), [NOTIFICATION]))
+    assert type(caught.value) is kind
+    assert not caught.value.is_permanent
+    assert len(server.messages) == mails
+
+
+def test_quoted_replies_are_short_and_printable() -> None:
+    server = MailServer("RCPT")
+    server.refusal = f"550-no\x1b[2J\r\n550 {'x' * 5_000}"
+    recipients = tuple(f"user{number}@example.net" for number in range(10))
+    with serving(server), pytest.raises(NotificationError) as caught:
+        asyncio.run(send_mail(dataclasses.replace(server.channel(), to=recipients), [NOTIFICATION]))
+    text = str(caught.value)
+    assert text.isprintable()
+    assert len(text) < 700
+    assert [recipient for recipient in recipients if recipient not in text] == []
 
 
 def test_no_password_without_tls() -> None:

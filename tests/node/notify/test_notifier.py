@@ -5,9 +5,11 @@ import itertools
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from node.health.check import Check
 from node.health.service import Endpoint, Service
+from node.notify.mail import PartlyAcceptedError
 from node.notify.notifier import Notifier
 from node.notify.schedule import assignment_order
 from node.notify.settings import NotifierSettings, Receiver, Subscription
@@ -108,6 +110,29 @@ def test_failed_notification_is_repeated_by_all_nodes() -> None:
     assert len(world.attempts) < 25
     assert len(world.reports()) <= len(world.attempts) + 3
     assert next(each.detail for each in world.reports() if each.outcome == "failed") == "HTTP 503"
+
+
+def test_mail_that_some_recipients_got_is_not_repeated() -> None:
+    world = World(MAIL)
+    world.error = PartlyAcceptedError("the mail server rejected bob@example.net")
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(600)
+
+    with capture_logs() as lines:
+        run_notifiers(world, scenario)
+    assert len(world.attempts) == 1
+    assert world.log.state.receivers["mail"].failures == 0
+    assert world.log.state.receivers["mail"].detail == str(world.error)
+    assert [line["detail"] for line in lines if line["log_level"] == "warning"] == [str(world.error)]
+
+
+def test_test_fails_if_a_recipient_is_rejected() -> None:
+    world = World(MAIL)
+    world.error = PartlyAcceptedError("the mail server rejected bob@example.net")
+    with pytest.raises(NotificationError, match="rejected bob"):
+        run_virtually(world.notifiers[FIRST].test("mail", "a test"))
 
 
 def test_old_notifications_are_abandoned() -> None:

@@ -1,7 +1,7 @@
 """Sends notifications by mail (SMTP)."""
 
 import asyncio
-import socket
+import contextlib
 import ssl
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -13,6 +13,7 @@ from node.state.notification import Notification, NotificationError
 from node.util.text import and_more, one_line
 
 DEADLINE_S = 15.0
+_QUIT_TIMEOUT_S = 1.0
 _SUBJECT_CHARACTERS_MAX = 150
 _REPLY_CHARACTERS_MAX = 120
 _REPLIES_MAX = 3
@@ -27,21 +28,21 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
     """Send the notifications in one mail; return a text for the log. Raises ``NotificationError``."""
     import aiosmtplib  # noqa: PLC0415 - few nodes need its memory
 
+    from node.notify.mail_connection import connect_to_server  # noqa: PLC0415 - it imports aiosmtplib
+
+    message = build_message(channel, notifications)
+    deadline_s = asyncio.get_running_loop().time() + DEADLINE_S
     try:
-        async with asyncio.timeout(DEADLINE_S):
-            refused, _ = await aiosmtplib.send(
-                build_message(channel, notifications),
-                sender=channel.sender,
-                recipients=channel.to,
-                local_hostname=socket.gethostname(),  # else it is looked up in DNS, which may be what fails
-                hostname=channel.host,
-                port=channel.port,
-                username=channel.user or None,
-                password=channel.password or None,
-                use_tls=channel.tls == "implicit",
-                start_tls=channel.tls == "starttls",
-                timeout=None,
-            )
+        with contextlib.closing(await connect_to_server(channel, deadline_s)) as client:
+            async with asyncio.timeout_at(deadline_s):
+                if channel.tls == "starttls":
+                    await client.starttls()
+                if channel.user:
+                    await client.login(channel.user, channel.password)
+                refused, _ = await client.send_message(message, sender=channel.sender, recipients=channel.to)
+            # The server has the mail, so an error must not lead to a second one.
+            with contextlib.suppress(aiosmtplib.SMTPException, OSError):
+                await client.quit(timeout=_QUIT_TIMEOUT_S)
     except TimeoutError:
         raise NotificationError("the mail server did not respond in time") from None
     except aiosmtplib.SMTPRecipientsRefused as error:
@@ -50,7 +51,7 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
     except aiosmtplib.SMTPResponseException as error:
         reply = one_line(error.message, _REPLY_CHARACTERS_MAX)
         raise NotificationError(f"the mail server said {error.code}: {reply}") from None
-    except (aiosmtplib.SMTPException, OSError) as error:
+    except (aiosmtplib.SMTPException, OSError, UnicodeError) as error:
         if isinstance(error, ssl.SSLError) or isinstance(error.__cause__, ssl.SSLError):
             raise NotificationError("the mail server's certificate cannot be verified") from None
         raise NotificationError(f"the mail server cannot be used ({type(error).__name__})") from None

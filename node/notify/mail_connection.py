@@ -6,6 +6,7 @@ that gets a greeting wins.
 """
 
 import asyncio
+import re
 import socket
 import ssl
 from functools import partial
@@ -20,6 +21,7 @@ HEAD_START_S = 2.0
 ALL_STARTED_S = 6.0
 """Seconds within which all attempts start, so that the last address still has time for the mail."""
 _ADDRESSES_MAX = 50
+_FULL_NAME = re.compile(r"(?!localhost\.)([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
 async def connect_to_server(channel: Mail, deadline_s: float) -> SMTP:
@@ -73,7 +75,7 @@ async def _connect_to_address(
             await asyncio.get_running_loop().sock_connect(connecting, (address, channel.port))
             client = SMTP(
                 hostname=channel.host,  # the certificate must have this name, not the address
-                local_hostname=socket.gethostname(),  # else it is looked up in DNS, which may be what fails
+                local_hostname=_own_name(connecting),
                 use_tls=channel.tls == "implicit",
                 start_tls=False,
                 tls_context=tls,
@@ -82,3 +84,15 @@ async def _connect_to_address(
             )
         await client.connect()
     return client
+
+
+def _own_name(connection: socket.socket) -> str:
+    """Return the argument of EHLO: a full host name, or else an address literal (RFC 5321, section 4.1.4).
+
+    Strict servers refuse a short name such as ``ns1``. The full name is not looked up, as DNS may be what fails.
+    """
+    name = socket.gethostname().lower()
+    if _FULL_NAME.fullmatch(name):
+        return name
+    address = connection.getsockname()[0]
+    return f"[IPv6:{address}]" if connection.family == socket.AF_INET6 else f"[{address}]"

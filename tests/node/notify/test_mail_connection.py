@@ -224,3 +224,23 @@ def test_certificate_for_another_name_is_refused(
     network.add(FIRST, SmtpPeer(tls=issue(name), is_implicit=tls == "implicit"))
     with pytest.raises(NotificationError, match="certificate cannot be verified"):
         network.run(lambda: network.send(tls))
+
+
+@pytest.mark.parametrize(
+    ("host_name", "server", "name"),
+    [
+        ("ns1.example.org", "127.0.0.1", "ns1.example.org"),
+        ("ns1", "127.0.0.1", "[127.0.0.1]"),
+        ("ns1", "::1", "[IPv6:::1]"),
+        ("localhost.localdomain", "127.0.0.1", "[127.0.0.1]"),
+        ("ns 1.example.org", "127.0.0.1", "[127.0.0.1]"),
+        ("192.0.2.1", "127.0.0.1", "[127.0.0.1]"),
+    ],
+)
+def test_node_greets_with_a_full_name_or_its_address(
+    network: SmtpNetwork, monkeypatch: pytest.MonkeyPatch, host_name: str, server: str, name: str
+) -> None:
+    monkeypatch.setattr(socket, "gethostname", lambda: host_name)
+    network.add(server, peer := SmtpPeer())
+    network.run(network.send)
+    assert peer.lines[0] == f"EHLO {name}"

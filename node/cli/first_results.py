@@ -10,7 +10,7 @@ from node.util.progress import show_progress
 
 RESULTS = {"up": "● up", "down": "✕ down", "untested": "◌ untested"}
 TEST_TIMEOUT_S = 120.0
-"""Default time to wait for a test: the checks have their own timeouts, which can be long."""
+"""Default time to wait for a test: checks and receivers have their own timeouts, which can be long."""
 
 
 def request_test(session: Session, fqdn: str) -> ServiceTestRow:

@@ -9,6 +9,7 @@ import click
 from node.api_types.notify import NotifyStatus, ReceiverTest
 from node.cli.decoding import decode_result
 from node.cli.errors import usage
+from node.cli.first_results import TEST_TIMEOUT_S
 from node.cli.kind_commands import command_group, create, object_path, patch
 from node.cli.options import (
     SECRET_FILE,
@@ -153,7 +154,8 @@ def _take_secrets(options: dict[str, Any], *, needs_url: bool) -> Json:
 @client_options
 def test_notify(session: Session, receiver: str) -> None:
     """Send a test notification."""
-    reply = decode_result(ReceiverTest, session.client.write("POST", f"{object_path(RECEIVER, receiver)}/test"))
+    client = session.new_client(timeout_s=session.settings.timeout or TEST_TIMEOUT_S)
+    reply = decode_result(ReceiverTest, client.write("POST", f"{object_path(RECEIVER, receiver)}/test"))
     line = f"{receiver} accepted a test notification from {reply.node}: {reply.detail}"
     session.out.result(reply, line)
     if session.out.is_for_people:

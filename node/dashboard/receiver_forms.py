@@ -190,13 +190,12 @@ RECEIVER_FORMS = {
     "webhook": ReceiverForm("Webhook", "Post JSON to your own URL", "webhook"),
     "chat": ReceiverForm(
         "Other service",
-        "Matrix, Gotify, Opsgenie and more",
+        "Matrix, Gotify, Mattermost and more",
         fields=(
             ChatField(
                 "url",
                 "Apprise URL",
-                "For Google Chat, Gotify, Matrix, Mattermost, Opsgenie, Rocket.Chat, "
-                "Signal, Splunk On-Call, Webex or Zulip",
+                "For Google Chat, Gotify, Matrix, Mattermost, Rocket.Chat, Signal, Webex or Zulip",
                 example="gotifys://gotify.example.com/TOKEN",
             ),
         ),

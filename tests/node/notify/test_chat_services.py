@@ -1,0 +1,111 @@
+"""Each supported chat service, with the requests of its plugin recorded instead of sent."""
+
+import asyncio
+import json
+from typing import Any
+from urllib.parse import unquote_plus
+
+import pytest
+import requests
+
+from node.notify import chat, chat_requests
+from node.notify.chat import send_chat
+from node.notify.settings import Chat
+from node.state.notification import Notification, NotificationError, local_event
+from node.state.state import Event
+
+TOKEN = "a1" * 16
+URLS = {
+    "discord": f"discord://1234567890/{TOKEN}",
+    "gchat": f"gchat://space/key/{TOKEN}",
+    "gotify": f"gotify://chat.test/{TOKEN}",
+    "gotifys": f"gotifys://chat.test/{TOKEN}",
+    "matrix": "matrix://dns:password@chat.test/#dns",
+    "matrixs": "matrixs://dns:password@chat.test/#dns",
+    "mmost": f"mmost://chat.test/{TOKEN}",
+    "mmosts": f"mmosts://chat.test/{TOKEN}",
+    "ntfy": "ntfy://chat.test/dns",
+    "ntfys": "ntfys://chat.test/dns",
+    "pagerduty": f"pagerduty://{TOKEN}@unused",
+    "pover": f"pover://user@{TOKEN}",
+    "rocket": f"rocket://hook/{TOKEN}@chat.test",
+    "rockets": "rockets://dns:password@chat.test/#dns",
+    "signal": "signal://chat.test/+15555550100/+15555550101",
+    "signals": "signals://chat.test/+15555550100/+15555550101",
+    "slack": f"slack://T1234/B5678/{TOKEN}",
+    "tgram": f"tgram://123456789:{TOKEN}/-1001234567890",
+    "workflows": f"workflows://chat.test/workflow/{TOKEN}",
+    "wxteams": f"wxteams://{TOKEN * 3}",
+    "zulip": f"zulip://dns@example/{TOKEN}",
+}
+REMOVED_URLS = [f"opsgenie://{TOKEN}", f"splunk://team@{TOKEN}", f"victorops://team@{TOKEN}"]
+REPLY = {
+    "ok": True,
+    "access_token": "token",
+    "user_id": "@dns:chat.test",
+    "room_id": "!room:chat.test",
+    "m.homeserver": {"base_url": "https://chat.test"},
+    "status": "success",
+    "data": {"authToken": "token", "userId": "dns"},
+}
+"""A reply that satisfies all plugins that read JSON."""
+
+
+def change_verdict(service: str, before: str, after: str) -> Event:
+    data = {"service": f"{service}.", "endpoint": "192.0.2.10", "before": before, "after": after}
+    return Event(7, 0, 1_700_000_000_000, "verdict.changed", f"{service}. 192.0.2.10", data)
+
+
+EVENTS = {
+    "alert": change_verdict("marker.test", "up", "down"),
+    "recovery": change_verdict("marker.test", "down", "up"),
+    "test": local_event("notification.test", 7, 1_700_000_000_000, "ops", "key", detail="marker"),
+}
+
+
+@pytest.fixture
+def bodies(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return the bodies of the requests that plugins send from now on."""
+    sent: list[str] = []
+
+    def record(_method: str, url: str, **options: Any) -> requests.Response:
+        sent.append(unquote_plus(str(options.get("data") or options.get("json"))))
+        response = requests.Response()
+        response.status_code = 200
+        response._content = b"ok" if "hooks.slack.com" in url else json.dumps(REPLY).encode()
+        return response
+
+    monkeypatch.setattr(chat_requests, "_request", record)
+    monkeypatch.setattr(chat._library().URLBase, "throttle", lambda *_, **__: None)
+    return sent
+
+
+def send(url: str, event: Event) -> None:
+    asyncio.run(send_chat(Chat(url), Notification("marker", event)))
+
+
+def test_every_service_has_a_url() -> None:
+    assert set(URLS) == set(chat._SERVICES), "add a row to URLS"
+
+
+@pytest.mark.parametrize("kind", EVENTS)
+@pytest.mark.parametrize("service", URLS)
+def test_service_gets_a_request(bodies: list[str], service: str, kind: str) -> None:
+    send(URLS[service], EVENTS[kind])
+    assert len([body for body in bodies if "marker" in body]) == 1
+
+
+def test_recovery_resolves_only_its_own_incident(bodies: list[str]) -> None:
+    for event in (change_verdict("other.test", "up", "down"), EVENTS["alert"], EVENTS["recovery"]):
+        send(URLS["pagerduty"], event)
+    other, alert, recovery = map(json.loads, bodies)
+    assert recovery["event_action"] == "resolve"
+    assert recovery["dedup_key"] == alert["dedup_key"]
+    assert recovery["dedup_key"] != other["dedup_key"]
+
+
+@pytest.mark.parametrize("url", REMOVED_URLS)
+def test_removed_service_gets_nothing(bodies: list[str], url: str) -> None:
+    with pytest.raises(NotificationError, match="does not belong to a supported service"):
+        send(url, EVENTS["alert"])
+    assert bodies == []

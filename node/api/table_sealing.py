@@ -13,7 +13,7 @@ from node.cluster.cluster_tables import PLACEHOLDER, SECRET_KEYS, purpose_of_tok
 from node.config.schema import NotifyTable, TsigTable
 from node.config.secret import SecretError
 from node.config.tsig import tsig_secret
-from node.notify.chat import service_name
+from node.notify.chat import has_several_targets, is_supported
 from node.notify.settings import Chat, receiver_of
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import ABOUT_CHARACTERS_MAX
@@ -35,6 +35,10 @@ _SECRET_FAULTS = {
     "webhook": ("/url", "this is not an http or https URL"),
     "chat": ("/url", "this URL does not belong to a supported service; see docs/guides/notifications.md"),
 }
+_SEVERAL_TARGETS = (
+    "this URL sends to several targets, so one that fails would block the alerts of all; "
+    "create a receiver for each room, topic, person or URL"
+)
 
 
 def seal_table(keyring: Keyring, kind: SealedKind, data: Mapping[str, Any]) -> SealedTable:
@@ -125,12 +129,19 @@ def cannot_encrypt(error: CannotDecrypt) -> Problem:
     return Problem("conflict", f"this node cannot encrypt it: {error}", _KEYRING_HINT)
 
 
+def _check_chat_url(url: str) -> None:
+    if not is_supported(url):
+        raise SecretError
+    if has_several_targets(url):
+        raise invalid_body([("/url", _SEVERAL_TARGETS)])
+
+
 def _describe(table: TsigTable | NotifyTable) -> str:
-    """Return what events show, without secrets. Raises ``SecretError`` if a secret has the wrong form."""
+    """Return what events show, without secrets. Raises ``Problem``, or ``SecretError`` for a malformed secret."""
     if isinstance(table, NotifyTable):
         receiver = receiver_of(table, {})
-        if isinstance(receiver.channel, Chat) and not service_name(receiver.channel.url):
-            raise SecretError
+        if isinstance(receiver.channel, Chat):
+            _check_chat_url(receiver.channel.url)
         address = receiver.address[:_ADDRESS_CHARACTERS_MAX]
         return f"{table.type} {address} ({receiver.subscription.describe()})"[:ABOUT_CHARACTERS_MAX]
     tsig_secret(table, {})

@@ -7,12 +7,14 @@ import asyncio
 import functools
 import importlib
 import logging
+import math
 import threading
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from textwrap import shorten
 from types import ModuleType
+from typing import Any
 from urllib.parse import quote
 from weakref import WeakValueDictionary
 
@@ -68,10 +70,26 @@ def _library() -> ModuleType:
     return apprise
 
 
-def service_name(url: str) -> str:
-    """Return the name of the service that a URL belongs to; empty if there is none. The first call is slow."""
-    service = _library().Apprise.instantiate(url)
-    return "" if service is None else str(service.service_name)
+def is_supported(url: str) -> bool:
+    """Return whether a URL, or each of several, belongs to a supported service. The first call is slow."""
+    return bool(_library().Apprise().add(url))
+
+
+def has_several_targets(url: str) -> bool:
+    """Return whether a message goes to several rooms, topics, people or URLs. The first call is slow.
+
+    Apprise then reports one result for all, so a closed target would make the others get copies for a day.
+    """
+    return sum(map(_count_targets, _library().Apprise(url))) > 1
+
+
+def _count_targets(service: Any) -> float:
+    # The length of a service is its number of requests. That includes retries, and Signal can batch its targets.
+    service.retry = 0
+    service.batch = False
+    if service.service_name == "Matrix" and service.mode == "off" and not (service.rooms or service.users):
+        return math.inf  # without a webhook or a room, it writes to all rooms that the account has joined
+    return len(service)
 
 
 async def send_chat(channel: Chat, *notifications: Notification) -> str:

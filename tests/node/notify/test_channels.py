@@ -25,7 +25,7 @@ from urllib3.exceptions import InsecureRequestWarning
 
 from node.dns.worker.process import start_ticks
 from node.notify import chat, mail, program, webhook
-from node.notify.chat import send_chat, service_name
+from node.notify.chat import is_supported, send_chat
 from node.notify.mail import PartlyAcceptedError, build_message, send_mail
 from node.notify.program import run_script
 from node.notify.settings import Chat, Mail, Script, Webhook
@@ -219,14 +219,14 @@ def test_chat(tmp_path: Path) -> None:
         asyncio.run(send_chat(Chat(f"ntfy://{address}/hidden-topic"), NOTIFICATION))
     assert "hidden" not in str(closed.value)
     (tmp_path / "file").write_text("{}")
-    assert "Workflows" in service_name("workflows://host.test/workflow/signature/")
+    assert is_supported("workflows://host.test/workflow/signature/")
     for url in (
         f"workflows://host.test/workflow/signature/?template={tmp_path}/file",
         "workflows://host.test/workflow/signature/?template=http://127.0.0.1/",
         "syslog://",
         "https://x.test/",
     ):
-        assert service_name(url) == ""
+        assert not is_supported(url)
 
 
 # --- script ---------------------------------------------------------------------------------------

@@ -8,11 +8,14 @@ from urllib.parse import unquote_plus
 import pytest
 import requests
 
+from node.api.http.problem_details import Problem
+from node.api.table_sealing import seal_table
 from node.notify import chat, chat_requests
 from node.notify.chat import send_chat
 from node.notify.settings import Chat
 from node.state.notification import Notification, NotificationError, local_event
 from node.state.state import Event
+from tests.support.state.hosts import KEYRING
 
 TOKEN = "a1" * 16
 URLS = {
@@ -109,3 +112,70 @@ def test_removed_service_gets_nothing(bodies: list[str], url: str) -> None:
     with pytest.raises(NotificationError, match="does not belong to a supported service"):
         send(url, EVENTS["alert"])
     assert bodies == []
+
+
+def save(url: str) -> str:
+    """Return the reason for which a receiver with this URL is refused; empty if it can be saved."""
+    try:
+        seal_table(KEYRING, "receiver", {"name": "ops", "type": "chat", "url": url})
+    except Problem as problem:
+        return str(problem)
+    return ""
+
+
+@pytest.mark.parametrize("query", ["", "?retry=3"])
+@pytest.mark.parametrize("service", URLS)
+def test_url_with_one_target_is_saved(service: str, query: str) -> None:
+    assert save(URLS[service] + query) == ""
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        f"https://hooks.slack.com/services/T1234/B5678/{TOKEN}",
+        f"https://discord.com/api/webhooks/1234567890/{TOKEN}",
+        "ntfy://dns",
+        "ntfy://chat.test/dns?click=https://example.net/&xtags=dns,alert",
+        f"matrixs://dns:{TOKEN}@chat.test?mode=slack",
+        f"tgram://123456789:{TOKEN}",
+        f"{URLS['pover']}/phone/tablet",  # the devices of one person share a request
+    ],
+)
+def test_other_forms_of_one_target_are_saved(url: str) -> None:
+    assert save(url) == ""
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        f"{URLS['discord']} {URLS['gotify']}",
+        f"{URLS['ntfy']},{URLS['pagerduty']}",
+        f"{URLS['matrix']}/#ops",
+        f"{URLS['matrix']}/@ann:chat.test",
+        "matrixs://dns:password@chat.test",
+        f"{URLS['mmost']}?channels=dns,ops",
+        f"{URLS['ntfy']}/ops",
+        f"{URLS['ntfy']}?to=ops&retry=2",
+        f"{URLS['pover']}/phone/%23group",
+        f"{URLS['rockets']}/#ops",
+        f"{URLS['signal']}/+15555550102",
+        f"{URLS['signal']}/+15555550102?batch=yes",
+        f"{URLS['slack']}/#dns/#ops",
+        f"{URLS['tgram']}/12345",
+        f"wxteams://{TOKEN * 6}/room1/room2?mode=bot",
+        f"{URLS['zulip']}/dns/ops",
+    ],
+)
+def test_url_with_several_targets_is_refused(url: str) -> None:
+    assert "create a receiver for each" in save(url)
+
+
+@pytest.mark.parametrize("url", REMOVED_URLS)
+def test_removed_service_is_refused(url: str) -> None:
+    assert "does not belong to a supported service" in save(url)
+
+
+@pytest.mark.parametrize("url", [f"{URLS['ntfy']}/ops", f"{URLS['ntfy']} ntfy://chat.test/ops"])
+def test_existing_receiver_with_several_targets_keeps_sending(bodies: list[str], url: str) -> None:
+    send(url, EVENTS["alert"])
+    assert sorted(json.loads(body)["topic"] for body in bodies) == ["dns", "ops"]

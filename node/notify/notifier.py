@@ -10,10 +10,11 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 import structlog
 
-from node.notify.chat import send_chat
+from node.notify.chat import is_supported, send_chat
 from node.notify.grouping import group_events
 from node.notify.links import make_link
 from node.notify.mail import PartlyAcceptedError, send_mail
@@ -26,7 +27,9 @@ from node.state.model.command import Command
 from node.state.model.command_types import NotificationOutcome, ReportNotification
 from node.state.notification import Notification, NotificationError, local_event
 from node.state.state import Accepted, State
+from node.util.faults import Fault, faults
 from node.util.tasks import start_task
+from node.util.threads import run_in_own_thread
 from raft.proposal import Committed, Outcome
 
 
@@ -55,6 +58,27 @@ _PERMANENT_FAILURES_MAX = 3
 """Attempts before a permanently rejected notification is abandoned."""
 
 
+async def _warn_if_unsupported(receiver: Receiver) -> None:
+    """Report a chat URL of an unsupported service as a fault, until this is cancelled.
+
+    Nothing else checks a URL in the file, or one that was stored before its service was removed.
+    """
+    channel = receiver.channel
+    if not isinstance(channel, Chat) or await run_in_own_thread(
+        channel.url, partial(is_supported, channel.url)
+    ):
+        return
+    name = receiver.name
+    text = f"the receiver {name} gets no alerts, because its URL does not belong to a supported service"
+    logger.warning("notification.service_unsupported", receiver=name, detail=text)
+    key = f"URL of {name}"  # the alarms begin and end the fault whose key is the name
+    faults.begin(Fault("receiver_failing", "warning", text, name), key)
+    try:
+        await asyncio.Event().wait()
+    finally:
+        faults.end("receiver_failing", key)
+
+
 class Notifier:
     """Sends new events of the State to the receivers that subscribe to them."""
 
@@ -81,6 +105,7 @@ class Notifier:
         self._muted = MutedEvents()
         self._wakes: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._checks: dict[str, asyncio.Task[None]] = {}
         self._running = False
         self.dashboards: Mapping[str, str] = {}
         """The URLs that messages may link to, by node, the best first. The problem monitor keeps them up to date."""
@@ -99,6 +124,7 @@ class Notifier:
         wake = self._wakes[receiver.name] = asyncio.Event()
         work = self._run_receiver(ReceiverSchedule(receiver), wake)
         self._tasks[receiver.name] = start_task(work, f"notifies {receiver.name}")
+        self._checks[receiver.name] = start_task(_warn_if_unsupported(receiver), f"checks {receiver.name}")
 
     def reload(self, settings: NotifierSettings) -> None:
         """Use the new receivers; unchanged ones are not interrupted."""
@@ -109,6 +135,7 @@ class Notifier:
         for name in [name for name, old in before.items() if settings.receivers.get(name) != old]:
             del self._wakes[name]
             self._tasks.pop(name).cancel()
+            self._checks.pop(name).cancel()
         for name, receiver in settings.receivers.items():
             if name not in self._tasks:
                 self._start_receiver(receiver)
@@ -116,8 +143,9 @@ class Notifier:
     async def stop(self) -> None:
         """Cancel all tasks; another node repeats deliveries that were not reported."""
         self._running = False
-        tasks = list(self._tasks.values())
+        tasks = [*self._tasks.values(), *self._checks.values()]
         self._tasks.clear()
+        self._checks.clear()
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

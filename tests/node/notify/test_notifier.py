@@ -12,16 +12,18 @@ from node.health.service import Endpoint, Service
 from node.notify.mail import PartlyAcceptedError
 from node.notify.notifier import Notifier
 from node.notify.schedule import assignment_order
-from node.notify.settings import NotifierSettings, Receiver, Subscription
+from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription
 from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
 from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
 from node.state.notification import NotificationError
+from node.util.faults import faults
 from node.zone.name import from_text
 from raft.proposal import Committed, Outcome
 from tests.node.notify.world import HOOK, MAIL, World
 from tests.support.push.memory_target import NODES, WWW, run_virtually, until
 from tests.support.state.machine import SETTINGS, rrset
+from tests.support.wait import wait_until
 
 FIRST, SECOND, _ = assignment_order(NODES, "ops", 0)
 
@@ -349,6 +351,28 @@ def test_reload_of_receivers() -> None:
 
     run_notifiers(world, scenario)
     assert len(world.accepted) == 1
+
+
+def test_unsupported_service_is_a_problem_until_it_is_corrected() -> None:
+    world = World(Receiver("ops", Chat("opsgenie://0123456789abcdef")))
+    corrected = Receiver("ops", Chat("ntfy://chat.test/ann/bob"))
+
+    async def main() -> None:
+        async with world.running(FIRST):
+            await asyncio.to_thread(wait_until, faults.present, "the receiver is reported")
+            (fault,) = faults.present()
+            assert fault.code == "receiver_failing"
+            assert fault.subject == "ops"
+            assert "does not belong to a supported service" in fault.text
+            assert "0123456789abcdef" not in fault.text
+            assert world.attempts == []
+
+            notifier = world.notifiers[FIRST]
+            notifier.reload(NotifierSettings("prod", {"ops": corrected}))
+            await asyncio.wait_for(notifier._checks["ops"], 30)
+            assert faults.present() == []
+
+    asyncio.run(main())
 
 
 def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:

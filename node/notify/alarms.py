@@ -122,6 +122,8 @@ class ClusterView:
 class _Delivery:
     """The state of sending alarms to one receiver."""
 
+    receiver: Receiver | None
+    """The settings to which the failures apply."""
     task: "asyncio.Task[None] | None" = None
     failures: int = 0
     next_round: int = 0
@@ -341,10 +343,13 @@ class Alarms:
         receivers = self._settings().receivers
         ready = sorted((alarm for alarm in self._recent() if self._may_send(alarm, view)), key=_urgency)
         for name in {_EVENT_LIST, *receivers, *self._deliveries}:
-            delivery = self._deliveries.setdefault(name, _Delivery())
+            receiver = receivers.get(name)
+            delivery = self._deliveries.setdefault(name, _Delivery(receiver))
             if delivery.task is not None and not delivery.task.done():
                 continue
-            due = [alarm for alarm in ready if _is_for(alarm, name, receivers.get(name))]
+            if delivery.receiver != receiver:  # it may have been corrected, so try it at once
+                delivery = self._deliveries[name] = _Delivery(receiver)
+            due = [alarm for alarm in ready if _is_for(alarm, name, receiver)]
             if not due:
                 del self._deliveries[name]
                 faults.end("receiver_failing", name)

@@ -221,6 +221,9 @@ class Notifier:
 
     async def _step(self, schedule: ReceiverSchedule) -> float:
         """Run the next step if it is due; return the seconds to wait otherwise."""
+        # After a restart, the node has to catch up first, or it would take old failures for new ones.
+        if not schedule.start_index and await self._is_current():
+            schedule.start_index = self._state().index
         step, wait_s = self._next_step(schedule)
         if step.action == "send" and not wait_s:
             if not await self._is_current():

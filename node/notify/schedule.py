@@ -82,6 +82,8 @@ class ReceiverSchedule:
     due_since: float = 0.0
     unreported: tuple[int, str] | None = None
     """Progress and reply of a delivery that the receiver accepted, but the log does not have yet."""
+    start_index: int = 0
+    """The cluster's log index when this node began to use these settings; 0 until that is known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +127,10 @@ def next_step(
         since = _due_since(schedule, (progress.next,), now)
         return NotificationStep("skip", since + waits_s + settings.skip_every_s, goal)
     since = _due_since(schedule, (progress.next, schedule.searched_until, progress.failures), now)
-    at = since + waits_s + back_off_s(progress.failures, settings)
+    at = since + waits_s
+    # Earlier failures may be due to settings that a change, a reload or a restart has just corrected.
+    if progress.index > schedule.start_index:
+        at += back_off_s(progress.failures, settings)
     if schedule.receiver.is_for_people:
         # The wait counts from the time of the event, so the waits of several messages do not add up. It is kept
         # between 0 and ``gather_s`` in case a clock is wrong.

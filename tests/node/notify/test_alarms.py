@@ -292,6 +292,17 @@ def test_failed_notifications_are_a_problem_and_are_repeated() -> None:
     assert "receiver_failing" not in [fault.code for fault in faults.present()]
 
 
+def test_corrected_receiver_is_tried_at_once() -> None:
+    nodes = Nodes()
+    del nodes.running["ns2"], nodes.running["ns3"]
+    nodes.cannot_send = {"ns1"}
+    nodes.run(5 * LONG, SLOW)
+    nodes.cannot_send = set()
+    assert nodes.run(1, SLOW) == []
+    nodes.settings = NotifierSettings("prod", {"ops": Receiver("ops", Webhook("https://new.example.net/"))})
+    assert nodes.run(1, SLOW) == [("ns1", "problem.started", "answers_slow ns2")]
+
+
 def test_filters_of_receivers() -> None:
     nodes = Nodes(
         pager=Subscription(severity="critical"),

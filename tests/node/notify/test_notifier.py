@@ -12,7 +12,7 @@ from node.health.service import Endpoint, Service
 from node.notify.mail import PartlyAcceptedError
 from node.notify.notifier import Notifier
 from node.notify.schedule import assignment_order
-from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription
+from node.notify.settings import Chat, NotifierSettings, Receiver, Subscription, Webhook
 from node.state.apply.notification_progress import RECEIVERS_MAX
 from node.state.model.command import CastVotes, ChangeZone, Command, HealthVote, PutService, PutZone
 from node.state.model.command_types import PutRRset, ReportNotification, SetMaintenance
@@ -112,6 +112,53 @@ def test_failed_notification_is_repeated_by_all_nodes() -> None:
     assert len(world.attempts) < 25
     assert len(world.reports()) <= len(world.attempts) + 3
     assert next(each.detail for each in world.reports() if each.outcome == "failed") == "HTTP 503"
+
+
+@pytest.mark.parametrize(("url", "attempts"), [("https://hooks.example.net/new", 1), ("", 0)])
+def test_changed_receiver_is_tried_at_once(url: str, attempts: int) -> None:
+    """If it still fails, or if a reload has not changed it, the back-off applies."""
+    world = World()
+    world.error = NotificationError("HTTP 404")
+    receiver = Receiver("ops", Webhook(url)) if url else HOOK
+
+    async def scenario() -> None:
+        world.log.vote("192.0.2.1", up=False)
+        await until(lambda: len(world.attempts) == 9, "the back-off is five minutes", limit_s=600)
+        await asyncio.sleep(5)
+        world.attempts.clear()
+        for notifier in world.notifiers.values():
+            notifier.reload(NotifierSettings("prod", {"ops": receiver}))
+        await asyncio.sleep(1)
+        assert len(world.attempts) == attempts
+        await asyncio.sleep(200)
+        assert len(world.attempts) == attempts
+
+    run_notifiers(world, scenario)
+
+
+def test_restarted_node_tries_at_once_when_it_has_caught_up() -> None:
+    """The operator may have corrected the file. The node starts with an older State, and replays the failures."""
+    world = World()
+    world.error = NotificationError("HTTP 404")
+    states = []
+
+    async def fail() -> None:
+        states.append(world.log.state)
+        world.log.vote("192.0.2.1", up=False)
+        await asyncio.sleep(600)
+
+    run_notifiers(world, fail, FIRST)
+    restarted = World(log=world.log)
+    restarted.without_quorum.add(FIRST)
+    restarted.notifiers[FIRST]._state = lambda: states[0] if restarted.without_quorum else world.log.state
+
+    async def catch_up() -> None:
+        await asyncio.sleep(10)
+        restarted.without_quorum.clear()
+        await asyncio.sleep(2)
+
+    run_notifiers(restarted, catch_up, FIRST)
+    assert len(restarted.accepted) == 1
 
 
 def test_mail_that_some_recipients_got_is_not_repeated() -> None:
@@ -381,13 +428,16 @@ def test_node_that_catches_up_does_not_send_what_others_have_sent() -> None:
 
     async def scenario() -> None:
         world.log.vote("192.0.2.1", up=False)
-        states.append(world.log.state)  # all that the node knows when it restarts
+        states.append(world.log.state)  # all that the node knows
         world.log.vote("192.0.2.1", up=True)
         await until(lambda: len(world.accepted) == 2, "down and up are sent")
         sent = []
 
+        reads = itertools.count()
+
         async def catch_up() -> bool:
-            states.append(world.log.state)
+            if next(reads):  # the node has fallen behind since the read at its start
+                states.append(world.log.state)
             return True
 
         async def propose(command: Command) -> Outcome:

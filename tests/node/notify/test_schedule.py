@@ -62,7 +62,7 @@ def find_step(
 def test_next_step(
     receiver: Receiver, events: str, failures: int | None, node: str, age_s: int, action: str, wait_s: int
 ) -> None:
-    progress = None if failures is None else ReceiverProgress(0, 0, failures=failures)
+    progress = None if failures is None else ReceiverProgress(0, 1, failures=failures)
     step = find_step(ReceiverSchedule(receiver), with_events("", events), progress, node, age_s)
     assert step.action == action
     assert step.at == NOW_S + wait_s

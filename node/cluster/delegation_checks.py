@@ -53,7 +53,7 @@ from node.state.name_servers import (
     own_addresses,
 )
 from node.state.state import State, is_served, parent_zone
-from node.util.addresses import host_of, is_host_name, port_of, source_address
+from node.util.addresses import NAT64, host_of, is_host_name, is_in, port_of, source_address
 from node.util.cancellation import require_thread
 from node.util.egress import EgressPolicy, is_own_address
 from node.util.threads import run_in_own_thread
@@ -68,6 +68,8 @@ INTERVAL_S = 600.0
 """Seconds between two checks of a zone, unless its name servers or the nodes change."""
 RETRY_S = 60.0
 """The same for a zone with a dead name server, a wrong DS, or a name server whose lookup has yet to succeed."""
+HEAD_START_S = 3_600.0
+"""A zone that has changed counts as having waited this much longer. So it comes first, but cannot starve the others."""
 RECHECKS_MAX = 20
 """Maximum number of zones that are being checked on request."""
 RECHECK_PAUSE_S = 1.0
@@ -120,9 +122,11 @@ class ParentView:
     def public_addresses(self, server: Name) -> list[str]:
         """Return the public addresses that the resolver has given for a name server.
 
-        A private one may be meant for another network, and a client could use it to explore ours.
+        A private one may be meant for another network, and a client could use it to explore ours. One for NAT64
+        only leads to the server's IPv4 address once more.
         """
-        return [address for address in self.resolved.get(server, ()) if _is_public(address)]
+        addresses = self.resolved.get(server, ())
+        return [address for address in addresses if _is_public(address) and not is_in(address, [NAT64])]
 
 
 _NO_VIEW = ParentView()
@@ -209,7 +213,7 @@ class DelegationChecks:
             loop, egress = voter
             faulty = {apex for apex, view in self.views.items() if view.has_fault}
             ordered = sorted(zones, key=lambda apex: apex not in faulty)
-            first = list(islice((apex for apex in ordered if self._is_checked(state, apex)), RECHECKS_MAX))
+            first = list(islice((apex for apex in ordered if self.is_checked(state, apex)), RECHECKS_MAX))
             with contextlib.suppress(TimeoutError, CancelledError):
                 asyncio.run_coroutine_threadsafe(self._recheck(state, first, egress), loop).result(wait_s)
 
@@ -247,8 +251,10 @@ class DelegationChecks:
         waiting = []
         for apex in state.zones:
             view = views.get(apex)
-            if view is None or apex in self._outdated:
+            if view is None:
                 waiting.append((-inf, apex))
+            elif apex in self._outdated:
+                waiting.append((view.checked_s - HEAD_START_S, apex))
             elif now_s - view.checked_s >= (RETRY_S if view.has_fault or view.has_unresolved else INTERVAL_S):
                 waiting.append((view.checked_s, apex))
         heapq.heapify(waiting)
@@ -256,7 +262,7 @@ class DelegationChecks:
         while waiting and len(due) < ZONES_PER_ROUND:
             _, apex = heapq.heappop(waiting)
             self._outdated.discard(apex)
-            if self._is_checked(state, apex):
+            if self.is_checked(state, apex):
                 due.append(apex)
             else:
                 views[apex] = ParentView("it has not been checked yet", checked_s=now_s)
@@ -277,7 +283,8 @@ class DelegationChecks:
         self._outdated.update(apex for apex, _ in inputs ^ former if apex in state.zones)
         self._inputs = state.zones, hosts, inputs
 
-    def _is_checked(self, state: State, apex: Name) -> bool:
+    def is_checked(self, state: State, apex: Name) -> bool:
+        """Return whether the voters check the delegation of a zone, and look up its name servers."""
         if not is_served(state, apex) or parent_zone(state, apex):
             return False
         return apex in self.parent_servers or not why_internal(state, apex)
@@ -293,7 +300,7 @@ class DelegationChecks:
 
     async def _check(self, state: State, apex: Name, egress: EgressPolicy, now_s: float) -> None:
         """Check a zone, and store the result."""
-        former = self.views.get(apex, ParentView())
+        former = self.views.get(apex, ParentView(has_unresolved=True))
         if not former.has_wrong_ds:  # it may have been replaced since, so it says nothing about later keys
             former = replace(former, ds=frozenset())
         try:

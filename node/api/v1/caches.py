@@ -30,8 +30,9 @@ from node.health.service import parse_endpoint
 def get_cached(context: ApiContext, request: Request) -> Response:
     """Show where an address or host name is published, and how long resolvers may keep it.
 
-    A server is safe to switch off if ``zones`` is not empty, ``published`` and ``needed_by`` are, and ``cached.left_s``
-    is 0. The response says nothing about name servers that lack a change: ask ``/v1/confirmation`` first.
+    A server is safe to switch off if ``zones`` is not empty, ``published``, ``needed_by`` and ``unchecked`` are, and
+    ``cached.left_s`` is 0. The response says nothing about name servers that lack a change: ask ``/v1/confirmation``
+    first.
     """
     server = request.query.get("server", "")
     after_index = read_count(request, "after", 0)

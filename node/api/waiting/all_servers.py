@@ -94,7 +94,8 @@ def describe_unchecked_servers(context: ApiContext, zones: Iterable[Name]) -> st
     servers = sorted(map(format_name, context.dns.monitor.find_unchecked(zones)))
     if not servers:
         return ""
-    return f"some name servers were not checked ({format_some(servers)}); to check a secondary, list it in also_notify"
+    advice = "if one is a secondary of this cluster, list it in also_notify"
+    return f"some name servers were not checked ({format_some(servers)}); {advice}"
 
 
 async def wait_for_zones(context: ApiContext, zones: Collection[Name]) -> ServerProgress:

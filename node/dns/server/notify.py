@@ -173,24 +173,35 @@ class NotifySender:
                 self._recent[name] = False
                 asyncio.get_running_loop().call_later(self.settings.interval_s, self._end_interval, name)
 
+    def addresses_learned(self, name: Name) -> None:
+        """Notify a zone's name servers again, as a new one may have missed changes. Call it in the event loop."""
+        if self.is_leader():
+            self._announce_to_name_servers(name, is_change=False)
+
     def _end_interval(self, name: Name) -> None:
         if self._recent.pop(name, False):
             self.zones_changed([name])
 
     def _announce(self, name: Name, *, is_change: bool) -> int:
         """Queue a zone for its secondaries, and return their number. All servers in NS records count as one."""
-        state = self.state()
         settings = self.settings
-        configured = configured_targets(state, name, settings)
+        configured = configured_targets(self.state(), name, settings)
         for target in configured:
             if target not in self._secondaries:
                 secondary = self._secondaries[target] = _Secondary(settings.listen)
                 secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
             self._secondaries[target].add(name)
+        return len(configured) + self._announce_to_name_servers(name, is_change=is_change)
+
+    def _announce_to_name_servers(self, name: Name, *, is_change: bool) -> bool:
+        """Queue a zone for the servers in its NS records, and return whether it has any."""
+        state = self.state()
+        settings = self.settings
+        configured = configured_targets(state, name, settings)
         outside = self._outside_addresses(name)
         others = find_name_servers(state, name, settings.own_addresses, self._egress, configured, outside)
         self._name_servers.announce(name, others, settings.keys, is_change=is_change)
-        return len(configured) + bool(others.targets or others.left_out)
+        return bool(others.targets or others.left_out)
 
     def became_leader(self) -> None:
         """Notify of all zones. Call it in the event loop."""

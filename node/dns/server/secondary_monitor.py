@@ -10,14 +10,14 @@ import structlog
 
 from node.api_types.builders.secondaries import Serial, find_lag
 from node.api_types.secondaries import SecondaryLag
-from node.cluster.delegation_checks import DelegationChecks
-from node.dns.server.name_servers import find_host, find_name_servers
+from node.cluster.delegation_checks import DelegationChecks, ParentView
+from node.dns.server.name_servers import PORT, find_host, find_name_servers
 from node.dns.server.notify import NotifySettings, configured_targets
 from node.dns.server.requester import Requester
 from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
 from node.dns_client import SERVFAIL, BadResponse, build_query, read_response
-from node.state.name_servers import is_foreign, name_servers_at
+from node.state.name_servers import is_foreign, name_servers_at, own_addresses
 from node.state.state import State, is_served
 from node.util.egress import EgressPolicy
 from node.zone.name import Name
@@ -93,7 +93,7 @@ class SecondaryMonitor:
             return set()
         addresses = {server: view.addresses(state, server) or [] for server in view.glue}
         queried = {address for server, glue in view.glue.items() for address in glue or addresses[server]}
-        if queried.isdisjoint(view.nodes | self._settings().own_addresses):
+        if not any(self._is_node(view, address) for address in queried):
             return set()
         # A push target counts its own serials, and a customer must not be able to degrade the cluster.
         is_pushed = any(row.spec.covers(name) for row in state.targets.values())
@@ -101,23 +101,31 @@ class SecondaryMonitor:
             return set()
         return set(chain.from_iterable(addresses.values()))
 
+    def _is_node(self, view: ParentView, address: str) -> bool:
+        is_listed = address in view.nodes or address in self._settings().own_addresses
+        return is_listed or self._egress.is_node(address, PORT)
+
     def find_unchecked(self, names: Iterable[Name]) -> set[Name]:
-        """Return the name servers of these zones that are known only from a lookup, so that no survey asks them."""
+        """Return the name servers of these zones whose names are outside our zones, so that no survey asks them."""
         state = self._state()
-        settings = self._settings()
-        views = self._delegations.views
-        unchecked = set()
-        for name in names:
-            if name not in views or not is_served(state, name):
-                continue
-            configured = configured_targets(state, name, settings)
-            known = views[name].nodes.union(settings.own_addresses, (target.host for target in configured))
-            for server in name_servers_at(state.zones[name], name):
-                # One address stands for the server: also_notify often has only the IPv4 address.
-                addresses = views[name].public_addresses(server)
-                if addresses and known.isdisjoint(addresses):
-                    unchecked.add(server)
-        return unchecked
+        return {
+            server
+            for name in names
+            if name in state.zones and self._delegations.is_checked(state, name)
+            for server in name_servers_at(state.zones[name], name)
+            if own_addresses(state, server) is None and not self._is_known(state, name, server)
+        }
+
+    def _is_known(self, state: State, name: Name, server: Name) -> bool:
+        """Return whether a name server outside our zones is a node or a configured secondary."""
+        view = self._delegations.views.get(name, ParentView())
+        configured = {target.host for target in configured_targets(state, name, self._settings())}
+        if server not in view.resolved:  # as after a restart; it may well be one of the configured ones
+            return bool(configured)
+        # One address stands for the server: also_notify often has only the IPv4 address.
+        return any(
+            address in configured or self._is_node(view, address) for address in view.public_addresses(server)
+        )
 
     def find_ns_host(self, name: Name, secondary: str) -> Name | None:
         """Return the host name of the NS record that makes a server a zone's secondary.
@@ -176,13 +184,14 @@ class SecondaryMonitor:
         Some servers answer SERVFAIL in place of REFUSED for a zone that they are not meant to have, and
         ``also_notify`` is for all zones. So it is a problem only if the server had the zone, or its NS records name it.
         """
-        holders = self._holders.setdefault(name, set())
+        holders = self._holders.get(name, set())
         if isinstance(serial, int) and target in configured_targets(state, name, self._settings()):
-            holders.add(target)
+            self._holders.setdefault(name, holders).add(target)
         elif serial == "missing":
             holders.discard(target)
         elif serial == "failing" and target not in holders:
-            is_named = find_host(state, name, target.host) is not None
+            looked_up = chain.from_iterable(self._delegations.outside_addresses(name).values())
+            is_named = target.host in looked_up or find_host(state, name, target.host) is not None
             if not is_named or is_foreign(state, name, self._delegations.has_tenant):
                 return "missing"
         return serial
@@ -247,9 +256,9 @@ class SecondaryMonitor:
             return False
         if read_address(lag.secondary) in configured_targets(self._state(), name, self._settings()):
             return True
-        # The delegation checks report a name server that is silent or lame, but up to ten minutes later. So when the
-        # copy of one that is behind expires, its warning stays.
-        return lag.state == "behind" or (lag.state == "missing" and lag.secondary in self._suspects)
+        # The delegation checks report a name server that is silent or lame, but up to ten minutes later. So the warning
+        # about one that is behind stays when its copy expires, or when a response is lost.
+        return lag.state == "behind" or (lag.state != "ahead" and lag.secondary in self._suspects)
 
 
 async def _ask_serial(requester: Requester, target: ListenAddress, zone: Name, key: SharedKey | None) -> Serial:

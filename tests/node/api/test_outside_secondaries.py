@@ -1,6 +1,7 @@
 """Secondaries that only a zone's NS records name: who gets NOTIFY, who is watched, and what a wait says."""
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from ipaddress import ip_network
@@ -12,7 +13,9 @@ import dns.rcode
 import dns.rrset
 import pytest
 
-from node.cluster.delegation_checks import INTERVAL_S, RETRY_S
+from node import dns_client
+from node.cluster.delegation_checks import INTERVAL_S, PERIOD_S, RETRY_S, ZONES_PER_ROUND
+from node.dns.server import secondary_monitor
 from node.dns.server.name_servers import TARGETS_MAX
 from node.dns.server.notify import NotifySender, NotifySettings
 from node.dns.server.requester import Requester
@@ -23,6 +26,7 @@ from node.state.apply.push_targets import TARGET
 from node.state.model.command_types import Target
 from node.util.egress import EgressPolicy
 from node.zone.name import from_text
+from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import Api
 from tests.support.api.internet import NEW, ONE, OTHER, PARENT, SERVERS, TWO, Internet, set_nodes
 from tests.support.probe.virtual_time import run_virtually
@@ -54,7 +58,7 @@ class Setup:
             lambda: cluster.state,
             lambda: self.settings,
             lambda: cluster.now_ms,
-            EgressPolicy(),
+            self.internet.egress,
             self.delegations,
         )
         self.api.context.dns.monitor = self.monitor
@@ -191,6 +195,42 @@ def test_node_and_forbidden_addresses_from_a_lookup_get_no_notify(setup: Setup, 
     assert setup.announce_change() == [OTHER]
 
 
+@pytest.mark.parametrize("address", ["::ffff:100.64.0.1", "64:ff9b::a00:1", "fec0::1", "64:ff9b::b00:4"])
+def test_disguised_addresses_from_a_lookup_get_no_notify(setup: Setup, address: str) -> None:
+    setup.internet.egress.is_writable = lambda _name: False
+    setup.internet.resolver.return_value = [address, OTHER]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.announce_change() == [OTHER]
+
+
+def test_customer_cannot_keep_another_zone_from_its_lookups(setup: Setup) -> None:
+    def change_all_zones_of_the_customer(number: int) -> None:
+        path = "/v1/zones/c0.com/rrsets/ns.c0.com/A"
+        setup.api.put(path, json={"rdatas": [f"12.0.0.{number + 1}"]}).raise_for_status()
+        setup.internet.check(PERIOD_S)
+
+    for number in range(ZONES_PER_ROUND):
+        setup.api.put(f"/v1/zones/c{number}.com", json={"nameservers": ["ns.c0.com"]}).raise_for_status()
+    for number in range(2):
+        change_all_zones_of_the_customer(number)
+    setup.delegate(PROVIDER)
+    for number in range(2, 5):
+        change_all_zones_of_the_customer(number)
+    assert setup.announce_change() == [OTHER]
+
+
+def test_new_address_does_not_disturb_the_configured_secondaries(setup: Setup) -> None:
+    async def learn(notifier: NotifySender) -> None:
+        notifier.addresses_learned(ZONE)
+
+    setup.configure_secondary()
+    setup.internet.resolver.return_value = [NEW]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.run_leader(learn) == [NEW]
+
+
 def test_providers_neither_exceed_the_limit_nor_displace_our_own_secondary(setup: Setup) -> None:
     setup.internet.resolver.side_effect = lambda host: [f"12.0.{host[0]}.{number}" for number in range(1, 20)]
     setup.put(OWN_SECONDARY, "A", OTHER)
@@ -211,9 +251,10 @@ def test_only_a_failed_lookup_keeps_the_addresses(setup: Setup, result: object, 
     assert setup.announce_change() == expected
 
 
-def test_first_lookup_is_repeated_soon(setup: Setup) -> None:
+@pytest.mark.parametrize("error", [LookupFailed("no response"), TimeoutError()])
+def test_first_lookup_is_repeated_soon(setup: Setup, error: Exception) -> None:
     setup.delegate(PROVIDER)
-    setup.internet.resolver.side_effect = [LookupFailed("timeout"), [OTHER]]
+    setup.internet.resolver.side_effect = [error, [OTHER]]
     setup.internet.check()
     setup.internet.check(after_s=RETRY_S)
     assert setup.announce_change() == [OTHER]
@@ -242,10 +283,33 @@ def test_wait_names_the_provider_and_does_not_ask_it(setup: Setup) -> None:
 
 def test_server_is_not_called_safe_to_switch_off_beside_a_provider(setup: Setup) -> None:
     setup.put("web.first.com", "A", NEW)
+    assert "name servers" not in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
     setup.delegate(PROVIDER)
-    assert "provider" not in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
     setup.internet.check()
     assert "(ns.provider.net)" in setup.api.get(f"/v1/cached?server={NEW}").json()["unchecked"]
+
+
+def test_wait_names_the_provider_before_the_first_lookup(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    assert "not checked (ns.provider.net)" in setup.wait_warning()
+    setup.configure_secondary()
+    setup.answer = dns.rcode.REFUSED
+    assert setup.wait_warning() == ""
+
+
+def test_wait_for_a_deleted_zone(setup: Setup) -> None:
+    setup.api.put("/v1/zones/second.com", json={"nameservers": [PROVIDER]}).raise_for_status()
+    setup.internet.check()
+    response = setup.api.call("DELETE", "/v1/zones/second.com?wait=all")
+    assert "confirmed" in response.json()
+
+
+def test_customer_is_not_told_of_the_name_servers_of_other_zones(setup: Setup) -> None:
+    setup.delegate(PROVIDER)
+    setup.api.put("/v1/zones/client.com", json={"nameservers": ["ns.client.net"]}).raise_for_status()
+    customer = with_token(setup.api.cluster, "write zone=client.com", dns__monitor=setup.monitor)
+    response = customer.get("/v1/confirmation", headers=bearer())
+    assert "(ns.client.net)" in response.json()["unchecked"]
 
 
 @pytest.mark.parametrize("address", [ONE, OTHER])
@@ -279,6 +343,20 @@ def test_delegated_server_that_answers_servfail_is_lame(setup: Setup) -> None:
     assert "ns.provider.net of first.com answers SERVFAIL at 2a00::1" in problem
 
 
+def test_one_servfail_does_not_make_a_server_lame(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail_once(packet: bytes, server: tuple[str, int], timeout_s: float) -> bytes:
+        response = await setup.internet.exchange(packet, server, timeout_s)
+        setup.internet.failing.discard(server[0])
+        return response
+
+    monkeypatch.setattr(dns_client, "exchange_udp", fail_once)
+    setup.internet.failing = {OTHER}
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.internet.failing == set()
+    assert setup.lame_servers() == []
+
+
 def test_servfail_of_a_node_is_left_to_its_own_problem(setup: Setup) -> None:
     setup.internet.failing = {TWO}
     setup.internet.check()
@@ -299,6 +377,7 @@ def test_warning_stays_when_the_copy_expires(setup: Setup, add_secondary: Callab
     setup.put("www.first.com", "A", NEW)
     setup.internet.check()
     assert "has serial" in setup.watch(setup.serial - 1)[0]
+    assert "does not answer" in setup.watch(None, checks=1)[0]
     for _ in range(3):
         assert "answers SERVFAIL for first.com" in setup.watch(dns.rcode.SERVFAIL, checks=1)[0]
     assert setup.watch(setup.serial) == []
@@ -310,10 +389,22 @@ def test_copy_that_expires_without_a_change_is_a_problem(setup: Setup) -> None:
     assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
 
 
-def test_new_leader_warns_of_servfail_from_a_configured_name_server(setup: Setup) -> None:
+@pytest.mark.parametrize("server", [OWN_SECONDARY, PROVIDER])
+def test_new_leader_warns_of_servfail_from_a_configured_name_server(setup: Setup, server: str) -> None:
     setup.configure_secondary()
-    setup.add_own_secondary()
+    if server == OWN_SECONDARY:
+        setup.put(server, "A", OTHER)
+    setup.delegate(server)
+    setup.internet.check()
     assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
+
+
+def test_secondary_has_time_for_its_first_transfer(setup: Setup) -> None:
+    setup.add_own_secondary()
+    setup.answer = dns.rcode.SERVFAIL
+    (lag,) = asyncio.run(setup.monitor.survey([ZONE]))[ZONE]
+    assert lag.state == "missing"
+    assert lag.warning == ""
 
 
 def test_customer_cannot_claim_that_a_secondary_should_have_its_zone(setup: Setup) -> None:
@@ -337,6 +428,30 @@ def test_delegated_secondary_is_watched(setup: Setup) -> None:
     setup.internet.check()
     old = setup.serial - 1
     assert setup.watch(old) == [f"{OTHER}:53 has serial {old} of first.com, the cluster has {setup.serial}"]
+
+
+def test_leader_watches_without_any_configured_secondary(setup: Setup) -> None:
+    async def lead() -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(setup.monitor.run(lambda: True), 3 * secondary_monitor.PERIOD_S)
+
+    setup.add_own_secondary()
+    setup.internet.check()
+    setup.watch(setup.serial - 1, checks=0)
+    run_virtually(lead)
+    assert "has serial" in setup.monitor.warnings[0]
+
+
+@pytest.mark.parametrize("is_in_settings", [True, False])
+def test_node_is_recognized_by_its_dns_address(setup: Setup, is_in_settings: bool) -> None:
+    setup.add_own_secondary()
+    setup.internet.glue = {OWN_SECONDARY: OTHER, SERVERS[0]: NEW}
+    setup.internet.check()
+    if is_in_settings:
+        setup.settings = NotifySettings(own_addresses=NODES | {NEW})
+    else:
+        setup.internet.egress.set_listeners([(NEW, 53)])
+    assert "has serial" in setup.watch(setup.serial - 1)[0]
 
 
 @pytest.mark.parametrize("answer", [1_000, None, dns.rcode.REFUSED, dns.rcode.SERVFAIL])

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from node.cli import cache_wait
-from node.cluster.delegation_checks import DelegationChecks, ParentView
+from node.cluster.delegation_checks import DelegationChecks
 from node.cluster.peers import PeerAnswer, Peers
 from node.dns.server.notify import NotifySettings
 from node.dns.server.secondary_monitor import SecondaryMonitor
@@ -791,9 +791,8 @@ def test_wait_does_not_vouch_for_the_rest_of_a_push_target(
 def test_wait_says_that_it_has_not_checked_a_provider(
     run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    provider = from_text("ns.provider.net")
     delegations = DelegationChecks()
-    delegations.views = {ZONE: ParentView(resolved={provider: ["11.0.0.1"]})}
+    delegations.parent_servers = {ZONE: ()}  # else example.org counts as an internal zone
     monitor = SecondaryMonitor(
         lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy(), delegations
     )

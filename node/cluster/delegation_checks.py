@@ -40,6 +40,7 @@ from node.dns_client import (
     exchange_udp,
     resolve_addresses,
 )
+from node.health.hosts import in_family
 from node.health.terms import is_ipv6
 from node.state.name_servers import (
     ADDRESSES_MAX,
@@ -53,7 +54,7 @@ from node.state.name_servers import (
     own_addresses,
 )
 from node.state.state import State, is_served, parent_zone
-from node.util.addresses import NAT64, host_of, is_host_name, is_in, port_of, source_address
+from node.util.addresses import NAT64, host_of, is_host_name, is_in, port_of, read_plain, source_address
 from node.util.cancellation import require_thread
 from node.util.egress import EgressPolicy, is_own_address
 from node.util.threads import run_in_own_thread
@@ -145,7 +146,7 @@ def why_internal(state: State, apex: Name) -> str:
 
 
 def _is_public(address: str) -> bool:
-    return ipaddress.ip_address(address).is_global
+    return read_plain(address).is_global
 
 
 class DelegationChecks:
@@ -213,7 +214,7 @@ class DelegationChecks:
             loop, egress = voter
             faulty = {apex for apex, view in self.views.items() if view.has_fault}
             ordered = sorted(zones, key=lambda apex: apex not in faulty)
-            first = list(islice((apex for apex in ordered if self.is_checked(state, apex)), RECHECKS_MAX))
+            first = list(islice((apex for apex in ordered if self._is_checked(state, apex)), RECHECKS_MAX))
             with contextlib.suppress(TimeoutError, CancelledError):
                 asyncio.run_coroutine_threadsafe(self._recheck(state, first, egress), loop).result(wait_s)
 
@@ -262,7 +263,7 @@ class DelegationChecks:
         while waiting and len(due) < ZONES_PER_ROUND:
             _, apex = heapq.heappop(waiting)
             self._outdated.discard(apex)
-            if self.is_checked(state, apex):
+            if self._is_checked(state, apex):
                 due.append(apex)
             else:
                 views[apex] = ParentView("it has not been checked yet", checked_s=now_s)
@@ -283,8 +284,7 @@ class DelegationChecks:
         self._outdated.update(apex for apex, _ in inputs ^ former if apex in state.zones)
         self._inputs = state.zones, hosts, inputs
 
-    def is_checked(self, state: State, apex: Name) -> bool:
-        """Return whether the voters check the delegation of a zone, and look up its name servers."""
+    def _is_checked(self, state: State, apex: Name) -> bool:
         if not is_served(state, apex) or parent_zone(state, apex):
             return False
         return apex in self.parent_servers or not why_internal(state, apex)
@@ -311,7 +311,8 @@ class DelegationChecks:
                 if apex in self.parent_servers:
                     with contextlib.suppress(DsUnknown):
                         view = replace(view, ds=(await find_parent_ds(apex, self.parent_servers[apex])).rdatas)
-                view = await self._check_servers(state, apex, replace(view, resolved=former.resolved), egress)
+                view = replace(view, resolved=former.resolved, faulty=former.faulty)
+                view = await self._check_servers(state, apex, view, egress)
         except TimeoutError:
             view = replace(former, error="the check took too long")
         view = replace(view, has_wrong_ds=matches_no_key(state.zones[apex], view.ds), checked_s=now_s)
@@ -349,12 +350,13 @@ class DelegationChecks:
     async def _check_servers(
         self, state: State, apex: Name, view: ParentView, egress: EgressPolicy
     ) -> ParentView:
-        """Add the addresses of the name servers, and which of them are dead."""
+        """Update the addresses of the name servers, and which of them are dead."""
         own = name_servers_at(state.zones[apex], apex)
         servers = {*own, *view.glue}
         view = await self._add_addresses(state, view, servers)
 
-        is_in_use = not view.error and not view.glue.keys().isdisjoint(own)
+        # If the parent is silent, this node may have lost its network. That starts no problem, but must not end one.
+        is_in_use = (not view.error or bool(view.faulty)) and not view.glue.keys().isdisjoint(own)
         if not is_in_use:
             # The servers of another provider are not our problem, but our own should work before the
             # registrar names them.
@@ -430,9 +432,10 @@ async def _find_parents(apex: Name) -> list[str]:
 
 async def _look_up(host: str) -> list[str] | None:
     try:
-        return (await resolve_addresses(host))[: 2 * ADDRESSES_MAX]
+        addresses = await resolve_addresses(host)
     except LookupFailed:
         return None
+    return [*in_family(addresses, "ipv4")[:ADDRESSES_MAX], *in_family(addresses, "ipv6")[:ADDRESSES_MAX]]
 
 
 async def _ask_parent(apex: Name, server: str) -> ParentView:

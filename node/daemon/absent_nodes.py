@@ -45,10 +45,13 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
     state = context.cluster.state
     peers = {peer.name: peer for peer in (*status.peers, *status.learners)}
     addresses = find_dns_addresses(context, peers)
+    nodes_by_host: dict[str, set[str]] = {}
+    for member in state.all_members:
+        nodes_by_host.setdefault(host_of(member.raft), set()).add(member.name)
     forwarded = {
-        name: _find_forwarded_addresses(state, name, raft_host, listeners)
+        name: _find_forwarded_addresses(raft_host, listeners)
         for name, (raft_host, listeners) in find_dns_listeners(context, peers).items()
-        if name in absent
+        if name in absent and nodes_by_host.get(raft_host, set()) <= {name}
     }
     notices = {member.name: make_notice(member.data_dir_id) for member in status.members}
     if not status.tells_of_majority:  # for example, if none of its nodes serves DNS
@@ -78,16 +81,13 @@ async def check_absent_nodes(context: NodeContext, absent: dict[str, PeerStatus]
         faults.begin(Fault(ANSWERS_OUTDATED, "critical", text, name), name)
 
 
-def _find_forwarded_addresses(
-    state: State, node: str, raft_host: str, listeners: Sequence[ListenAddress]
-) -> list[ListenAddress]:
-    """Return the addresses that NAT may forward to the listeners of a node; none if another node has its Raft host.
+def _find_forwarded_addresses(raft_host: str, listeners: Sequence[ListenAddress]) -> list[ListenAddress]:
+    """Return the addresses that NAT may forward to the listeners of a node.
 
     For example, a node in another region listens on 10.0.0.5:53 and has the Raft address 192.0.2.3:7300. This
     machine can reach its DNS port only at 192.0.2.3:53.
     """
-    other_hosts = {host_of(member.raft) for member in state.all_members if member.name != node}
-    if raft_host in other_hosts or is_own_address(raft_host):
+    if is_own_address(raft_host):
         return []
     ports = {address.port for address in listeners if not is_loopback(address.host)}
     return [ListenAddress(raft_host, port) for port in sorted(ports)[:ADDRESSES_MAX]]

@@ -240,7 +240,7 @@ def _iter_server_faults(
             if view.dead[address] == "refuses":
                 yield server, f"refuses queries at {address}; check [dns] listen and the firewall there"
             elif view.dead[address] == "fails":
-                yield server, f"answers SERVFAIL at {address}; check that it can transfer the zone"
+                yield server, f"answers SERVFAIL at {address}; if it is a secondary, check its transfers"
             else:
                 yield server, f"does not answer at {address}"
         elif address := min(dead.intersection(view.glue.get(server, ())), default=""):

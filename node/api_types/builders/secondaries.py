@@ -6,7 +6,7 @@ from typing import Literal
 from node.api_types.secondaries import SecondaryLag
 from node.state.apply.catalogs import catalog_of
 from node.state.model.zone_settings import settings_index, zone_settings
-from node.state.state import State, is_read_only, iter_events_after, why_read_only
+from node.state.state import State, is_read_only, iter_events_after, why_read_only, zone_lifetime
 from node.zone.name import Name, format_name
 from node.zone.rrset import SOA, rdata_to_text
 from node.zone.serial import MODULUS, add, is_newer
@@ -57,18 +57,31 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
             behind_s=None,
             warning=f"{secondary} {UNSIGNED_TEXT}",
         )
+    late_s = min(LATE_S, zone_settings(zone).refresh_s)
+    if serial == "failing":  # this is normal until the first transfer of a new zone
+        is_new = abs(now_ms - zone_lifetime(state, name).created_ms) <= 1000 * late_s
+        return SecondaryLag(
+            zone=text,
+            secondary=secondary,
+            state="missing",
+            serial=None,
+            cluster_serial=zone.serial,
+            warning="" if is_new else f"{secondary} answers SERVFAIL for {text}; check its transfers",
+        )
     oldest = zone.history[0].index if zone.history else settings_index(zone)
     index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
     event = next(iter_events_after(state, index - 1), None)
     # A change that has a time in the future must not hide a lag.
     behind_s = None if event is None else abs(now_ms - event.at_ms) // 1000
-    is_late = behind_s is None or behind_s > min(LATE_S, zone_settings(zone).refresh_s)
-    if isinstance(serial, str):
-        warning = _describe_missing_zone(state, name, secondary, serial) if is_late else ""
+    is_late = behind_s is None or behind_s > late_s
+    if serial == "missing":  # only a catalog says that the secondary should have the zone
+        catalog = catalog_of(state, name)
+        is_expected = is_late and catalog is not None and secondary in catalog.secondaries
+        warning = f"{secondary} does not serve {text}" if is_expected else ""
         return SecondaryLag(
             zone=text,
             secondary=secondary,
-            state="missing",
+            state=serial,
             serial=None,
             cluster_serial=zone.serial,
             behind_s=None,
@@ -96,17 +109,6 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
         behind_s=behind_s,
         warning=warning if is_late else "",
     )
-
-
-def _describe_missing_zone(state: State, name: Name, secondary: str, serial: Serial) -> str:
-    """Return the warning for a secondary that does not serve a zone; empty if it need not."""
-    if serial == "failing":
-        return f"{secondary} answers SERVFAIL for {format_name(name)}; check that it can transfer the zone"
-    # also_notify is for all zones, so only a catalog says that the secondary should have this one.
-    catalog = catalog_of(state, name)
-    if catalog is not None and secondary in catalog.secondaries:
-        return f"{secondary} does not serve {format_name(name)}"
-    return ""
 
 
 def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:

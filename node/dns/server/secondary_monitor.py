@@ -10,7 +10,7 @@ import structlog
 
 from node.api_types.builders.secondaries import Serial, find_lag
 from node.api_types.secondaries import SecondaryLag
-from node.cluster.delegation_checks import DelegationChecks, ParentView
+from node.cluster.delegation_checks import DelegationChecks, ParentView, why_internal
 from node.dns.server.name_servers import PORT, find_host, find_name_servers
 from node.dns.server.notify import NotifySettings, configured_targets
 from node.dns.server.requester import Requester
@@ -20,7 +20,7 @@ from node.dns_client import SERVFAIL, BadResponse, build_query, read_response
 from node.state.name_servers import is_foreign, name_servers_at, own_addresses
 from node.state.state import State, is_served
 from node.util.egress import EgressPolicy
-from node.zone.name import Name
+from node.zone.name import Name, iter_ancestors
 from node.zone.rrset import SOA
 
 logger = structlog.get_logger()
@@ -111,17 +111,17 @@ class SecondaryMonitor:
         return {
             server
             for name in names
-            if name in state.zones and self._delegations.is_checked(state, name)
+            if name in state.zones and is_served(state, name) and not why_internal(state, name)
             for server in name_servers_at(state.zones[name], name)
             if own_addresses(state, server) is None and not self._is_known(state, name, server)
         }
 
     def _is_known(self, state: State, name: Name, server: Name) -> bool:
-        """Return whether a name server outside our zones is a node or a configured secondary."""
-        view = self._delegations.views.get(name, ParentView())
+        """Return whether a lookup has shown a name server to be a node or a configured secondary."""
         configured = {target.host for target in configured_targets(state, name, self._settings())}
-        if server not in view.resolved:  # as after a restart; it may well be one of the configured ones
-            return bool(configured)
+        # A zone below another of ours has no lookups of its own, but it usually has the same name servers.
+        *_, top = (apex for apex in iter_ancestors(name) if apex in state.zones)
+        view = self._delegations.views.get(top, ParentView())
         # One address stands for the server: also_notify often has only the IPv4 address.
         return any(
             address in configured or self._is_node(view, address) for address in view.public_addresses(server)
@@ -182,19 +182,24 @@ class SecondaryMonitor:
         """Remember whether a secondary has a zone. Return its answer, but "missing" for a SERVFAIL that is harmless.
 
         Some servers answer SERVFAIL in place of REFUSED for a zone that they are not meant to have, and
-        ``also_notify`` is for all zones. So it is a problem only if the server had the zone, or its NS records name it.
+        ``also_notify`` is for all zones.
         """
-        holders = self._holders.get(name, set())
         if isinstance(serial, int) and target in configured_targets(state, name, self._settings()):
-            self._holders.setdefault(name, holders).add(target)
+            self._holders.setdefault(name, set()).add(target)
         elif serial == "missing":
-            holders.discard(target)
-        elif serial == "failing" and target not in holders:
-            looked_up = chain.from_iterable(self._delegations.outside_addresses(name).values())
-            is_named = target.host in looked_up or find_host(state, name, target.host) is not None
-            if not is_named or is_foreign(state, name, self._delegations.has_tenant):
-                return "missing"
+            self._holders.get(name, set()).discard(target)
+        elif serial == "failing" and not self._should_serve(state, name, target):
+            return "missing"
         return serial
+
+    def _should_serve(self, state: State, name: Name, target: ListenAddress) -> bool:
+        """Return whether a secondary has had a zone, or is one of its name servers."""
+        # A customer could name any server, or let the copy expire. So for its zone, SERVFAIL only keeps a warning.
+        if is_foreign(state, name, self._delegations.has_tenant):
+            return self._suspects.get(str(target)) == name and target in self._holders.get(name, ())
+        looked_up = chain.from_iterable(self._delegations.outside_addresses(name).values())
+        is_named = target.host in looked_up or find_host(state, name, target.host) is not None
+        return is_named or target in self._holders.get(name, ())
 
     async def _ask(self, requester: Requester, target: ListenAddress, names: list[Name]) -> dict[Name, Serial]:
         """Return the answers of one secondary; give up when it is silent twice."""

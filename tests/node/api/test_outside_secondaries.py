@@ -204,6 +204,13 @@ def test_disguised_addresses_from_a_lookup_get_no_notify(setup: Setup, address: 
     assert setup.announce_change() == [OTHER]
 
 
+def test_many_ipv6_addresses_do_not_displace_ipv4(setup: Setup) -> None:
+    setup.internet.resolver.return_value = [*(f"2a00::{number}" for number in range(1, 9)), OTHER]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert OTHER in setup.announce_change()
+
+
 def test_customer_cannot_keep_another_zone_from_its_lookups(setup: Setup) -> None:
     def change_all_zones_of_the_customer(number: int) -> None:
         path = "/v1/zones/c0.com/rrsets/ns.c0.com/A"
@@ -291,10 +298,17 @@ def test_server_is_not_called_safe_to_switch_off_beside_a_provider(setup: Setup)
 
 def test_wait_names_the_provider_before_the_first_lookup(setup: Setup) -> None:
     setup.delegate(PROVIDER)
-    assert "not checked (ns.provider.net)" in setup.wait_warning()
     setup.configure_secondary()
     setup.answer = dns.rcode.REFUSED
-    assert setup.wait_warning() == ""
+    assert "not checked (ns.provider.net)" in setup.wait_warning()
+
+
+def test_wait_for_a_child_zone_uses_the_lookups_of_the_zone_above(setup: Setup) -> None:
+    setup.configure_secondary()
+    setup.delegate(PROVIDER)
+    setup.api.put("/v1/zones/lab.first.com", json={"nameservers": [PROVIDER, "ns.lab.net"]}).raise_for_status()
+    setup.internet.check()
+    assert setup.monitor.find_unchecked([from_text("lab.first.com")]) == {from_text("ns.lab.net")}
 
 
 def test_wait_for_a_deleted_zone(setup: Setup) -> None:
@@ -322,9 +336,10 @@ def test_node_or_configured_secondary_counts_as_checked(setup: Setup, address: s
     assert setup.wait_warning() == ""
 
 
-def test_wait_does_not_reveal_the_private_address_of_a_node(setup: Setup) -> None:
-    setup.settings = NotifySettings(own_addresses=NODES | {"10.0.0.2"})
-    setup.internet.resolver.return_value = [OTHER, "10.0.0.2"]
+@pytest.mark.parametrize("guess", ["100.64.0.2", "::ffff:100.64.0.2"])
+def test_wait_does_not_reveal_the_private_address_of_a_node(setup: Setup, guess: str) -> None:
+    setup.internet.egress.set_listeners([("100.64.0.2", 7300)])
+    setup.internet.resolver.return_value = [OTHER, guess]
     setup.delegate(PROVIDER)
     setup.internet.check()
     assert "ns.provider.net" in setup.wait_warning()
@@ -341,6 +356,18 @@ def test_delegated_server_that_answers_servfail_is_lame(setup: Setup) -> None:
     setup.internet.check()
     (problem,) = setup.lame_servers()
     assert "ns.provider.net of first.com answers SERVFAIL at 2a00::1" in problem
+
+
+def test_silent_parent_does_not_end_the_problem(setup: Setup) -> None:
+    setup.internet.failing = {OTHER}
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    setup.internet.running.remove(PARENT)
+    setup.internet.check(RETRY_S)
+    assert len(setup.lame_servers()) == 1
+    setup.internet.failing.clear()
+    setup.internet.check(RETRY_S)
+    assert setup.lame_servers() == []
 
 
 def test_one_servfail_does_not_make_a_server_lame(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -387,6 +414,9 @@ def test_copy_that_expires_without_a_change_is_a_problem(setup: Setup) -> None:
     setup.configure_secondary()
     assert setup.watch(setup.serial) == []
     assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
+    setup.put("www.first.com", "A", NEW)
+    asyncio.run(setup.monitor.check_some())
+    assert "answers SERVFAIL" in setup.monitor.warnings[0]
 
 
 @pytest.mark.parametrize("server", [OWN_SECONDARY, PROVIDER])
@@ -407,11 +437,14 @@ def test_secondary_has_time_for_its_first_transfer(setup: Setup) -> None:
     assert lag.warning == ""
 
 
-def test_customer_cannot_claim_that_a_secondary_should_have_its_zone(setup: Setup) -> None:
+def test_servfail_for_a_customers_zone_only_keeps_a_warning(setup: Setup) -> None:
     setup.configure_secondary()
     setup.add_own_secondary()
     setup.delegations.has_tenant = lambda _name: True
+    assert setup.watch(setup.serial) == []
     assert setup.watch(dns.rcode.SERVFAIL) == []
+    assert "has serial" in setup.watch(setup.serial - 1)[0]
+    assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
 
 
 def test_configured_secondary_need_not_have_every_zone(setup: Setup) -> None:

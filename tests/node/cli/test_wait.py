@@ -791,10 +791,11 @@ def test_wait_does_not_vouch_for_the_rest_of_a_push_target(
 def test_wait_says_that_it_has_not_checked_a_provider(
     run_commands: RunCommands, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    delegations = DelegationChecks()
-    delegations.parent_servers = {ZONE: ()}  # else example.org counts as an internal zone
+    monkeypatch.setattr(
+        "node.dns.server.secondary_monitor.why_internal", lambda *_: ""
+    )  # example.org is reserved
     monitor = SecondaryMonitor(
-        lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy(), delegations
+        lambda: cluster.state, NotifySettings, lambda: cluster.now_ms, EgressPolicy(), DelegationChecks()
     )
     monkeypatch.setattr("tests.support.cli.fixtures.serve_api", partial(serve, dns__monitor=monitor))
     run_commands("record add example.org NS ns.provider.net.")

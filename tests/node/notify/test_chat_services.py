@@ -114,6 +114,15 @@ def test_removed_service_gets_nothing(bodies: list[str], url: str) -> None:
     assert bodies == []
 
 
+def test_url_cannot_hide_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object, **__: object) -> requests.Response:
+        raise requests.ConnectionError
+
+    monkeypatch.setattr(chat_requests, "_request", refuse)
+    with pytest.raises(NotificationError):
+        send("ntfy://chat.test/dns?optional=yes", EVENTS["alert"])
+
+
 def save(url: str) -> str:
     """Return the reason for which a receiver with this URL is refused; empty if it can be saved."""
     try:

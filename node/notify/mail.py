@@ -35,8 +35,6 @@ async def send_mail(channel: Mail, notifications: Sequence[Notification]) -> str
     try:
         with contextlib.closing(await connect_to_server(channel, deadline_s)) as client:
             async with asyncio.timeout_at(deadline_s):
-                if channel.tls == "starttls":
-                    await client.starttls()
                 if channel.user:
                     await client.login(channel.user, channel.password)
                 refused, _ = await client.send_message(message, sender=channel.sender, recipients=channel.to)

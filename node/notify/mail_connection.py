@@ -11,7 +11,7 @@ import socket
 import ssl
 from functools import partial
 
-from aiosmtplib import SMTP, SMTPException
+from aiosmtplib import SMTP, SMTPException, SMTPResponseException
 
 from node.notify.settings import Mail
 from node.util.threads import look_up_host, run_in_own_thread
@@ -25,7 +25,7 @@ _FULL_NAME = re.compile(r"(?!localhost\.)([a-z0-9-]+\.)+[a-z][a-z0-9-]*")
 
 
 async def connect_to_server(channel: Mail, deadline_s: float) -> SMTP:
-    """Return a client that has read the server's greeting. The caller closes it.
+    """Return a client that has read the server's greeting, and has started TLS if required. The caller closes it.
 
     ``deadline_s`` is a time of the event loop. Raises ``SMTPException``, ``OSError`` and ``UnicodeError``.
     """
@@ -51,13 +51,19 @@ async def connect_to_server(channel: Mail, deadline_s: float) -> SMTP:
                 if attempt.exception() is None:
                     attempts.remove(attempt)
                     return attempt.result()
-        # A server's refusal or its bad certificate says more than another address that has no route.
         errors = list(filter(None, (attempt.exception() for attempt in attempts)))
-        raise max(errors, key=lambda error: isinstance(error, SMTPException))
+        raise max(errors, key=_rank_error)
     finally:
         for attempt in attempts:
             attempt.cancel()
             attempt.add_done_callback(_close_client)
+
+
+def _rank_error(error: BaseException) -> list[bool]:
+    """Rank the errors of several addresses: a server's reply says most, and a missing route for IPv6 least."""
+    return [
+        isinstance(error, kind) for kind in (SMTPResponseException, SMTPException, ssl.SSLError, TimeoutError)
+    ]
 
 
 def _close_client(attempt: "asyncio.Task[SMTP]") -> None:
@@ -77,7 +83,7 @@ async def _connect_to_address(
                 hostname=channel.host,  # the certificate must have this name, not the address
                 local_hostname=_own_name(connecting),
                 use_tls=channel.tls == "implicit",
-                start_tls=False,
+                start_tls=channel.tls == "starttls",
                 tls_context=tls,
                 timeout=None,
                 sock=connecting.dup(),  # the client closes its copy, also if it fails or is cancelled

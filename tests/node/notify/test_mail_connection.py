@@ -183,6 +183,26 @@ def test_refusal_is_reported_before_other_errors(network: SmtpNetwork, monkeypat
         network.run(network.send)
 
 
+def test_silence_is_reported_before_a_missing_route(
+    network: SmtpNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mail, "DEADLINE_S", 0.5)
+    network.add(CLOSED)
+    network.add(FIRST, SmtpPeer(greeting=""))
+    with pytest.raises(NotificationError, match="did not respond in time"):
+        network.run(network.send)
+
+
+def test_next_address_gets_the_mail_after_a_bad_certificate(
+    network: SmtpNetwork, issue: Callable[[str], ssl.SSLContext], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mail_connection, "HEAD_START_S", WAIT_S)
+    network.add(FIRST, SmtpPeer(tls=issue("other.example.net")))
+    network.add(SECOND, working := SmtpPeer(tls=issue(HOST)))
+    network.run(lambda: network.send("starttls"))
+    assert working.has_mail
+
+
 @pytest.mark.parametrize("tls", ["none", "implicit"])
 def test_cancellation_closes_all_connections(network: SmtpNetwork, tls: str) -> None:
     network.add(FIRST, first := SmtpPeer(greeting=""))

@@ -94,7 +94,7 @@ def describe_unchecked_servers(context: ApiContext, zones: Iterable[Name]) -> st
     servers = sorted(map(format_name, context.dns.monitor.find_unchecked(zones)))
     if not servers:
         return ""
-    advice = "if one is a secondary of this cluster, list it in also_notify"
+    advice = "if one is a secondary of this cluster, add its address to also_notify"
     return f"some name servers were not checked ({format_some(servers)}); {advice}"
 
 
@@ -192,7 +192,9 @@ class _SecondaryWait:
         is_complete = True
         for lag in lags:
             # also_notify is for all zones, so its servers need not have this one. Then they serve nobody with it.
-            if lag.state == "missing" and (catalog is None or lag.secondary not in catalog.secondaries):
+            # A warning means that the copy has expired.
+            is_listed = catalog is not None and lag.secondary in catalog.secondaries
+            if lag.state == "missing" and not is_listed and not lag.warning:
                 continue
             self._serving.add(lag.secondary)
             if reason := _describe_lag(lag, self._goal.zones[zone].serial):

@@ -55,7 +55,9 @@ def list_secondaries(session: Session, name: str | None) -> None:
     rows = list(session.client.read_items(SecondaryLag, "/v1/secondaries", zone=name))
     session.out.rows(rows, COLUMNS, lambda row: row.secondary)
     if not rows:
-        write_stderr("no secondaries: name them in a catalog, or with qdns settings set --also-notify")
+        write_stderr(
+            "no secondaries to check: list their addresses in a catalog, or with qdns settings set --also-notify"
+        )
     warnings = list(dict.fromkeys(row.warning for row in rows if row.warning))
     for warning in warnings[:_WARNINGS_SHOWN_MAX]:
         write_stderr(f"warning: {warning}")

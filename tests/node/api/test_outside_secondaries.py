@@ -14,6 +14,7 @@ import dns.rrset
 import pytest
 
 from node import dns_client
+from node.api.waiting import all_servers
 from node.cluster.delegation_checks import INTERVAL_S, PERIOD_S, RETRY_S, ZONES_PER_ROUND
 from node.dns.server import secondary_monitor
 from node.dns.server.name_servers import TARGETS_MAX
@@ -417,6 +418,15 @@ def test_copy_that_expires_without_a_change_is_a_problem(setup: Setup) -> None:
     setup.put("www.first.com", "A", NEW)
     asyncio.run(setup.monitor.check_some())
     assert "answers SERVFAIL" in setup.monitor.warnings[0]
+
+
+def test_wait_and_dashboard_show_an_expired_copy(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(all_servers, "WAIT_S", 0.0)
+    setup.configure_secondary()
+    setup.watch(setup.serial)
+    setup.answer = dns.rcode.SERVFAIL
+    assert f"secondary {OTHER}:53" in setup.api.get("/v1/confirmation").json()["unconfirmed"]
+    assert "answers SERVFAIL for first.com" in setup.api.get("/settings/secondaries").text
 
 
 @pytest.mark.parametrize("server", [OWN_SECONDARY, PROVIDER])

@@ -311,7 +311,7 @@ class DelegationChecks:
                 if apex in self.parent_servers:
                     with contextlib.suppress(DsUnknown):
                         view = replace(view, ds=(await find_parent_ds(apex, self.parent_servers[apex])).rdatas)
-                view = replace(view, resolved=former.resolved, faulty=former.faulty)
+                view = replace(view, resolved=former.resolved, dead=former.dead, faulty=former.faulty)
                 view = await self._check_servers(state, apex, view, egress)
         except TimeoutError:
             view = replace(former, error="the check took too long")
@@ -368,6 +368,12 @@ class DelegationChecks:
         probed = [address for address in sorted(published) if _may_probe(address, egress)][:PROBES_MAX]
         results = await asyncio.gather(*(self._probe(address, apex) for address in probed))
         dead = self._find_dead(zip(probed, results, strict=True), current, view.nodes, is_in_use=is_in_use)
+        if view.error:
+            dead = {
+                address: result
+                for address, result in dead.items()
+                if result != "silent" or address in view.dead
+            }
 
         faulty = tuple(
             server

@@ -18,9 +18,9 @@ from node.dns.sockets import ListenAddress, read_address
 from node.dns.tsig import SharedKey
 from node.dns_client import SERVFAIL, BadResponse, build_query, read_response
 from node.state.name_servers import is_foreign, name_servers_at, own_addresses
-from node.state.state import State, is_served
+from node.state.state import State, is_served, parent_zone
 from node.util.egress import EgressPolicy
-from node.zone.name import Name, iter_ancestors
+from node.zone.name import Name
 from node.zone.rrset import SOA
 
 logger = structlog.get_logger()
@@ -120,12 +120,15 @@ class SecondaryMonitor:
         """Return whether a lookup has shown a name server to be a node or a configured secondary."""
         configured = {target.host for target in configured_targets(state, name, self._settings())}
         # A zone below another of ours has no lookups of its own, but it usually has the same name servers.
-        *_, top = (apex for apex in iter_ancestors(name) if apex in state.zones)
+        top = name
+        while above := parent_zone(state, top):
+            top = above.name
         view = self._delegations.views.get(top, ParentView())
+        addresses = view.resolved.get(server, [])
+        if is_foreign(state, name, self._delegations.has_tenant):  # a customer could guess private addresses
+            addresses = view.public_addresses(server)
         # One address stands for the server: also_notify often has only the IPv4 address.
-        return any(
-            address in configured or self._is_node(view, address) for address in view.public_addresses(server)
-        )
+        return any(address in configured or self._is_node(view, address) for address in addresses)
 
     def find_ns_host(self, name: Name, secondary: str) -> Name | None:
         """Return the host name of the NS record that makes a server a zone's secondary.

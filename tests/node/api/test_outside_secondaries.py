@@ -312,6 +312,22 @@ def test_wait_for_a_child_zone_uses_the_lookups_of_the_zone_above(setup: Setup) 
     assert setup.monitor.find_unchecked([from_text("lab.first.com")]) == {from_text("ns.lab.net")}
 
 
+def test_configured_secondary_with_a_private_address_counts_as_checked(setup: Setup) -> None:
+    setup.settings = NotifySettings(also=("10.0.0.7:53",), own_addresses=NODES)
+    setup.internet.resolver.return_value = ["10.0.0.7"]
+    setup.delegate(PROVIDER)
+    setup.internet.check()
+    assert setup.monitor.find_unchecked([ZONE]) == set()
+
+
+def test_zone_below_a_delegation_has_its_own_lookups(setup: Setup) -> None:
+    setup.configure_secondary()
+    setup.put("b.first.com", "NS", "ns.elsewhere.net.")
+    setup.api.put("/v1/zones/a.b.first.com", json={"nameservers": [PROVIDER]}).raise_for_status()
+    setup.internet.check()
+    assert setup.monitor.find_unchecked([from_text("a.b.first.com")]) == set()
+
+
 def test_wait_for_a_deleted_zone(setup: Setup) -> None:
     setup.api.put("/v1/zones/second.com", json={"nameservers": [PROVIDER]}).raise_for_status()
     setup.internet.check()
@@ -339,6 +355,7 @@ def test_node_or_configured_secondary_counts_as_checked(setup: Setup, address: s
 
 @pytest.mark.parametrize("guess", ["100.64.0.2", "::ffff:100.64.0.2"])
 def test_wait_does_not_reveal_the_private_address_of_a_node(setup: Setup, guess: str) -> None:
+    setup.delegations.has_tenant = lambda _name: True
     setup.internet.egress.set_listeners([("100.64.0.2", 7300)])
     setup.internet.resolver.return_value = [OTHER, guess]
     setup.delegate(PROVIDER)
@@ -369,6 +386,18 @@ def test_silent_parent_does_not_end_the_problem(setup: Setup) -> None:
     setup.internet.failing.clear()
     setup.internet.check(RETRY_S)
     assert setup.lame_servers() == []
+
+
+def test_node_that_loses_its_network_blames_no_further_server(setup: Setup) -> None:
+    setup.internet.resolver.side_effect = lambda host: [OTHER if "provider" in host else NEW]
+    setup.internet.running.add(NEW)
+    setup.internet.failing = {OTHER}
+    setup.put("first.com", "NS", *SERVERS, PROVIDER, "ns.good.net.")
+    setup.internet.check()
+    setup.internet.running.clear()
+    setup.internet.check(RETRY_S)
+    (problem,) = setup.lame_servers()
+    assert "ns.provider.net" in problem
 
 
 def test_one_servfail_does_not_make_a_server_lame(setup: Setup, monkeypatch: pytest.MonkeyPatch) -> None:

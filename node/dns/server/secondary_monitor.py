@@ -92,14 +92,15 @@ class SecondaryMonitor:
         if view is None:
             return set()
         addresses = {server: view.addresses(state, server) or [] for server in view.glue}
-        queried = {address for server, glue in view.glue.items() for address in glue or addresses[server]}
-        if not any(self._is_node(view, address) for address in queried):
+        others = set(chain.from_iterable(addresses.values())) - view.nodes
+        if not others:  # as in most zones, which should cost an idle leader little
             return set()
         # A push target counts its own serials, and a customer must not be able to degrade the cluster.
         is_pushed = any(row.spec.covers(name) for row in state.targets.values())
         if is_pushed or is_foreign(state, name, self._delegations.has_tenant):
             return set()
-        return set(chain.from_iterable(addresses.values()))
+        queried = (address for server, glue in view.glue.items() for address in glue or addresses[server])
+        return others if any(self._is_node(view, address) for address in queried) else set()
 
     def _is_node(self, view: ParentView, address: str) -> bool:
         is_listed = address in view.nodes or address in self._settings().own_addresses

@@ -1,6 +1,7 @@
 """Find out how far a secondary is behind, from the serial that it answers with."""
 
 import shlex
+from functools import partial
 from typing import Literal
 
 from node.api_types.secondaries import SecondaryLag
@@ -33,41 +34,20 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
     """Compare the answer of a secondary (``ip:port``) with a zone of the State."""
     zone = state.zones[name]
     text = format_name(name)
+    make_lag = partial(SecondaryLag, zone=text, secondary=secondary, serial=None, cluster_serial=zone.serial)
     if serial == zone.serial:
-        return SecondaryLag(
-            zone=text, secondary=secondary, state="current", serial=zone.serial, cluster_serial=zone.serial
-        )
+        return make_lag(state="current", serial=zone.serial)
     if serial == "unreachable":
-        return SecondaryLag(
-            zone=text,
-            secondary=secondary,
-            state=serial,
-            serial=None,
-            cluster_serial=zone.serial,
-            behind_s=None,
-            warning=f"{secondary} does not answer",
-        )
+        return make_lag(state=serial, warning=f"{secondary} does not answer")
     if serial == "unsigned":
-        return SecondaryLag(
-            zone=text,
-            secondary=secondary,
-            state=serial,
-            serial=None,
-            cluster_serial=zone.serial,
-            behind_s=None,
-            warning=f"{secondary} {UNSIGNED_TEXT}",
-        )
+        return make_lag(state=serial, warning=f"{secondary} {UNSIGNED_TEXT}")
+
     late_s = min(LATE_S, zone_settings(zone).refresh_s)
     if serial == "failing":  # this is normal until the first transfer of a new zone
         is_new = abs(now_ms - zone_lifetime(state, name).created_ms) <= 1000 * late_s
-        return SecondaryLag(
-            zone=text,
-            secondary=secondary,
-            state="missing",
-            serial=None,
-            cluster_serial=zone.serial,
-            warning="" if is_new else f"{secondary} answers SERVFAIL for {text}; check its transfers",
-        )
+        warning = "" if is_new else f"{secondary} answers SERVFAIL for {text}; check its transfers"
+        return make_lag(state="missing", warning=warning)
+
     oldest = zone.history[0].index if zone.history else settings_index(zone)
     index = next((delta.index for delta in zone.history if delta.serial_from == serial), oldest)
     event = next(iter_events_after(state, index - 1), None)
@@ -77,38 +57,14 @@ def find_lag(state: State, name: Name, secondary: str, serial: Serial, now_ms: i
     if serial == "missing":  # only a catalog says that the secondary should have the zone
         catalog = catalog_of(state, name)
         is_expected = is_late and catalog is not None and secondary in catalog.secondaries
-        warning = f"{secondary} does not serve {text}" if is_expected else ""
-        return SecondaryLag(
-            zone=text,
-            secondary=secondary,
-            state=serial,
-            serial=None,
-            cluster_serial=zone.serial,
-            behind_s=None,
-            warning=warning,
-        )
+        return make_lag(state=serial, warning=f"{secondary} does not serve {text}" if is_expected else "")
+
     warning = f"{secondary} has serial {serial} of {text}, the cluster has {zone.serial}"
     # At a distance of exactly 2^31, neither serial is newer, and the secondary does not transfer either.
     if not is_newer(zone.serial, serial):
         warning += f": it is ahead and ignores our changes. {_advise_on_higher_serial(state, zone, serial)}"
-        return SecondaryLag(
-            zone=text,
-            secondary=secondary,
-            state="ahead",
-            serial=serial,
-            cluster_serial=zone.serial,
-            behind_s=None,
-            warning=warning,
-        )
-    return SecondaryLag(
-        zone=text,
-        secondary=secondary,
-        state="behind",
-        serial=serial,
-        cluster_serial=zone.serial,
-        behind_s=behind_s,
-        warning=warning if is_late else "",
-    )
+        return make_lag(state="ahead", serial=serial, warning=warning)
+    return make_lag(state="behind", serial=serial, behind_s=behind_s, warning=warning if is_late else "")
 
 
 def _advise_on_higher_serial(state: State, zone: Zone, serial: int) -> str:

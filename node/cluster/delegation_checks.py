@@ -355,7 +355,7 @@ class DelegationChecks:
         servers = {*own, *view.glue}
         view = await self._add_addresses(state, view, servers)
 
-        # If the parent is silent, this node may have lost its network. That starts no problem, but must not end one.
+        # One lost response of the parent must not end a problem, so the servers of a faulty zone are still probed.
         is_in_use = (not view.error or bool(view.faulty)) and not view.glue.keys().isdisjoint(own)
         if not is_in_use:
             # The servers of another provider are not our problem, but our own should work before the
@@ -368,7 +368,7 @@ class DelegationChecks:
         probed = [address for address in sorted(published) if _may_probe(address, egress)][:PROBES_MAX]
         results = await asyncio.gather(*(self._probe(address, apex) for address in probed))
         dead = self._find_dead(zip(probed, results, strict=True), current, view.nodes, is_in_use=is_in_use)
-        if view.error:
+        if view.error:  # this node may have lost its network, so silence starts no problem
             dead = {
                 address: result
                 for address, result in dead.items()

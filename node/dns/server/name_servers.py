@@ -80,7 +80,7 @@ def find_name_servers(
             return NameServers(list(targets), _TOO_MANY)
         if permits_private is None:  # most zones have no target, and each of their changes comes here
             permits_private = _has_only_administrators(state.zones, state.zones[name], egress)
-        # Strangers choose the results of lookups, and can disguise a private address, as in ::ffff:100.64.0.1.
+        # Strangers choose the results of lookups, and some private addresses pass for public ones, such as fec0::1.
         is_looked_up = any(address in addresses for addresses in outside.values())
         if reason := egress.refusal(address, PORT, permits_private=permits_private and not is_looked_up):
             left_out = left_out or reason

@@ -51,7 +51,7 @@ async def connect_to_server(channel: Mail, deadline_s: float) -> SMTP:
                 if attempt.exception() is None:
                     attempts.remove(attempt)
                     return attempt.result()
-        errors = list(filter(None, (attempt.exception() for attempt in attempts)))
+        errors = [error for attempt in attempts if (error := attempt.exception())]
         raise max(errors, key=_rank_error)
     finally:
         for attempt in attempts:

@@ -387,7 +387,7 @@ class HostLookups:
                 return self._egress.refusal(address, 0) is None
             return not sources or self._egress.registration_refusal(address) is None
 
-        addresses = list(filter(is_permitted, addresses))
+        addresses = [address for address in addresses if is_permitted(address)]
 
         if self._leads_back(host, fqdn):
             result = HostResult((), f"its CNAME records lead back to {format_name(fqdn)}")
@@ -399,7 +399,7 @@ class HostLookups:
             result = HostResult(
                 limit_addresses(addresses),
                 ttl=host.ttl_of(addresses, former_ttl),
-                nat64_addresses=tuple(filter(is_permitted, nat64_addresses)),
+                nat64_addresses=tuple(address for address in nat64_addresses if is_permitted(address)),
             )
         else:
             result = HostResult(None)

@@ -30,6 +30,7 @@ from node.zone.name import from_text
 from tests.support.api.authentication import bearer, with_token
 from tests.support.api.fake_cluster import Api
 from tests.support.api.internet import NEW, ONE, OTHER, PARENT, SERVERS, TWO, Internet, set_nodes
+from tests.support.dns.log import KEYS
 from tests.support.probe.virtual_time import run_virtually
 
 ZONE = from_text("first.com")
@@ -484,6 +485,36 @@ def test_servfail_for_a_customers_zone_only_keeps_a_warning(setup: Setup) -> Non
     assert setup.watch(dns.rcode.SERVFAIL) == []
     assert "has serial" in setup.watch(setup.serial - 1)[0]
     assert "answers SERVFAIL" in setup.watch(dns.rcode.SERVFAIL)[0]
+
+
+@pytest.mark.parametrize(
+    ("unsigned", "warning"), [(dns.rcode.REFUSED, "answers SERVFAIL"), (0, "has serial 0")]
+)
+def test_servfail_for_a_signed_query_is_compared_with_an_unsigned_one(
+    setup: Setup, monkeypatch: pytest.MonkeyPatch, unsigned: Answer, warning: str
+) -> None:
+    def ask(_self: Requester, server: ListenAddress, packet: bytes, key: object, _timeout_s: float) -> object:
+        setup.answer = unsigned if key is None else dns.rcode.SERVFAIL
+        return setup.ask(server, packet)
+
+    keys = {ListenAddress(OTHER, 53): next(iter(KEYS.values()))}
+    setup.settings = NotifySettings(also=(f"{OTHER}:53",), own_addresses=NODES, keys=keys)
+    assert setup.watch(setup.serial) == []
+    monkeypatch.setattr(Requester, "ask", ask)
+    assert warning in setup.watch(None)[0]
+
+
+def test_secondary_need_not_have_a_zone_that_is_created_again(setup: Setup) -> None:
+    async def run_one_round() -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(setup.monitor.run(lambda: False), 1.5 * secondary_monitor.PERIOD_S)
+
+    setup.configure_secondary()
+    assert setup.watch(setup.serial) == []
+    setup.api.call("DELETE", "/v1/zones/first.com").raise_for_status()
+    run_virtually(run_one_round)
+    setup.api.put("/v1/zones/first.com", json={}).raise_for_status()
+    assert setup.watch(dns.rcode.SERVFAIL) == []
 
 
 def test_configured_secondary_need_not_have_every_zone(setup: Setup) -> None:

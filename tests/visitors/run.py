@@ -188,14 +188,14 @@ class Run:
                     self._commit(command)
 
     def _probe(self) -> None:
-        """Vote on all that has changed. A host name that is published as a CNAME passes if one address does."""
+        """Vote on all that has changed. The target of a CNAME passes if one address does, but IPv4 comes first."""
         world = self._world
         changes = []
         for name, pool in world.pools.items():
             for key, target in pool.targets.items():
-                is_up = not world.dead.issuperset(
-                    [key] if is_address(key) else self._observer.oracle.resolve(key)
-                )
+                addresses = [key] if is_address(key) else self._observer.oracle.resolve(key)
+                ipv4 = [address for address in addresses if ":" not in address]
+                is_up = not world.dead.issuperset(ipv4 or addresses)
                 if is_up != target.is_up:
                     accepts = not is_up and key.endswith(
                         ("1", "3", "5")

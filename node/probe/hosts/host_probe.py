@@ -1,4 +1,8 @@
-"""Probes of host names. The target of a CNAME passes if any address that this node finds for it passes."""
+"""Probes of host names. The target of a CNAME passes if any IPv4 address that this node finds for it passes.
+
+Its IPv6 addresses decide only if it has no IPv4 address, or if this node can probe none: most visitors use IPv4, and
+those with both fall back to it (RFC 8305).
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -44,7 +48,9 @@ async def probe_host(probe: EndpointProbe, run: Callable[[str], Awaitable[ProbeR
     if not probe.addresses:
         result = ProbeResult(False, 0, f"{probe.target} has no address")
     else:
-        results = await _run_until_up(probe, run)
+        results = await _run_until_up(in_family(probe.addresses, "ipv4"), probe.passed_address, run)
+        if not any(result.tried for result in results.values()):
+            results |= await _run_until_up(in_family(probe.addresses, "ipv6"), probe.passed_address, run)
         passed = next((address for address in results if results[address].up), "")
         probe.passed_address = passed
         if passed:
@@ -54,19 +60,19 @@ async def probe_host(probe: EndpointProbe, run: Callable[[str], Awaitable[ProbeR
 
 
 async def _run_until_up(
-    probe: EndpointProbe, run: Callable[[str], Awaitable[ProbeResult]]
+    addresses: tuple[str, ...], last_passed: str, run: Callable[[str], Awaitable[ProbeResult]]
 ) -> dict[str, ProbeResult]:
     """Return the results so far by address. A healthy name costs one connection, however many addresses it has."""
-    if len(probe.addresses) == 1:
-        return {probe.addresses[0]: await run(probe.addresses[0])}
+    if len(addresses) == 1:
+        return {addresses[0]: await run(addresses[0])}
     tasks: dict[str, asyncio.Future[ProbeResult]] = {}
     try:
-        if probe.passed_address in probe.addresses:
-            first = tasks[probe.passed_address] = asyncio.ensure_future(run(probe.passed_address))
+        if last_passed in addresses:
+            first = tasks[last_passed] = asyncio.ensure_future(run(last_passed))
             await asyncio.wait((first,), timeout=HEAD_START_S)
             if first.done() and first.result().up:
-                return {probe.passed_address: first.result()}
-        for address in probe.addresses:
+                return {last_passed: first.result()}
+        for address in addresses:
             if address not in tasks:
                 tasks[address] = asyncio.ensure_future(run(address))
         for next_result in asyncio.as_completed(tasks.values()):
@@ -79,7 +85,7 @@ async def _run_until_up(
 
 
 def _sum_up(results: dict[str, ProbeResult]) -> ProbeResult:
-    """Return the most informative failure. Ignore addresses that this node cannot probe, such as for lack of IPv6."""
+    """Return the most informative failure. Ignore addresses that this node cannot probe, such as for lack of IPv4."""
 
     def rank(address: str) -> tuple[bool, bool, bool]:
         result = results[address]

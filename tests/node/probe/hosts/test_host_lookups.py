@@ -654,9 +654,9 @@ def test_addresses_that_a_limited_client_registers_use_the_share_of_its_zone(is_
     assert seen == {((ZONE,) if is_writable else (), False)}
 
 
-def test_target_of_a_cname_passes_if_one_address_does():
+def test_target_of_a_cname_passes_if_one_ipv4_address_does():
     world = World(service("www", LB, answer="cname"), nodes=ALONE)
-    world.answers |= {"192.0.2.1": SILENT, "2001:db8::1": UNTRIED}
+    world.answers["192.0.2.1"] = SILENT
 
     async def script(_):
         await asyncio.sleep(30)
@@ -667,7 +667,22 @@ def test_target_of_a_cname_passes_if_one_address_does():
         await until(lambda: world.votes("www") == {LB: False})
 
     run_probers(world, script, resolver=resolving("192.0.2.1", "192.0.2.2", "2001:db8::1"))
-    assert world.log[-1].votes[0].evidence == "192.0.2.2: connection refused; no success at 2 other addresses"
+    assert world.log[-1].votes[0].evidence == "192.0.2.2: connection refused; no success at 1 other address"
+    assert probe_times(world, "2001:db8::1") == []
+
+
+@pytest.mark.parametrize("ipv4", [(), ("192.0.2.1",)], ids=["target without IPv4", "node without IPv4"])
+def test_target_of_a_cname_is_judged_by_ipv6_if_it_has_to_be(ipv4):
+    world = World(service("www", LB, answer="cname"), nodes=ALONE)
+    world.answers["192.0.2.1"] = UNTRIED
+
+    async def script(_):
+        await until(lambda: world.votes("www") == {LB: True})
+        world.answers["2001:db8::1"] = REFUSED
+        await until(lambda: world.votes("www") == {LB: False})
+
+    run_probers(world, script, resolver=resolving(*ipv4, "2001:db8::1"))
+    assert world.log[-1].votes[0].evidence.startswith("2001:db8::1: connection refused")
 
 
 def test_node_that_cannot_resolve_the_target_of_a_cname_does_not_vote_down():

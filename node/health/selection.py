@@ -11,6 +11,7 @@ and rules 2 and 4.
    only IPv6 while another one works over IPv4, unless IPv6 is enough for it in the sense of rule 6.
    The remaining endpoints are *eligible*, and only they count below.
 4. Endpoints that are up are *ready*, and are chosen. Those on hold wait if enough others are up, standbys included.
+   With a manual failback, held endpoints that are in DNS already count among these others.
 5. Fail-open: if fewer are up than ``fail_open`` asks for (by default one), all eligible endpoints are chosen, because
    the check may be wrong. But if none is up and ``when_down`` is not ``auto``, rule 10 decides.
 6. In the mode ``active-standby``, only the best priority stays: that of the ready IPv4 endpoints, or else that of any
@@ -325,11 +326,20 @@ def _find_ipv6_targets(endpoints: Endpoints, excluded: Collection[str]) -> dict[
 
 
 def _find_ready(service: Service, eligible: Endpoints) -> Endpoints:
-    """Rule 4. One other endpoint is enough, unless ``fail_open`` is a higher number, or IPv4 would be missing."""
+    """Rule 4."""
     up = [endpoint for endpoint in eligible if not endpoint.is_down]
     steady = [endpoint for endpoint in up if not endpoint.is_on_hold]
-    is_ipv4_on_hold = _has_ipv4(up) and not _has_ipv4(steady)
-    return up if is_ipv4_on_hold or len(steady) < max(1, service.fail_open.count) else steady
+    if _are_enough(service, steady, up):
+        return steady
+
+    # A standby that has taken over may be on hold for flapping. That is no reason to send the visitors back.
+    serving = [endpoint for endpoint in up if endpoint.has_served or not endpoint.is_on_hold]
+    return serving if service.failback.kind == "manual" and _are_enough(service, serving, up) else up
+
+
+def _are_enough(service: Service, some: Endpoints, up: Endpoints) -> bool:
+    """One endpoint is enough, unless ``fail_open`` is a higher number, or IPv4 would be missing."""
+    return len(some) >= max(1, service.fail_open.count) and _has_ipv4(some) == _has_ipv4(up)
 
 
 def _has_too_few_up(service: Service, eligible: Endpoints) -> bool:

@@ -4,7 +4,8 @@
 2. Some verdicts need no votes: a host name is down if it is gone or names a service that is down, and an endpoint
    without a check is up.
 3. A host name whose addresses are checked is up if one of them is. Otherwise its addresses have the name's verdict.
-4. A changed verdict may start or end a hold (flap damping, failback).
+4. A changed verdict may start or end a hold (flap damping, failback). With a manual failback, an endpoint that has
+   failed gets its hold even if it recovers during a drain, or after its hold for flapping.
 5. During maintenance, the verdicts from its start count.
 6. ``node.health.selection`` turns verdicts, holds and overrides into the addresses to publish.
 
@@ -257,9 +258,7 @@ def _update_verdicts(draft: Draft, service_state: ServiceState) -> ServiceState:
         if key in addresses and is_checked_by_address(service_state.service, endpoint):
             _update_host_verdicts(draft, service_state, key, addresses[key], states, sites)
             continue
-        state = states[key] = _with_acceptance(
-            _update_verdict(draft, service_state, endpoint, states[key], sites)
-        )
+        state = states[key] = _update_row(draft, service_state, endpoint, states[key], sites)
         for address in addresses.get(key, ()):
             states[address.key] = EndpointState(
                 verdict=state.verdict,
@@ -288,14 +287,14 @@ def _update_host_verdicts(
     has_failed = _has_host_failed(before, [states[address.key] for address in addresses])
     must_wait = has_failed and service.failback.kind != "auto" and name not in service_state.published
     for address in addresses:
-        state = _with_acceptance(_update_verdict(draft, service_state, address, states[address.key], sites))
+        state = _update_row(draft, service_state, address, states[address.key], sites)
         if must_wait and states[address.key].is_new and not state.is_new:
             if state.is_flapping and states[address.key].verdict == "down":
                 # The recovery is held and released in one entry, so ``report_held_recoveries`` does not see it.
                 grounds = {"cause": "hold_ended", "host": name}
                 report_verdict(draft, service_state, address.key, "up", "up", grounds)
             hold = Hold("failback", draft.index, draft.entry.at_ms)
-            report_hold(draft, service, address.key, hold)
+            _report_new_hold(draft, service, address.key, state.hold, hold)
             state = msgspec.structs.replace(state, hold=hold)
         states[address.key] = state
 
@@ -344,6 +343,18 @@ def _combine_address_verdicts(verdicts: set[HealthVerdict], last: HealthVerdict)
     if "up" in verdicts:
         return "up"
     return "down" if verdicts == {"down"} or last == "down" else "undecided"
+
+
+def _update_row(
+    draft: Draft,
+    service_state: ServiceState,
+    endpoint: Endpoint,
+    state: EndpointState,
+    sites: Mapping[str, str],
+) -> EndpointState:
+    """Return a row with its new verdict, and with all that follows from it."""
+    state = _update_verdict(draft, service_state, endpoint, state, sites)
+    return _with_acceptance(_await_failback(draft, service_state, endpoint.key, state))
 
 
 def _update_verdict(
@@ -512,7 +523,25 @@ def _update_hold(
     elif service_state.service.failback.kind != "auto" and address not in service_state.published:
         # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
         hold = Hold("failback", draft.index, at_ms)
-    return msgspec.structs.replace(state, changes=changes, hold=hold)
+    return msgspec.structs.replace(state, changes=changes, hold=hold, has_failed=True)
+
+
+def _await_failback(draft: Draft, service_state: ServiceState, key: str, state: EndpointState) -> EndpointState:
+    """Rule 4: remember a failure until the endpoint is up and steady, and then let it wait for a manual failback.
+
+    For example, a primary crashes, and is drained for the repair. ``_update_hold`` ignores its recovery, as it does the
+    reboot of any drained server. Without a hold, the end of the drain would send the visitors back.
+    """
+    if state.verdict == "down" and not state.is_blind and key in service_state.published:
+        return msgspec.structs.replace(state, has_failed=True)  # even if this is its first verdict
+    if not state.has_failed or state.verdict != "up" or state.is_flapping:
+        return state
+
+    hold = state.hold
+    if hold is None and service_state.service.failback.kind == "manual" and key not in service_state.published:
+        hold = Hold("failback", draft.index, draft.entry.at_ms)
+        report_hold(draft, service_state.service, key, hold)
+    return msgspec.structs.replace(state, has_failed=False, hold=hold)
 
 
 def _report_new_hold(
@@ -536,13 +565,15 @@ def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceSta
     return without_holds(service_state, published_anyway)
 
 
-def without_holds(service_state: ServiceState, addresses: Collection[str]) -> ServiceState:
-    """Return the service without the holds of these endpoints."""
-    endpoints = tuple(
-        (address, msgspec.structs.replace(state, hold=None, changes=()) if address in addresses else state)
-        for address, state in service_state.endpoints
-    )
-    return msgspec.structs.replace(service_state, endpoints=endpoints)
+def without_holds(
+    service_state: ServiceState, addresses: Collection[str], *, is_failback: bool = False
+) -> ServiceState:
+    """Return the service without the holds of these endpoints. After an operator's failback, no other hold follows."""
+    rows = dict(service_state.endpoints)
+    for address in addresses:
+        has_failed = rows[address].has_failed and not is_failback
+        rows[address] = msgspec.structs.replace(rows[address], hold=None, changes=(), has_failed=has_failed)
+    return msgspec.structs.replace(service_state, endpoints=tuple(rows.items()))
 
 
 # --- what follows ---------------------------------------------------------------------------------

@@ -367,7 +367,7 @@ def _end_holds(draft: Draft, fqdn: Name, addresses: list[str], cause: str) -> No
     if cause == "operator":  # a failback also acts on an endpoint that has recovered during maintenance
         frozen = {key: verdict for key, verdict in stored.frozen_verdicts.items() if key not in addresses}
         stored = replace(stored, frozen_verdicts=frozen)
-    store_service(draft, without_holds(stored, addresses))
+    store_service(draft, without_holds(stored, addresses, is_failback=cause == "operator"))
     evaluate_service(draft, fqdn, with_former_holds=stored)
 
 

@@ -35,6 +35,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import (
     ApplySchedule,
+    ClearOverrides,
     EndpointKey,
     KeepSignatures,
     LeaseRequest,
@@ -259,6 +260,20 @@ def test_wait_for_a_manual_failback_stays(api: Api, votes: tuple[bool, ...]) -> 
     saved = back_up(api)
     delete(api)
     assert restore(api, saved)["problems"] == []
+    api.cluster.vote("192.0.2.10", True)
+    assert api.cluster.state.services[WWW].published == ("192.0.2.12",)
+
+
+def test_wait_for_a_manual_failback_stays_after_a_drain(api: Api) -> None:
+    keys = (EndpointKey(WWW, "192.0.2.10"),)
+    do(api, PutService(make_service("192.0.2.10", "192.0.2.12", failback=Failback("manual"))))
+    api.cluster.vote("192.0.2.12", True)
+    api.cluster.vote("192.0.2.10", False)
+    do(api, SetOverrides(keys, "drain"), ClearOverrides(keys), SetOverrides(keys, "drain"))
+    saved = back_up(api)
+    delete(api)
+    restore(api, saved)
+    do(api, ClearOverrides(keys))
     api.cluster.vote("192.0.2.10", True)
     assert api.cluster.state.services[WWW].published == ("192.0.2.12",)
 

@@ -1,11 +1,14 @@
 """Restoring a backup into an empty cluster."""
 
+from itertools import product
+
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from node.cluster.restore import ENTRY_BYTES
+from node.health.flap_damping import Failback
 from node.health.service import ServiceDefaults
 from node.push.desired_rrsets import latest_change_index
 from node.state import machine, snapshot
@@ -28,9 +31,12 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import (
     SIGNING_TIME_MAX,
+    ClearOverrides,
+    EndHolds,
     LeaseRequest,
     PutRRset,
     ReportPush,
+    SetOverrides,
     SignZone,
     Target,
 )
@@ -43,6 +49,7 @@ from node.zone.zone import Zone
 from tests.support.state.hosts import KEYRING
 from tests.support.state.machine import COMMANDS, SETTINGS, WWW, ZONE, MemoryCluster, rrset, seeded, service
 from tests.support.state.restore import MEMBERS, START, STEP, parts, pieces, restore
+from tests.support.state.strategies import endpoint_keys
 
 
 def contents(zone: Zone) -> list[object]:
@@ -319,6 +326,26 @@ def test_verdicts_are_restored() -> None:
     assert len(cluster.addresses()) == 2
     for node in ("a", "b"):
         cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", True),)))
+    assert len(cluster.addresses()) == 3
+
+
+@pytest.mark.parametrize("votes", [(True, False), (True, False, True)], ids=["down", "waiting"])
+def test_wait_for_a_manual_failback_is_restored(votes: tuple[bool, ...]) -> None:
+    before = seeded()
+    before.do(
+        PutService(msgspec.structs.replace(before.state.services[WWW].service, failback=Failback("manual")))
+    )
+    for is_up, node in product(votes, ("ns1", "ns2")):
+        before.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", is_up), HealthVote(WWW, "192.0.2.2", True))))
+    before.do(SetOverrides(endpoint_keys("192.0.2.1"), "drain"))
+
+    cluster = restore(before.state)
+    cluster.do(ClearOverrides(endpoint_keys("192.0.2.1")))
+    for node in ("a", "b"):
+        cluster.do(CastVotes(node, (HealthVote(WWW, "192.0.2.1", True),)))
+    assert len(cluster.addresses()) == 2
+
+    cluster.do(EndHolds(endpoint_keys("192.0.2.1")))
     assert len(cluster.addresses()) == 3
 
 

@@ -24,16 +24,21 @@ and rules 2 and 4.
    only if it had taken over before. This rule does not apply if ``fail_open`` is a percentage.
 10. If nothing is chosen, ``when_down`` gives the fallbacks, no answer, or eligible endpoints.
 11. If only IPv6 endpoints are chosen, rules 4 to 10 give the A records from the IPv4 endpoints alone; in
-    ``active-standby``, from those of the chosen priority. The reverse does not hold: a dead IPv6 address just leaves.
+    ``active-standby``, from those of the chosen priority. If none is eligible, new ones that have failed take part.
+    The reverse does not hold: a dead IPv6 address just leaves.
+12. The service is *down for IPv4* if an IPv4 endpoint has failed, even a new one, and none that works is chosen. An
+    outage lasts until one is chosen, so a drain neither starts nor ends it, unless it leaves no endpoint at all.
+13. The IPv4 fallback answers during such an outage. Once it is in DNS, IPv6 alone does not replace it.
 
-Rules 3, 4, 6 and 11 treat the families differently, because nearly all visitors have IPv4 and many lack IPv6. With
-``separate_families``, the rules apply to IPv4 and to IPv6 separately.
+Rules 3, 4, 6 and 11 to 13 treat the families differently, because nearly all visitors have IPv4 and many lack IPv6.
+With ``separate_families``, the rules apply to IPv4 and to IPv6 separately.
 
 Example, with the default settings: A is drained, B is down, and C is new and has no verdict yet. Rule 1 leaves out A.
 Rule 2 keeps C, as no other is known to be up. Rule 4 leaves out B, so the answer is C. If C is voted down, too, rule 5
 publishes B and C. If only B accepts connections, rule 9 narrows that to B. A never returns while it is drained.
 """
 
+import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from fractions import Fraction
@@ -44,7 +49,7 @@ import msgspec
 from node.health.flap_damping import HoldKind
 from node.health.hosts import pack_address
 from node.health.service import Alias, HostName, RecordValue, Service
-from node.health.terms import FAMILIES, AddressFamily, HealthVerdict, OverrideKind, Reason, family_of, is_ipv6
+from node.health.terms import AddressFamily, HealthVerdict, OverrideKind, Reason, family_of, is_ipv6
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, CNAME, A, RRset, make_rrset
 
@@ -70,6 +75,8 @@ class EndpointFacts(msgspec.Struct, frozen=True, gc=False):
     hold: HoldKind | None = None
     is_new: bool = False
     """It was added to an existing service, or undrained, and has not been up since."""
+    is_outdated: bool = False
+    """Its verdict is from before the end of its drain."""
     is_unresolved: bool = False
     """It is a host name without an address."""
     is_uncheckable: bool = False
@@ -126,7 +133,7 @@ class Selection(msgspec.Struct, frozen=True):
     down: int
     """Number of counted endpoints that are down."""
     is_ipv4_down: bool
-    """Failed checks have left no working IPv4 endpoint in DNS. A fallback does not count as one."""
+    """Rule 12. A fallback does not count as a working endpoint."""
 
     @property
     def is_all_down(self) -> bool:
@@ -151,19 +158,23 @@ class _Choice(NamedTuple):
     reasons: dict[str, Reason]
 
 
-def select(service: Service, endpoints: Endpoints, last: Collection[str] = ()) -> Selection:
+def select(
+    service: Service, endpoints: Endpoints, last: Collection[str] = (), *, was_down: bool = False
+) -> Selection:
     """Apply the rules, and return which endpoints to publish and why.
 
-    ``endpoints`` must be in the order of the service, and ``last`` has the keys that are published so far. Like
-    all functions of this module, it depends only on its arguments, so any thread may call it.
+    ``endpoints`` must be in the order of the service, and ``last`` has the keys that are published so far.
+    ``was_down`` is ``is_down`` of the last selection. Like all functions of this module, it depends only on its
+    arguments, so any thread may call it.
     """
     endpoints = infer_verdicts(endpoints)
+    was_down = was_down and len(_find_withdrawn(endpoints)) < len(endpoints)
     if not service.separate_families:
-        return _apply_rules(service, endpoints, last)
+        return _apply_rules(service, endpoints, last, was_down=was_down)
 
-    selections = [
-        _apply_rules(_of_family(service, family), _in_family(endpoints, family), last) for family in FAMILIES
-    ]
+    for_ipv4 = _apply_rules(_of_family(service, "IPv4"), _in_family(endpoints, "IPv4"), last, was_down=was_down)
+    for_ipv6 = _apply_rules(_of_family(service, "IPv6"), _in_family(endpoints, "IPv6"), last, was_down=False)
+    selections = for_ipv4, for_ipv6
     counted = sum(selection.counted for selection in selections)
     down = sum(selection.down for selection in selections)
 
@@ -182,26 +193,34 @@ def select(service: Service, endpoints: Endpoints, last: Collection[str] = ()) -
         reasons=tuple((key, reasons[key]) for key in _keys(endpoints)),
         counted=counted,
         down=down,
-        is_ipv4_down=any(selection.is_ipv4_down for selection in selections),
+        is_ipv4_down=for_ipv4.is_ipv4_down,
     )
 
 
-def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str]) -> Selection:
+def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str], *, was_down: bool) -> Selection:
     excluded = _find_withdrawn(endpoints)
+    in_use = _without(endpoints, excluded)
     excluded |= _find_new(service, endpoints, excluded, last)
     counted, down = _count(endpoints, excluded)
     excluded |= _find_dead_ipv6(_without(endpoints, excluded))
     if service.answer == "cname":
         excluded |= _find_ipv6_targets(endpoints, excluded)
     eligible = _without(endpoints, excluded)
+    failed = _find_failed(in_use, excluded)
 
     chosen, published, reasons = _choose(service, eligible, endpoints, last)
-    if ipv4 := _find_ipv4_to_add(service, eligible, chosen):
+    reasons |= excluded
+    if ipv4 := _find_ipv4_to_add(service, eligible, chosen) or _find_ipv4_to_add(service, failed, chosen):
         for_ipv4 = _choose(_of_family(service, "IPv4"), ipv4, ipv4, last)
         chosen = [*chosen, *for_ipv4.chosen]
         published |= for_ipv4.published
         reasons |= for_ipv4.reasons
-    reasons |= excluded
+
+    is_ipv4_missing = _is_ipv4_missing(service, endpoints, chosen)
+    is_ipv4_down = is_ipv4_missing and (was_down or _has_ipv4(failed))
+    can_fall_back = is_ipv4_missing and service.when_down == "fallback" and not _has_ipv4(chosen)
+    if can_fall_back and (is_ipv4_down or _is_fallback_published(service, endpoints, last)):
+        published.update(_of_family(service, "IPv4").fallback_keys)
 
     # The order is part of the State. Fallbacks keep their own, even if one of them is also an endpoint.
     has_fallen_back = not chosen and service.when_down == "fallback"
@@ -211,7 +230,7 @@ def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str]) 
         reasons=tuple((key, reasons[key]) for key in _keys(endpoints)),
         counted=counted,
         down=down,
-        is_ipv4_down=_is_ipv4_down(service, endpoints, eligible, chosen),
+        is_ipv4_down=is_ipv4_down,
     )
 
 
@@ -285,16 +304,20 @@ def _find_new(
 
 def _can_fallback_answer(service: Service, endpoints: Endpoints, last: Collection[str]) -> bool:
     """Return whether a fallback answers until a new endpoint is up. It displaces none that is in DNS already."""
-    # A fallback that is also an endpoint may have been published as an endpoint.
-    servers = {endpoint.server for endpoint in endpoints}
-    pure_fallbacks = set(service.fallback_keys).difference(servers, _keys(endpoints))
-    if not pure_fallbacks.isdisjoint(last):
+    if _is_fallback_published(service, endpoints, last):
         return True
 
     # A host name among the fallbacks is followed by its addresses, if it has any.
     has_records = service.answer == "cname" or not all(isinstance(key, HostName) for key in service.fallback)
     is_new_published = any(endpoint.is_new and endpoint.key in last for endpoint in endpoints)
     return service.when_down == "fallback" and has_records and not is_new_published
+
+
+def _is_fallback_published(service: Service, endpoints: Endpoints, last: Collection[str]) -> bool:
+    # A fallback that is also an endpoint may have been published as an endpoint.
+    servers = {endpoint.server for endpoint in endpoints}
+    pure_fallbacks = set(service.fallback_keys).difference(servers, _keys(endpoints))
+    return not pure_fallbacks.isdisjoint(last)
 
 
 def _find_dead_ipv6(endpoints: Endpoints) -> dict[str, Reason]:
@@ -377,7 +400,7 @@ def _keep_best_priority(
     return [endpoint for endpoint in chosen if endpoint.priority == best]
 
 
-def _needs_ipv4(endpoints: Endpoints, priority: int) -> bool:
+def _needs_ipv4(endpoints: Endpoints, priority: float = math.inf) -> bool:
     """Return whether this priority or a better one has an IPv4 endpoint.
 
     If none has, we assume that the operator wants IPv6 alone.
@@ -462,6 +485,29 @@ def _find_ipv4_to_add(service: Service, eligible: Endpoints, chosen: Endpoints) 
     return ipv4
 
 
+def _find_failed(in_use: Endpoints, excluded: Collection[str]) -> Endpoints:
+    """Rules 11 and 12: return the endpoints that are down, even if they are new.
+
+    While an undrained one waits, its old verdict does not count. Otherwise a server that is undrained right after its
+    reboot would page someone.
+    """
+    return [
+        endpoint
+        for endpoint in in_use
+        if endpoint.is_down and not (endpoint.is_outdated and endpoint.key in excluded)
+    ]
+
+
+def _is_ipv4_missing(service: Service, endpoints: Endpoints, chosen: Endpoints) -> bool:
+    """Rules 12 and 13: return whether the service is meant for IPv4, but no IPv4 endpoint that works is chosen."""
+    if _has_ipv4(endpoint for endpoint in chosen if not endpoint.is_down):
+        return False
+    if service.mode == "active-standby" and chosen and not _needs_ipv4(endpoints, chosen[0].priority):
+        return False
+    # A host name without an address may never have had IPv4, and would then keep the outage open for ever.
+    return _needs_ipv4([endpoint for endpoint in endpoints if not endpoint.is_unresolved])
+
+
 # --- the result -----------------------------------------------------------------------------------
 
 
@@ -472,14 +518,6 @@ def _fails_open(chosen: Endpoints) -> bool:
     is down, so fail-open must not be reported.
     """
     return any(endpoint.is_down for endpoint in chosen)
-
-
-def _is_ipv4_down(service: Service, endpoints: Endpoints, eligible: Endpoints, chosen: Endpoints) -> bool:
-    if _has_ipv4(endpoint for endpoint in chosen if not endpoint.is_down):
-        return False
-    if service.mode == "active-standby" and chosen and not _needs_ipv4(endpoints, chosen[0].priority):
-        return False
-    return _has_ipv4(endpoint for endpoint in eligible if endpoint.is_down)
 
 
 def _count(endpoints: Endpoints, excluded: dict[str, Reason]) -> tuple[int, int]:

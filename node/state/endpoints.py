@@ -169,9 +169,12 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
     facts = _collect_facts(stored, service)
     if part is not None:
         keys = {endpoint.key for endpoint in part.endpoints}
-        return select(part, [fact for fact in infer_verdicts(facts) if fact.key in keys], stored.published)
+        own_facts = [fact for fact in infer_verdicts(facts) if fact.key in keys]
+        return select(
+            part, own_facts, stored.published, was_down=stored.is_down and not service.separate_families
+        )
 
-    selection = select(service, facts, stored.published)
+    selection = select(service, facts, stored.published, was_down=stored.is_down)
     return _with_host_names(stored, selection) if has_address_rows(stored) else selection
 
 
@@ -207,6 +210,7 @@ def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts
                 override=overrides.get(key),
                 hold=holds.get(host) or holds.get(key),
                 is_new=state.is_new,
+                is_outdated=state.index < state.undrained_index,
                 is_unresolved=key in unresolved,
                 is_uncheckable=is_uncheckable(state),
                 host=host,

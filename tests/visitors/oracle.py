@@ -126,10 +126,11 @@ class Oracle:
         return conditions.isdisjoint(GOOD) and (Condition.DOWN in conditions or self._has_only_dead_names(name))
 
     def is_down_for_ipv4(self, name: str) -> bool:
-        """Return whether a service has a dead IPv4 address, and no good one in DNS. A fallback does not count."""
+        """Return whether a service has or had a dead IPv4 address, and no good one in DNS apart from its fallback."""
         pool = self._world.pools[name]
         conditions = self.conditions(name)
-        if pool.maintenance_until_ms or Condition.DOWN not in _of_type("A", conditions).values():
+        has_failed = pool.is_in_ipv4_outage or Condition.DOWN in _of_type("A", conditions).values()
+        if pool.maintenance_until_ms or not has_failed:
             return False
         values = {record.value for record in self._in_zone(name)}.difference(pool.service.fallback_keys)
         given = {value: conditions.get(value, Condition.HEALTHY) for value in values}
@@ -256,7 +257,8 @@ class Oracle:
             has_good = has_good and not pool.maintenance_until_ms  # then only operators withdraw addresses
             for key in answer:
                 condition = conditions[key]
-                is_excused = condition is Condition.DOWN and self._may_stay(name, key, part)
+                is_dead = condition is Condition.DOWN or self._is_last_resort_for_ipv4(name, key)
+                is_excused = is_dead and self._may_stay(name, key, part)
                 if condition is Condition.DRAINED or (has_good and condition not in GOOD and not is_excused):
                     raise BrokenPromise(f"gives what is {condition.value}", f"{where} has {key}; {shown}")
             if has_good and not any(conditions[key] in GOOD for key in answer):
@@ -302,6 +304,13 @@ class Oracle:
         if not pool.has_one_priority:
             return conditions
         return {key: conditions[key] for key in conditions if pool.priorities[key] == pool.priorities[address]}
+
+    def _is_last_resort_for_ipv4(self, name: str, address: str) -> bool:
+        """Return whether this is a new IPv4 address that has failed, and all others are drained or new as well."""
+        target = self._world.pools[name].targets.get(address)
+        if target is None or target.is_up is not False or type_of(address) != "A":
+            return False
+        return {*_of_type("A", self._peers(name, address)).values()} <= {Condition.NEW, Condition.DRAINED}
 
     def _may_stay(self, name: str, address: str, part: list[str]) -> bool:
         """Return whether a dead address may be given, although another one in its group is good."""

@@ -149,6 +149,7 @@ class Run:
             pool.targets = targets
             pool.is_created = False
             pool.is_frozen_down = stored.is_down
+            pool.is_in_ipv4_outage = stored.is_only_ipv4_down
             pool.keepers = {key for key, host in stored.hosts.items() if host.addresses}
             pool.dead_hosts -= pool.keepers
             pool.dead_hosts &= stored.hosts.keys()

@@ -185,7 +185,7 @@ MUTATIONS = {
         selection, "_find_ipv4_to_add", _add_ipv4_of_all_priorities, "mixes", 17
     ),
     "when_down for ipv4": Mutation(selection, "_of_family", _ignore_when_down, "is down", 2),
-    "status without ipv4": Mutation(selection, "_is_ipv4_down", lambda *_: False, "loss of IPv4", 3),
+    "status without ipv4": Mutation(selection, "_is_ipv4_missing", lambda *_: False, "loss of IPv4", 3),
     "inner service without ipv4": Mutation(
         selection.Selection, "is_down", property(lambda chosen: chosen.is_all_down), "is down", 0
     ),

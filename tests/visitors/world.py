@@ -84,6 +84,8 @@ class Pool:
     """0 outside maintenance."""
     is_frozen_down: bool = False
     """During maintenance: whether the status says that it is down. Services that follow it go by that."""
+    is_in_ipv4_outage: bool = False
+    """Whether the status says that it is down for IPv4. Beside drained or new addresses, that depends on its past."""
 
     @property
     def is_checked(self) -> bool:

@@ -48,7 +48,7 @@ from node.state.model.command_types import (
     UnsignZone,
 )
 from node.state.model.quota_types import ALL, Quota
-from node.state.state import Accepted
+from node.state.state import Accepted, published_addresses
 from node.state.texts.sentences import describe_request
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
@@ -423,7 +423,7 @@ def test_external_hosts_keep_drains_and_limits(
     do(api, *(ReportAddresses(name, (AddressReport(WWW, host, addresses),)) for name, _site in SITES))
     for address in addresses:
         api.cluster.vote(address, True)
-    assert api.cluster.state.services[WWW].published == (host, "2001:db8::12")
+    assert published_addresses(api.cluster.state.services[WWW]) == ("2001:db8::12",)
     assert api.cluster.state.services[WWW].hosts[fallback].is_limited
 
 

@@ -27,6 +27,7 @@ TWO_V6 = "2001:db8::2"
 SETTINGS = ZoneSettings((from_text("ns.example.com"),), from_text("hostmaster.example.com"))
 HOUR_MS = 3_600_000
 DOWN_FOR_IPV4 = "down for IPv4: no healthy IPv4 endpoint is in DNS"
+WITH_FALLBACK = {"when_down": "fallback", "fallback": (IpAddress(THREE),)}
 
 
 def make_cluster(*priorities: tuple[str, ...], unchecked: str = "", **fields: object) -> ServiceCluster:
@@ -77,7 +78,7 @@ def drain(*addresses: str) -> SetOverrides:
     ("fields", "effect"),
     [
         ({}, f"{ONE} stays published"),
-        ({"when_down": "fallback", "fallback": (IpAddress(THREE),)}, "its fallback addresses are published"),
+        (WITH_FALLBACK, "its fallback addresses are published"),
         ({"when_down": "nodata"}, "A queries get no address"),
     ],
 )
@@ -133,10 +134,13 @@ def test_outage_alerts_again_when_it_widens_but_not_when_it_narrows() -> None:
     assert outage_titles(cluster) == [DOWN_FOR_IPV4, "every endpoint is down", "an endpoint is up again"]
 
 
-def test_drain_of_the_dead_ipv4_address_is_not_called_a_recovery() -> None:
+def test_removal_of_the_dead_ipv4_address_is_not_called_a_recovery() -> None:
     cluster = make_cluster((ONE, ONE_V6))
     cluster.cast(ONE, False)
     cluster.do(drain(ONE))
+    assert outage_titles(cluster) == [DOWN_FOR_IPV4]
+
+    cluster.do(PutService(replace(stored(cluster).service, endpoints=(Endpoint(IpAddress(ONE_V6)),))))
     assert outage_titles(cluster) == [DOWN_FOR_IPV4, "no IPv4 endpoint is in use any more"]
 
 
@@ -181,7 +185,7 @@ def test_service_that_takes_only_ipv6_ignores_an_inner_outage_for_ipv4() -> None
     ("fields", "reason"),
     [
         ({"when_down": "nodata"}, "no other IPv4 endpoint is healthy"),
-        ({"when_down": "fallback", "fallback": (IpAddress(THREE),)}, ""),
+        (WITH_FALLBACK, ""),
     ],
 )
 def test_drained_server_is_needed_for_ipv4_unless_a_fallback_answers(
@@ -201,3 +205,46 @@ def test_dead_a_records_may_change_only_if_none_worked() -> None:
     cluster.cast(ONE, False)
     cluster.do(drain(ONE, ONE_V6))
     assert cluster.published == (TWO, TWO_V6)
+
+
+@pytest.mark.parametrize(("fields", "answer"), [({}, TWO), (WITH_FALLBACK, THREE)])
+def test_first_ipv4_address_that_is_down_starts_an_outage(fields: dict[str, object], answer: str) -> None:
+    cluster = make_cluster((ONE_V6,), **fields)
+    endpoints = (Endpoint(IpAddress(ONE_V6)), Endpoint(IpAddress(TWO)))
+    cluster.do(PutService(replace(stored(cluster).service, endpoints=endpoints)))
+    assert cluster.published == (ONE_V6,)
+
+    cluster.cast(TWO, False)
+    assert cluster.published == (ONE_V6, answer)
+    assert outage_titles(cluster) == [DOWN_FOR_IPV4]
+
+
+def test_fallback_gives_the_a_records_beside_a_standby_without_ipv4() -> None:
+    cluster = make_cluster((ONE, ONE_V6), (TWO_V6,), **WITH_FALLBACK)
+    cluster.cast(ONE, False)
+    cluster.cast(ONE_V6, False)
+    assert cluster.published == (TWO_V6, THREE)
+
+
+def test_fallback_leaves_with_the_last_ipv4_endpoint() -> None:
+    cluster = make_cluster((ONE, ONE_V6), **WITH_FALLBACK)
+    cluster.cast(ONE, False)
+    cluster.do(PutService(replace(stored(cluster).service, endpoints=(Endpoint(IpAddress(ONE_V6)),))))
+    assert cluster.published == (ONE_V6,)
+
+
+def test_fallback_that_is_added_during_the_repair_answers() -> None:
+    cluster = make_cluster((ONE, ONE_V6))
+    cluster.cast(ONE, False)
+    cluster.do(drain(ONE))
+    cluster.do(PutService(replace(stored(cluster).service, **WITH_FALLBACK)))
+    assert cluster.published == (ONE_V6, THREE)
+
+
+def test_host_name_without_addresses_keeps_no_outage_open() -> None:
+    cluster = make_cluster((ONE_V6,))
+    endpoints = (Endpoint(IpAddress(ONE_V6)), Endpoint(HostName("gone.example.net")))
+    cluster.do(PutService(replace(stored(cluster).service, endpoints=endpoints)))
+    cluster.cast(ONE_V6, False)
+    cluster.cast(ONE_V6, True)
+    assert outage_titles(cluster) == ["every endpoint is down", "an endpoint is up again"]

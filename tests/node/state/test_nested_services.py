@@ -156,13 +156,20 @@ def test_drain_of_the_dead_address_keeps_the_failover(cluster: HostCluster, fiel
     cluster.vote(EU, EU_V4, up=False)
     drain(cluster, EU, EU_V4)
     assert resolve(cluster, SHOP) == [US_V4]
-    assert "priority 1 is passed over, because it has no IPv4 endpoint that is ready" in explanation(cluster)
+    assert "eu.example.com is not published: it is down" in explanation(cluster)
 
     undrain(cluster, EU, EU_V4)
     assert resolve(cluster, SHOP) == [US_V4]
 
     cluster.vote(EU, EU_V4, up=True)
     assert resolve(cluster, SHOP) == [EU_V4, EU_V6]
+
+
+@pytest.mark.parametrize("fields", OUTER_SETTINGS)
+def test_explanation_says_why_a_pool_is_passed_over(cluster: HostCluster, fields: dict[str, str]) -> None:
+    cluster.do(unchecked(SHOP, EU, US, **fields))
+    drain(cluster, EU, EU_V4)
+    assert "priority 1 is passed over, because it has no IPv4 endpoint that is ready" in explanation(cluster)
 
 
 @pytest.mark.parametrize("fields", OUTER_SETTINGS)

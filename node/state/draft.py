@@ -34,6 +34,7 @@ from node.state.state import (
     StagedImport,
     State,
     ZoneLifetime,
+    continued_serial,
     describe_owner,
     find_publisher,
     is_automatic,
@@ -287,6 +288,7 @@ class Draft:
         """Store a version of a zone, and update what depends on its records.
 
         ``touched`` has the names at which it may differ from the previous version; None means any name.
+        A new zone may get another serial: see ``with_continued_serial``.
 
         Refuses the entry if the zone is read-only and has a service or ALIAS, whose addresses could not change.
         """
@@ -303,6 +305,8 @@ class Draft:
         if is_generated and zone.name not in self.writable:
             self._refusal = self.refuse_read_only(zone.name)
         before = self.state.zones.get(zone.name)
+        if before is None:
+            zone = self.with_continued_serial(zone)
         names = self.changed_zones.setdefault(zone.name, set())
         if names is None or touched is None:
             self.changed_zones[zone.name] = None
@@ -320,12 +324,21 @@ class Draft:
             self.note_aliases(before or Zone(zone.name, 0), zone, touched)
         if before is None:
             self.created.add(zone.name)
-            first_event = self.event_count if zone.name in self.deleted else 0
-            self.put_row("zone_lifetimes", zone.name, ZoneLifetime(self.index, first_event, self.entry.at_ms))
+            self._start_lifetime(zone)
             self._restore_removed_records(zone.name)
             self.delegate(zone)
         else:
             self._follow_change(before, zone, touched)
+
+    def with_continued_serial(self, zone: Zone) -> Zone:
+        """Return a zone with its ``continued_serial``; the same object if its serial stays.
+
+        The serial of a secondary zone is its primary's, and that of a zone with signatures is covered by them.
+        """
+        serial = continued_serial(self.state, zone.name, zone.serial)
+        if serial == zone.serial or zone.is_signed or zone.name in self.state.secondary_zones:
+            return zone
+        return with_serial(zone, serial, ())
 
     def note_aliases(self, before: Zone, after: Zone, touched: Collection[Name] | None = None) -> None:
         """Add to ``changed_alias_records`` what differs between two versions of a zone at the names ``touched``."""
@@ -412,7 +425,7 @@ class Draft:
         self.note_aliases(before, Zone(name, 0))
         self.end_imports(name)
         self.update(zones=self.state.zones.delete(name))
-        self._end_lifetime(name)
+        self._end_lifetime(before)
         for table in ("serial_policies", "zone_metadata"):
             if name in getattr(self.state, table):
                 self.put_row(table, name, None)
@@ -425,10 +438,32 @@ class Draft:
         # The index 0 marks records of a deleted zone, which push targets keep until the zone exists again.
         self.remember_removed(0, name, _removed_records(before, None, None), only_all=True)
 
-    def _end_lifetime(self, name: Name) -> None:
+    def _start_lifetime(self, zone: Zone) -> None:
+        """Record that a zone was created."""
+        first_event = self.event_count if zone.name in self.deleted else 0
+        lifetime = ZoneLifetime(
+            self.index, first_event, self.entry.at_ms, last_serial=self._unpassed_serial(zone)
+        )
+        self.put_row("zone_lifetimes", zone.name, lifetime)
+
+    def _unpassed_serial(self, zone: Zone) -> int | None:
+        """Return the last serial of the deleted zones of this name, unless the zone has a newer one.
+
+        For example, a zone is deleted at serial 500, and a secondary zone with serial 10 takes its place. If that is
+        deleted too, the next zone must still start above 500.
+        """
+        last = zone_lifetime(self.state, zone.name).last_serial
+        return None if last is None or serials.is_newer(zone.serial, last) else last
+
+    def _end_lifetime(self, deleted: Zone) -> None:
         """Record that a zone was deleted. At the limit, forget the older half of the deleted zones."""
-        ended = msgspec.structs.replace(zone_lifetime(self.state, name), deleted_index=self.index)
-        self.put_row("zone_lifetimes", name, ended)
+        unpassed = self._unpassed_serial(deleted)
+        ended = msgspec.structs.replace(
+            zone_lifetime(self.state, deleted.name),
+            deleted_index=self.index,
+            last_serial=deleted.serial if unpassed is None else unpassed,
+        )
+        self.put_row("zone_lifetimes", deleted.name, ended)
         lifetimes = self.state.zone_lifetimes
         if len(lifetimes) - len(self.state.zones) <= DELETED_ZONES_MAX:
             return

@@ -156,6 +156,7 @@ def _create(draft: Draft, command: CommitImport, staged: StagedImport) -> Result
         draft.put_zone(zone)
     elif error := put_restored_zone(draft, zone, command.signing):
         return error
+    serial = draft.state.zones[command.zone].serial  # it may continue that of a deleted zone
     text = to_text(command.zone)
     draft.add_event("zone.created", text, zone=text, serial=str(serial))
     return draft.accepted(serial)

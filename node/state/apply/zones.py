@@ -474,6 +474,7 @@ def _create_zone(draft: Draft, command: PutZone) -> Result:
     draft.limit_followers(zone, replacements)
 
     draft.put_zone(zone)
+    serial = draft.state.zones[command.zone].serial  # it may continue that of a deleted zone
     _store_policy(draft, command)
     text = to_text(command.zone)
     draft.add_event("zone.created", text, zone=text, serial=str(serial))

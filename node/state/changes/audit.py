@@ -92,7 +92,7 @@ class AuditedChanges(msgspec.Struct, frozen=True, omit_defaults=True):
     zones: tuple[tuple[Name, PutZone | None, PutZone | None], ...] = ()
     """Created and deleted zones, and changed serial policies. Other settings are in the SOA and NS records."""
     records: tuple[RecordPair, ...] = ()
-    """Each pair follows the name of its zone. A deleted zone also has its SOA, for the serial."""
+    """Each pair follows the name of its zone. A deleted zone also has its SOA, with which undo creates it."""
     missing: str = ""
     """Why the rest of the changes is not here: ``TOO_LARGE`` or ``SIGNED_ZONE_DELETED``."""
     class_rrsets: tuple[tuple[ClassRRsetKey, RRset | None, RRset | None], ...] = ()

@@ -75,8 +75,7 @@ from node.zone.rrset import (
     without_deletion,
     written_rrset,
 )
-from node.zone.serial import add
-from node.zone.zone import Zone, serial_of, soa_with_serial
+from node.zone.zone import Zone, soa_with_serial
 
 T = TypeVar("T")
 Endpoints = tuple[Endpoint, ...]
@@ -477,7 +476,7 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
 
         if new is None and changes.missing:
             continue  # the records of the deleted zone were not kept, and an empty zone would deny them
-        rrsets = tuple(_former_rrset(rrset) for rrset, _ in pairs if rrset is not None) if new is None else ()
+        rrsets = tuple(rrset for rrset, _ in pairs if rrset is not None) if new is None else ()
         former = None if old is None else replace(old, rrsets=rrsets)
         _undo(builder, "zone", format_name(apex), former, new, present, partial(builder.change_zone, apex))
         if old is not None and new is not None:
@@ -506,11 +505,6 @@ def _has_later_records(builder: _ChangeBuilder, zone: Zone, index: int, pairs: l
         ):
             return True
     return any(row.zone == zone.name and row.index > index for row in iter_class_rrsets(builder.state))
-
-
-def _former_rrset(rrset: RRset) -> RRset:
-    """Return an RRset that restores a deleted zone. The SOA gets a later serial, so that secondaries follow."""
-    return soa_with_serial(rrset, add(serial_of(rrset), 1)) if rrset.type == SOA else rrset
 
 
 def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:

@@ -250,10 +250,15 @@ def promote_zone(draft: Draft, command: PromoteZone) -> Result:
             )
     for name in names:
         draft.put_row("secondary_zones", name, None)
-        draft.put_zone(draft.state.zones[name], ())
+        zone = draft.state.zones[name]
+        serial = draft.with_continued_serial(zone).serial  # from now on, the serials are our own
+        if serial == zone.serial:
+            draft.put_zone(zone, ())
+        else:
+            draft.put_zone(_with_new_history(draft, zone, serial))
         draft.note_aliases(Zone(name, 0), draft.state.zones[name])  # they had no effect so far
         draft.end_imports(name)
-        _add_event(draft, "zone.promoted", name, serial=str(draft.state.zones[name].serial))
+        _add_event(draft, "zone.promoted", name, serial=str(serial))
     return delete_zone(draft, DeleteZone(command.zone)) if secondary.spec.is_catalog else draft.accepted()
 
 
@@ -422,18 +427,15 @@ def _store_version(draft: Draft, command: FinishRefresh, serial: int, *, is_firs
 
 
 def _replace_zone(draft: Draft, zone: Zone, serial: int) -> None:
-    """Replace a zone with a version that does not follow from its history.
-
-    Our own secondaries then need a full transfer.
-    """
-    draft.put_zone(
-        with_serial(
-            zone,
-            serial,
-            (Delta(serial_from=serial, serial_to=serial, index=draft.index, removed=(), added=()),),
-        )
-    )
+    """Replace a zone with a version that does not follow from its history."""
+    draft.put_zone(_with_new_history(draft, zone, serial))
     _add_event(draft, "zone.imported", zone.name, serial=str(serial))
+
+
+def _with_new_history(draft: Draft, zone: Zone, serial: int) -> Zone:
+    """Return the zone with a history that starts at this serial. Our own secondaries then need a full transfer."""
+    mark = Delta(serial_from=serial, serial_to=serial, index=draft.index, removed=(), added=())
+    return with_serial(zone, serial, (mark,))
 
 
 # --- catalogs -------------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ from node.state.model.command import (
     StageImport,
 )
 from node.state.model.command_types import PutRRset
-from node.state.model.secondary_types import FinishRefresh, SecondaryZone
+from node.state.model.secondary_types import FinishRefresh, PromoteZone, SecondaryZone
 from node.state.state import Accepted, Applied
 from node.zone.catalog import Catalog
 from node.zone.rrset import SOA, RRset
@@ -140,3 +140,23 @@ def test_zone_continues_above_a_secondary_zone_and_the_one_before(transferred: i
     transfer(cluster, transferred)
     accept(cluster, DeleteZone(ZONE), PutZone(ZONE, SETTINGS))
     assert served_serial(cluster) == expected
+
+
+@pytest.mark.parametrize(
+    ("transferred", "rrsets", "expected"), [(10, (), 501), (600, (), 600), (10, (SIGNATURE,), 10)]
+)
+def test_promoted_zone_continues_unless_it_is_signed(
+    transferred: int, rrsets: tuple[RRset, ...], expected: int
+) -> None:
+    cluster = deleted_at(500)
+    transfer(cluster, transferred, *rrsets)
+    accept(cluster, PromoteZone(ZONE))
+    assert served_serial(cluster) == expected
+
+
+def test_promoted_zone_offers_no_changes_from_a_reused_serial() -> None:
+    """A secondary that has the deleted zone's serial 10 would apply them to the wrong records."""
+    cluster = deleted_at(500)
+    transfer(cluster, 10)
+    accept(cluster, FinishRefresh(ZONE, cluster.state.index, 10, 11, (PutRRset(soa(11)),)), PromoteZone(ZONE))
+    assert [delta.serial_from for delta in cluster.state.zones[ZONE].history] == [501]

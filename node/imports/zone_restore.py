@@ -39,12 +39,12 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
-from node.state.state import Refused, ServiceState, State, ZoneSigning, newest_events
+from node.state.state import Refused, ServiceState, State, ZoneSigning, continued_serial, is_behind_deleted_zone
 from node.zone import serial as serials
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import CannotSign, Keyring
 from node.zone.dnssec.signer import SPREAD_S, VALIDITY_S
-from node.zone.name import format_name, is_within, to_text
+from node.zone.name import format_name, is_within
 from node.zone.rrset import (
     DS,
     NS,
@@ -94,7 +94,10 @@ class ZoneRestore:
         if zone.is_signed:
             self._check_foreign_signatures(zone)
         else:
-            zone = with_serial(zone, serials.add(_last_serial(self.state, zone), serial_step), ())
+            # The step is for a cluster that was itself restored, and so does not know the zone's last serial.
+            # The commit could not raise the serial, because the signature of the SOA covers it by then.
+            serial = continued_serial(self.state, apex, serials.add(zone.serial, serial_step))
+            zone = with_serial(zone, serial, ())
         if signing is not None:
             zone = _sign(zone, signing, self._keyring)
         defers_quota = False
@@ -165,7 +168,7 @@ class ZoneRestore:
     def _check_foreign_signatures(self, zone: Zone) -> None:
         """Report problems that only the external signer can fix. The serial is kept because it is signed."""
         advice = "the zone is signed elsewhere, so import its newest version"
-        if _last_serial(self.state, zone) != zone.serial:
+        if is_behind_deleted_zone(self.state, zone.name, zone.serial):
             self.problems.append(f"secondaries may have a serial above {zone.serial}; {advice}")
         findings = check_zone(zone.iter_rrsets(), zone.name, pause, now_s=self._now_ms // 1000)
         if findings and findings[0].level == "error":
@@ -276,17 +279,6 @@ def _require_restorable(state: State, backup: ZoneBackup) -> None:
         raise ImportRefused(
             "conflict", f"the zone {format_name(backup.zone)} exists, and a restore overwrites nothing", hint
         )
-
-
-def _last_serial(state: State, zone: Zone) -> int:
-    """Return the serial in the backup, or a newer one from the events: someone may have raised it by hand."""
-    text = to_text(zone.name)
-    events = (event for event in newest_events(state) if event.zone == text and "serial" in event.data)
-    last = zone.serial
-    for event in reversed(list(events)):
-        if serials.is_newer(int(event.data["serial"]), last):
-            last = int(event.data["serial"])
-    return last
 
 
 def _sign(zone: Zone, signing: ZoneSigning, keyring: Keyring) -> Zone:

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
+from immutables import Map
 from msgspec.structs import replace
 
 from node.api.v1 import zone_restore
@@ -54,7 +55,7 @@ from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
 from node.zone.lease import LeaseKey
 from node.zone.name import from_text
-from node.zone.rrset import DNSKEY, DS, NS, A, RRset, rdata_from_input, type_from_text
+from node.zone.rrset import DNSKEY, DS, NS, SOA, A, RRset, rdata_from_input, type_from_text
 from node.zone.serial import is_newer
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import KEYRING, NOW_MS, SETTINGS, SITES, WWW, ZONE, Api
@@ -176,6 +177,37 @@ def test_all_that_belongs_to_the_zone_comes_back_or_is_reported(api: Api, parent
     assert [row.class_name for row in again.class_rrsets] == ["office"]
     assert again.services[0].published == ("192.0.2.10",)
     assert is_newer(api.cluster.state.zones[ZONE].serial, 2_000_000_001)
+
+
+def test_signed_zone_continues_above_a_serial_that_no_event_has(api: Api) -> None:
+    sign(api.cluster)
+    saved = back_up(api)
+    do(api, ChangeZone(ZONE, (record("@ SOA ns1 host 2000000000 3600 600 86400 60"),)))
+    delete(api)
+    api.cluster.state = replace(api.cluster.state, events=Map())
+    restore(api, saved)
+    zone = api.cluster.state.zones[ZONE]
+    findings = check_zone(zone.iter_rrsets(), ZONE, now_s=NOW_MS // 1000)
+    assert is_newer(zone.serial, 2_000_000_000)
+    assert [finding for finding in findings if finding.type == SOA] == []
+
+
+@pytest.mark.parametrize(("last_serial", "is_reported"), [(50, False), (60, True)])
+def test_zone_that_is_signed_elsewhere_keeps_its_serial(api: Api, last_serial: int, is_reported: bool) -> None:
+    def create(serial: int) -> PutZone:
+        lines = (
+            f"@ SOA ns1 host {serial} 3600 600 86400 60",
+            "@ RRSIG SOA 13 2 60 20300101000000 20200101000000 1 example.org. AAAA",
+        )
+        return PutZone(ZONE, SETTINGS, tuple(record(line).rrset for line in lines))
+
+    delete(api)
+    do(api, create(50))
+    saved = back_up(api)
+    do(api, DeleteZone(ZONE), create(last_serial), DeleteZone(ZONE))
+    problems = restore(api, saved)["problems"]
+    assert api.cluster.state.zones[ZONE].serial == 50
+    assert any("secondaries may have a serial above 50" in problem for problem in problems) == is_reported
 
 
 def test_zone_that_does_not_fit_into_memory(api: Api) -> None:

@@ -26,7 +26,13 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.name_servers import zone_name_servers
 from node.state.quota_limits import limits_of, zone_limits
-from node.state.state import ServiceState, State, ZoneSigning, is_signed_elsewhere
+from node.state.state import (
+    ServiceState,
+    State,
+    ZoneSigning,
+    continued_serial,
+    is_signed_elsewhere,
+)
 from node.state.zone_defaults import default_ttl, initial_settings
 from node.util.cancellation import raise_if_cancelled
 from node.util.decoded_data import InvalidData
@@ -343,6 +349,8 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         _require_newer(state, zone, serial, is_signed=is_signed)
         if is_signed_elsewhere(state, zone) and not is_signed:
             findings = (_UNSIGNED, *findings)
+    if zone is None and serial is not None:
+        findings = (*_iter_serial_warnings(state, apex, serial, is_signed=is_signed), *findings)
 
     shadowed, warnings = _review_answered(state, answered, checked)
     findings = (*warnings, *findings)
@@ -359,6 +367,23 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
         state.signing.get(apex),
         shadowed,
     )
+
+
+def _iter_serial_warnings(state: State, apex: Name, serial: int, *, is_signed: bool) -> Iterator[str]:
+    """Warn if a deleted zone of the same name had reached the serial of the file for a new zone."""
+    first_serial = continued_serial(state, apex, serial)
+    if first_serial == serial:
+        return
+    if is_signed:
+        yield (
+            f"warning: a deleted zone of this name had reached the serial {serial}, so secondaries may ignore this "
+            f"version; sign the zone again with the serial {first_serial} or a higher one"
+        )
+    else:
+        yield (
+            f"warning: the zone gets the serial {first_serial} instead of {serial}, "
+            "because secondaries may still have a deleted zone of this name"
+        )
 
 
 def _find_serial(rrsets: tuple[RRset, ...], apex: Name) -> int | None:

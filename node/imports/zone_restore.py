@@ -39,7 +39,7 @@ from node.state.model.command import (
 )
 from node.state.model.command_types import PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
-from node.state.state import Refused, ServiceState, State, ZoneSigning, continued_serial, is_behind_deleted_zone
+from node.state.state import Refused, ServiceState, State, ZoneSigning, continued_serial, zone_lifetime
 from node.zone import serial as serials
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import CannotSign, Keyring
@@ -168,7 +168,8 @@ class ZoneRestore:
     def _check_foreign_signatures(self, zone: Zone) -> None:
         """Report problems that only the external signer can fix. The serial is kept because it is signed."""
         advice = "the zone is signed elsewhere, so import its newest version"
-        if is_behind_deleted_zone(self.state, zone.name, zone.serial):
+        last_serial = zone_lifetime(self.state, zone.name).last_serial
+        if last_serial is not None and serials.is_newer(last_serial, zone.serial):
             self.problems.append(f"secondaries may have a serial above {zone.serial}; {advice}")
         findings = check_zone(zone.iter_rrsets(), zone.name, pause, now_s=self._now_ms // 1000)
         if findings and findings[0].level == "error":

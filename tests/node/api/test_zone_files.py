@@ -9,7 +9,7 @@ from node.api.http.holding import hold
 from node.api.v1.zone_files import SMALL_FILE_BYTES
 from node.imports import zone_file
 from node.state.changes import staging
-from node.state.model.command import ChangeZone, PutZone, StageImport
+from node.state.model.command import ChangeZone, DeleteZone, PutZone, StageImport
 from node.state.model.command_types import LeaseRequest, PutRRset
 from node.util.capacity import Holder
 from node.zone.lease import LeaseKey
@@ -117,6 +117,29 @@ def test_if_serial(api: Api) -> None:
     assert refused.status_code == 412
     assert f"not {serial + 7}" in refused.json()["detail"]
     assert put(api, TEXT, f"if_serial={serial}").status_code == 200
+
+
+@pytest.mark.parametrize(
+    ("given", "is_signed", "serial", "warnings"),
+    [
+        (7, False, 51, ["the zone gets the serial 51 instead of 7"]),
+        (50, False, 51, ["the zone gets the serial 51 instead of 50"]),
+        (51, False, 51, []),
+        (7, True, 7, ["a deleted zone of this name had reached the serial 7"]),
+        (51, True, 51, []),
+    ],
+)
+def test_import_after_a_deletion_warns_of_an_old_serial(
+    api: Api, given: int, is_signed: bool, serial: int, warnings: list[str]
+) -> None:
+    path = "/v1/zones/example.net/file"
+    put(api, TEXT.replace(" 1 3600", " 50 3600"), path=path)
+    api.cluster.do(DeleteZone(from_text("example.net")))
+    signature = "@ RRSIG SOA 13 2 300 20300101000000 20200101000000 1 @ AAAA\n" if is_signed else ""
+    report = put(api, TEXT.replace(" 1 3600", f" {given} 3600") + signature, path=path).json()
+    about_serial = [finding for finding in report["findings"] if "deleted zone" in finding]
+    assert report["serial"] == serial
+    assert [finding.removeprefix("warning: ").partition(",")[0] for finding in about_serial] == warnings
 
 
 def test_signed_zone(api: Api) -> None:

@@ -124,6 +124,7 @@ def post_batch(context: ApiContext, request: Request) -> Proposal:
             step = _step(with_state(context, state), request, operation)
             steps.append(_unconditional(step, base))
             applied = _try_command(state, step, request, context)
+            _require_no_replaced_zone(base, state, applied)
         except Problem as problem:
             raise _problem_at(problem, number) from None
         state = applied.state
@@ -135,6 +136,19 @@ def post_batch(context: ApiContext, request: Request) -> Proposal:
                 Problem("invalid", detail, over_budget_hint(has_small_budget=has_small_budget)), number
             )
     return Proposal(BatchCommand(tuple(steps)), write_response)
+
+
+def _require_no_replaced_zone(base: State, before: State, applied: Applied) -> None:
+    """Raise ``Problem`` if an operation creates a zone that an earlier one has deleted.
+
+    The audit log compares the zone before and after the batch only at the names that were written. So a dry run would
+    not show the records that are lost, and an undo would not restore them.
+    """
+    for zone in applied.changed.zones:
+        if zone in base.zones and zone not in before.zones:
+            name = format_name(zone)
+            hint = f"to replace all its records at once, import a zone file: qdns zone import {name} FILE"
+            raise Problem("invalid", f"a batch cannot create the zone {name} after it has deleted it", hint)
 
 
 def with_state(context: ApiContext, state: State) -> ApiContext:

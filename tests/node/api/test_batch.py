@@ -169,3 +169,14 @@ def test_operation_with_a_query(api: Api) -> None:
     refused = api.call("POST", "/v1/batch", json={"operations": [operation]})
     assert refused.status_code == 422
     assert len(api.cluster.state.zones) == 1
+
+
+@pytest.mark.parametrize("query", [{}, {"dry_run": "true"}])
+def test_zone_cannot_be_deleted_and_created(api: Api, query: dict[str, str]) -> None:
+    post(api, FRESH, FILLED).raise_for_status()
+    before = api.cluster.state
+    response = post(api, {"method": "DELETE", "path": FRESH["path"]}, FRESH, params=query)
+    assert response.status_code == 422
+    assert response.json()["detail"].startswith("/operations/1: a batch cannot create the zone fresh.test")
+    assert "qdns zone import fresh.test FILE" in response.json()["hint"]
+    assert api.cluster.state is before

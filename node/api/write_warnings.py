@@ -9,6 +9,8 @@ from node.health.endpoint_texts import OVERRIDE_TEXTS
 from node.health.fail_open import write_fail_open
 from node.health.terms import PUBLISHED_UNCHECKED
 from node.state.auto_hints import iter_hint_omissions
+from node.state.changes.audit import SIGNED_ZONE_DELETED, TOO_LARGE, is_undoable, read_changes
+from node.state.changes.audit_log import find_entry
 from node.state.draft import KEY_TTL
 from node.state.endpoints import current_selection, describe_replacement, effective_overrides, endpoint_names
 from node.state.event_values import format_some
@@ -63,6 +65,13 @@ from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, A, RRset, type_t
 from node.zone.zone import Zone
 
 _WILDCARD_LABEL = b"\x01*"
+_NO_UNDO_REASONS = {
+    SIGNED_ZONE_DELETED: (
+        ", because it deletes a signed zone; only a backup can bring back its records and any DNSSEC keys, "
+        "and the records that change in other zones"
+    ),
+    TOO_LARGE: ", because it is too large for the audit log; only a backup can bring back the former records",
+}
 
 
 def iter_write_warnings(state: State, command: Command) -> Iterator[str]:
@@ -183,6 +192,13 @@ def iter_lost_override_warnings(before: State, after: State, steps: Sequence[Com
                     f"{names.get(key, key)} is {OVERRIDE_TEXTS[overrides[key].kind]} in {format_name(step.fqdn)}, "
                     f"which this change deletes, but not in {format_name(without_override[key])}"
                 )
+
+
+def iter_no_undo_warnings(state: State) -> Iterator[str]:
+    """Warn if the entry that a plan was just tried as cannot be undone."""
+    entry = find_entry(state.audit, state.index)
+    if entry is not None and not is_undoable(entry):
+        yield f"this change cannot be undone{_NO_UNDO_REASONS.get(read_changes(entry).missing, '')}"
 
 
 def iter_push_warnings(state: State, index: int) -> Iterator[str]:

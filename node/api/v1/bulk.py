@@ -31,7 +31,12 @@ from node.api.http.routes import ALLOW_EMPTY, Route, find_route
 from node.api.lost_names import describe_lost_names
 from node.api.v1.models import BatchBody, BatchOperation
 from node.api.v1.responses import write_response
-from node.api.write_warnings import iter_check_warnings, iter_lost_override_warnings, readable_zones
+from node.api.write_warnings import (
+    iter_check_warnings,
+    iter_lost_override_warnings,
+    iter_no_undo_warnings,
+    readable_zones,
+)
 from node.api_types.builders.zones import settings_row
 from node.api_types.field_types import Row
 from node.api_types.plans import AnswerChange, AppliedPlan, PlanChange, PlanCounts, PlanRow, TriedPlan
@@ -289,6 +294,7 @@ def try_plan(plan: Plan, state: State, request: Request, context: ApiContext) ->
         state = state_after(state, command, request, context)
     applied = _try_command(state, last, request, context)
     row.answers = _find_answers(state, last, applied, request, context)
+    request.warnings += iter_no_undo_warnings(applied.state)
     request.warnings += find_losses(applied.state, (*staging, last), context)
     request.warnings += iter_hidden_name_warnings(context.state(), before, applied.state, (*staging, last))
     request.warnings += iter_lost_override_warnings(before, applied.state, plan.steps)

@@ -155,6 +155,7 @@ def _make_changes(session: Session, plan: TriedPlan, path: str, body: Json) -> i
         out.document(plan)
     if session.settings.dry_run or not count:
         return ExitCode.DIFFERENT if count else ExitCode.DONE
+    session.print_warnings()  # before the write, even if nobody is asked
     if not session.settings.yes:
         _confirm(session, count)
     # "plan" identifies the changes that were shown. The node refuses the write if they would differ now.

@@ -97,6 +97,7 @@ def apply(session: Session, file: Path | None, prune: bool) -> None:
     if session.settings.dry_run:
         session.out.result(planned, f"dry run: {summary(planned)}")
         raise click.exceptions.Exit(ExitCode.DIFFERENT)
+    session.print_warnings()  # before the write, even if nobody is asked
     if not session.settings.yes:
         _confirm(session, planned)
     reply = session.client.write("POST", "/v1/apply", _body(config, prune=prune, agreed=planned.plan))

@@ -201,6 +201,27 @@ def iter_no_undo_warnings(state: State) -> Iterator[str]:
         yield f"this change cannot be undone{_NO_UNDO_REASONS.get(read_changes(entry).missing, '')}"
 
 
+def iter_failback_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:
+    """Warn of the endpoints that the steps of an undo bring back into a service with a manual failback.
+
+    The audit log does not keep their health. So a primary that was waiting when it was removed gets its traffic back,
+    or, if it is drained, gets it when the drain ends.
+    """
+    for service in (step.service for step in steps if isinstance(step, PutService)):
+        # Without a check, no endpoint fails.
+        if service.failback.kind != "manual" or service.check.kind == "none":
+            continue
+        stored = state.services.get(service.fqdn)
+        # An address that is still in the service, for example behind a host name, keeps its health and its wait.
+        known = {key for key, row in stored.endpoints if row.presence != "gone"} if stored else set()
+        restored = [endpoint.key for endpoint in service.endpoints if endpoint.key not in known]
+        if restored:
+            yield (
+                f"{format_name(service.fqdn)}: {format_some(restored)} will not wait for a manual failback; "
+                "drain an endpoint that must stay out of DNS"
+            )
+
+
 def iter_push_warnings(state: State, index: int) -> Iterator[str]:
     """Warn if a command has changed the answer of a service or ALIAS, and a push target is not likely to get that soon.
 

@@ -167,10 +167,11 @@ def _undo_page(context: ApiContext, request: Request) -> Response:
 
 @form("/undo/{index}", "read", has_preview=True, accepts_zone_scopes=True)
 def post_undo(context: ApiContext, request: Request) -> Reply:
-    """Undo a log entry as it was shown, or at once if nothing of it has changed since. Then go to ``next``."""
+    """Undo a log entry as it was shown, or at once if that holds no surprise. Then go to ``next``."""
     plan, state = plan_entry_undo(context, request)
+    is_risky = bool(request.warnings)  # for example, a restored primary would not wait for its failback
     is_partial = any(change.change == "left" for change in try_plan(plan, state, request, context).changes)
-    if "plan" not in request.form and (is_partial or not plan.steps):
+    if "plan" not in request.form and (is_risky or is_partial or not plan.steps):
         return RedirectResponse(request.path, 303)
     reply = propose_undo(request, plan, state, request.form.get("plan", ""))
     if not isinstance(reply, Proposal):

@@ -15,6 +15,7 @@ from node.api.http.routes import ALLOW_EMPTY, Route
 from node.api.v1.bulk import entry_change_rows, propose_plan, try_plan
 from node.api.v1.events import read_patterns
 from node.api.v1.models import UndoBody
+from node.api.write_warnings import iter_failback_warnings
 from node.api_types.events import AuditEntryRow, AuditEvent, AuditRequest
 from node.api_types.plans import AppliedPlan, TriedPlan
 from node.api_types.times import format_time, parse_time
@@ -232,6 +233,7 @@ def plan_entry_undo(context: ApiContext, request: Request) -> tuple[Plan, State]
         plan = plan_undo(state, entry, raise_if_cancelled)
     except TooManyDifferences as error:
         raise Problem("too_large", str(error)) from None
+    request.warnings += iter_failback_warnings(state, plan.steps)
     return plan, state
 
 

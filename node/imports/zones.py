@@ -18,7 +18,7 @@ from node.state.apply.classes import CLASS
 from node.state.changes.plan_difference import MayChange
 from node.state.changes.staging import batch_parts
 from node.state.model.command import STEPS_MAX, BatchCommand, StageImport, Step
-from node.state.state import State
+from node.state.state import State, zone_lifetime
 from node.zone.class_map import CLASSES_MAX
 from node.zone.diff import RRsetDifference
 from node.zone.name import Name, format_name, to_text
@@ -108,7 +108,10 @@ class ZonesPlanner:
             return
         if given.if_serial is not msgspec.UNSET and given.if_serial != plan.records.base_serial:
             raise ImportRefused("precondition", f"{given.zone} changed in the meantime", "import again")
-        plan.services.conflicts += iter_serial_conflicts(records.base_serial, records.serial)
+        present = records.base_serial
+        if present is None:  # secondaries may still have a deleted zone
+            present = zone_lifetime(self._state, apex).last_serial
+        plan.services.conflicts += iter_serial_conflicts(present, records.serial)
         self.plans[apex] = plan
 
     def finish(self) -> list[ZoneImportPlan]:

@@ -278,6 +278,18 @@ def test_unusable_sources(run_commands: RunCommands) -> None:
     assert "cannot be transferred: connection refused: example.net" in server.out
 
 
+def test_import_after_a_deletion_tells_of_the_serial(run_commands: RunCommands, cluster: FakeCluster) -> None:
+    for folder, serial in (("first", 10), ("older", 7), ("far", 2**31 + 9)):
+        Path(folder).mkdir()
+        Path(folder, "example.com.zone").write_text(ZONE.replace("2026010101", str(serial)))
+    *_, far, older = run_commands(
+        "import first --yes", "zone delete example.com --yes", "import far --yes", "import older --yes"
+    )
+    assert f"first import the zone with the serial {10 + 2**30}" in far.out
+    assert "the zone gets the serial 11 instead of 7" in older.out
+    assert cluster.state.zones[from_text("example.com")].serial == 11
+
+
 @pytest.mark.parametrize("added", ["", "new A 192.0.2.2\n"])
 def test_later_import_takes_a_newer_serial(run_commands: RunCommands, cluster: FakeCluster, added: str) -> None:
     """Otherwise the secondaries of the old server would ignore the cluster."""

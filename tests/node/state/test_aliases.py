@@ -227,10 +227,12 @@ def test_an_import_takes_the_same_steps_after_a_snapshot(aliased: MemoryCluster)
 
 
 def test_an_import_ends_with_its_zone(aliased: MemoryCluster) -> None:
+    """The new zone has the same serial, which only a zone that is signed elsewhere can have."""
     serial = aliased.state.zones[ZONE].serial
     soa = aliased.state.zones[ZONE].get(ZONE, SOA)
+    signature = rrset("@", "RRSIG", "SOA 13 2 60 20300101000000 20200101000000 1 example.org. AAAA")
     accept(aliased, StageImport("id", ZONE, 0, ()), DeleteService(WWW), DeleteZone(ZONE))
-    accept(aliased, PutZone(ZONE, SETTINGS, (soa,)))
+    accept(aliased, PutZone(ZONE, SETTINGS, (soa, signature)))
     assert serial == aliased.state.zones[ZONE].serial
     assert aliased.do(CommitImport(ZONE, "id", 1)).result.hint == "import the zone again"
 

@@ -331,14 +331,13 @@ class Draft:
             self._follow_change(before, zone, touched)
 
     def with_continued_serial(self, zone: Zone) -> Zone:
-        """Return a zone with its ``continued_serial``; the same object if its serial stays.
+        """Return a zone with its ``continued_serial``.
 
         The serial of a secondary zone is its primary's, and that of a zone with signatures is covered by them.
         """
-        serial = continued_serial(self.state, zone.name, zone.serial)
-        if serial == zone.serial or zone.is_signed or zone.name in self.state.secondary_zones:
+        if zone.is_signed or zone.name in self.state.secondary_zones:
             return zone
-        return with_serial(zone, serial, ())
+        return with_serial(zone, continued_serial(self.state, zone.name, zone.serial), ())
 
     def note_aliases(self, before: Zone, after: Zone, touched: Collection[Name] | None = None) -> None:
         """Add to ``changed_alias_records`` what differs between two versions of a zone at the names ``touched``."""
@@ -425,7 +424,8 @@ class Draft:
         self.note_aliases(before, Zone(name, 0))
         self.end_imports(name)
         self.update(zones=self.state.zones.delete(name))
-        self._end_lifetime(before)
+        self.remember_serial(before)
+        self._end_lifetime(name)
         for table in ("serial_policies", "zone_metadata"):
             if name in getattr(self.state, table):
                 self.put_row(table, name, None)
@@ -441,9 +441,17 @@ class Draft:
     def _start_lifetime(self, zone: Zone) -> None:
         """Record that a zone was created."""
         first_event = self.event_count if zone.name in self.deleted else 0
-        lifetime = ZoneLifetime(
-            self.index, first_event, self.entry.at_ms, last_serial=self._unpassed_serial(zone)
-        )
+        last_serial = self._unpassed_serial(zone)
+        if zone.name in self.state.secondary_zones:  # until its first transfer, its serial means nothing
+            last_serial = zone_lifetime(self.state, zone.name).last_serial
+        lifetime = ZoneLifetime(self.index, first_event, self.entry.at_ms, last_serial=last_serial)
+        self.put_row("zone_lifetimes", zone.name, lifetime)
+
+    def remember_serial(self, zone: Zone) -> None:
+        """Keep the serial of a zone that is deleted or replaced, so that the next one can continue above it."""
+        unpassed = self._unpassed_serial(zone)
+        last_serial = zone.serial if unpassed is None else unpassed
+        lifetime = msgspec.structs.replace(zone_lifetime(self.state, zone.name), last_serial=last_serial)
         self.put_row("zone_lifetimes", zone.name, lifetime)
 
     def _unpassed_serial(self, zone: Zone) -> int | None:
@@ -455,15 +463,10 @@ class Draft:
         last = zone_lifetime(self.state, zone.name).last_serial
         return None if last is None or serials.is_newer(zone.serial, last) else last
 
-    def _end_lifetime(self, deleted: Zone) -> None:
+    def _end_lifetime(self, name: Name) -> None:
         """Record that a zone was deleted. At the limit, forget the older half of the deleted zones."""
-        unpassed = self._unpassed_serial(deleted)
-        ended = msgspec.structs.replace(
-            zone_lifetime(self.state, deleted.name),
-            deleted_index=self.index,
-            last_serial=deleted.serial if unpassed is None else unpassed,
-        )
-        self.put_row("zone_lifetimes", deleted.name, ended)
+        ended = msgspec.structs.replace(zone_lifetime(self.state, name), deleted_index=self.index)
+        self.put_row("zone_lifetimes", name, ended)
         lifetimes = self.state.zone_lifetimes
         if len(lifetimes) - len(self.state.zones) <= DELETED_ZONES_MAX:
             return

@@ -167,7 +167,7 @@ def refresh_zone(session: Session, name: str, force: bool) -> None:
 def promote_zone(session: Session, name: str) -> None:
     """Turn a secondary zone into a primary zone.
 
-    Transfers end; records and serial stay. For a catalog, all its members are promoted, and the catalog is deleted.
+    Transfers end, and the records stay. For a catalog, all its members are promoted, and the catalog is deleted.
     """
     session.confirm("promote zone", name)
     reply = session.client.write("POST", f"/v1/zones/{segment(name)}/promote")

@@ -212,6 +212,7 @@ def _add(draft: Draft, source: SecondaryZone, catalog: Name | None = None) -> Re
     )
     draft.writable.add(source.name)
     if zone is not None:
+        draft.remember_serial(zone)
         draft.put_zone(zone, ())  # refuses it if it has a service
         return None
     result = zones.put_zone(draft, PutZone(source.name, _PLACEHOLDER))

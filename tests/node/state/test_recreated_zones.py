@@ -154,6 +154,24 @@ def test_promoted_zone_continues_unless_it_is_signed(
     assert served_serial(cluster) == expected
 
 
+def test_secondary_zone_that_is_not_loaded_yet_passes_no_serial() -> None:
+    """It has the serial 1, which is newer than 2.7 billion by RFC 1982."""
+    cluster = deleted_at(2_701_011_452)
+    transfer(cluster, 2_701_011_451)
+    accept(cluster, PromoteZone(ZONE))
+    assert served_serial(cluster) == 2_701_011_453
+
+
+def test_zone_continues_above_one_that_a_secondary_zone_has_replaced() -> None:
+    cluster = deleted_at(1)
+    accept(cluster, *at_once(500), SECONDARY_ZONE.put(SecondaryZone(ZONE, ("192.0.2.53:53",)), force=True))
+    accept(cluster, FinishRefresh(ZONE, cluster.state.index, 500, 10, (PutRRset(soa(10)),)))
+    assert served_serial(cluster) == 10
+
+    accept(cluster, PromoteZone(ZONE))
+    assert served_serial(cluster) == 501
+
+
 def test_promoted_zone_offers_no_changes_from_a_reused_serial() -> None:
     """A secondary that has the deleted zone's serial 10 would apply them to the wrong records."""
     cluster = deleted_at(500)

@@ -370,14 +370,14 @@ def _plan(state: State, apex: Name, rrsets: tuple[RRset, ...], findings: tuple[s
 
 
 def _iter_serial_warnings(state: State, apex: Name, serial: int, *, is_signed: bool) -> Iterator[str]:
-    """Warn if a deleted zone of the same name had reached the serial of the file for a new zone."""
+    """Warn if the serial of the file for a new zone is not newer (RFC 1982) than that of a deleted zone."""
     first_serial = continued_serial(state, apex, serial)
     if first_serial == serial:
         return
     if is_signed:
         yield (
-            f"warning: a deleted zone of this name had reached the serial {serial}, so secondaries may ignore this "
-            f"version; sign the zone again with the serial {first_serial} or a higher one"
+            f"warning: the serial {serial} is not newer than that of a deleted zone of this name, so secondaries that "
+            f"still have that zone ignore this one; for them, sign it again with the serial {first_serial}"
         )
     else:
         yield (

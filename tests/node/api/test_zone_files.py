@@ -125,7 +125,7 @@ def test_if_serial(api: Api) -> None:
         (7, False, 51, ["the zone gets the serial 51 instead of 7"]),
         (50, False, 51, ["the zone gets the serial 51 instead of 50"]),
         (51, False, 51, []),
-        (7, True, 7, ["a deleted zone of this name had reached the serial 7"]),
+        (7, True, 7, ["the serial 7 is not newer than that of a deleted zone of this name"]),
         (51, True, 51, []),
     ],
 )

@@ -64,11 +64,12 @@ from node.zone.name import Name, format_name, iter_ancestors, to_text
 from node.zone.rrset import AAAA, ALIAS, ANY, CNAME, KEY_TYPES, A, RRset, type_to_text
 from node.zone.zone import Zone
 
+NO_UNDO = "once it is made, this change cannot be undone"
 _WILDCARD_LABEL = b"\x01*"
 _NO_UNDO_REASONS = {
     SIGNED_ZONE_DELETED: (
         ", because it deletes a signed zone; only a backup can bring back its records and any DNSSEC keys, "
-        "and the records that change in other zones"
+        "and any records that change in other zones"
     ),
     TOO_LARGE: ", because it is too large for the audit log; only a backup can bring back the former records",
 }
@@ -198,7 +199,7 @@ def iter_no_undo_warnings(state: State) -> Iterator[str]:
     """Warn if the entry that a plan was just tried as cannot be undone."""
     entry = find_entry(state.audit, state.index)
     if entry is not None and not is_undoable(entry):
-        yield f"this change cannot be undone{_NO_UNDO_REASONS.get(read_changes(entry).missing, '')}"
+        yield f"{NO_UNDO}{_NO_UNDO_REASONS.get(read_changes(entry).missing, '')}"
 
 
 def iter_failback_warnings(state: State, steps: Sequence[Command]) -> Iterator[str]:

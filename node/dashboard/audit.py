@@ -20,6 +20,7 @@ from node.api.v1.audit import (
     read_entry_filter,
 )
 from node.api.v1.bulk import change_row, try_plan
+from node.api.write_warnings import NO_UNDO
 from node.api_types.field_types import Row
 from node.api_types.times import format_time
 from node.dashboard.layout import form, page, redirect_with_message, render_page
@@ -171,7 +172,8 @@ def post_undo(context: ApiContext, request: Request) -> Reply:
     plan, state = plan_entry_undo(context, request)
     is_risky = bool(request.warnings)  # for example, a restored primary would not wait for its failback
     is_partial = any(change.change == "left" for change in try_plan(plan, state, request, context).changes)
-    if "plan" not in request.form and (is_risky or is_partial or not plan.steps):
+    is_final = any(warning.startswith(NO_UNDO) for warning in request.warnings)
+    if "plan" not in request.form and (is_risky or is_partial or is_final or not plan.steps):
         return RedirectResponse(request.path, 303)
     reply = propose_undo(request, plan, state, request.form.get("plan", ""))
     if not isinstance(reply, Proposal):

@@ -13,7 +13,7 @@ from tests.support.api.fake_cluster import SETTINGS, Api, FakeCluster
 from tests.support.cli.results import RunCommands
 
 SHOP = from_text("shop.test")
-NO_UNDO = "warning: this change cannot be undone"
+NO_UNDO = "warning: once it is made, this change cannot be undone"
 
 
 @pytest.fixture(name="file")
@@ -55,7 +55,7 @@ def test_warning_comes_before_the_write(
 
     def print_error(_session: Session, text: str) -> None:
         if SHOP in cluster.state.zones:
-            printed_before.append(text.partition(",")[0])
+            printed_before.append(text.partition(", because")[0])
 
     monkeypatch.setattr(audit, "ENTRY_BYTES_MAX", 200)
     monkeypatch.setattr(Session, "print_error", print_error)

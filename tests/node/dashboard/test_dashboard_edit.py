@@ -115,7 +115,7 @@ def test_undo_of_tokens(api: Api) -> None:
     for index in (created + 2, created + 1):
         assert send(api, f"/undo/{index}").status_code == 303
     assert token == api.cluster.state.tokens["ci"].spec
-    assert send(api, f"/undo/{created}").status_code == 303
+    assert api.call("POST", f"/undo/{created}", data=hidden(api.get(f"/undo/{created}"))).status_code == 303
     for index in (created + 1, api.cluster.state.index):
         assert api.call("POST", f"/v1/audit/{index}/undo", json={}).status_code == 409
     assert "ci" not in api.cluster.state.tokens

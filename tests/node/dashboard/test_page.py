@@ -112,6 +112,14 @@ def test_undo_at_once_returns_to_the_page(api: Api) -> None:
     assert elsewhere.headers["location"].startswith("/audit?")
 
 
+def test_undo_that_deletes_a_signed_zone_asks_first(api: Api) -> None:
+    body = {"nameservers": ["ns1.example.net"], "sign": True}
+    index = api.call("PUT", "/v1/zones/signed.test", json=body).json()["index"]
+    sent = api.call("POST", f"/undo/{index}", data=fields(api.get("/new-zone"), next="/zones"))
+    assert api.cluster.state.index == index
+    assert "this change cannot be undone" in api.get(sent.headers["location"]).text
+
+
 def test_undo_of_something_changed_since_asks_first(api: Api) -> None:
     record = "/v1/zones/example.org/rrsets/x.example.org/A"
     for address in ("192.0.2.1", "192.0.2.2"):

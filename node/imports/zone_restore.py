@@ -251,9 +251,9 @@ def _iter_health(stored: ServiceState, now_ms: int) -> Iterator[FirstHealth]:
             continue  # it only repeats the verdict of its host name, which has the hold
 
         # One that was down and is up now has recovered, so it waits as it would in a running service.
-        has_failed = row.verdict == "down" and not row.is_new and not row.is_blind
+        has_failed = row.verdict == "down" and row.has_failed
         is_out = key not in stored.published
-        if (row.hold is not None or row.has_failed) and is_out and failback == "manual":
+        if row.hold is not None and is_out and failback == "manual":
             holds[key] = "failback"
         elif row.hold is not None and not 0 < row.hold.until_ms <= now_ms:
             holds[key] = row.hold.kind

@@ -284,7 +284,7 @@ def _update_host_verdicts(
     before = states[name]
 
     # A name that comes back with other addresses must not get round ``failback``.
-    has_failed = _has_host_failed(before, [states[address.key] for address in addresses])
+    has_failed = _has_host_failed(service, before, [states[address.key] for address in addresses])
     must_wait = has_failed and service.failback.kind != "auto" and name not in service_state.published
     for address in addresses:
         state = _update_row(draft, service_state, address, states[address.key], sites)
@@ -304,11 +304,13 @@ def _update_host_verdicts(
     states[name] = _update_name_verdict(draft, service_state, name, states, checked)
 
 
-def _has_host_failed(host: EndpointState, addresses: Iterable[EndpointState]) -> bool:
+def _has_host_failed(service: Service, host: EndpointState, addresses: Iterable[EndpointState]) -> bool:
     """Return whether a host name is in a real outage, or still waits for the failback after one."""
     if host.verdict == "down" and not host.is_new and not host.is_blind:
         return True
-    return any(address.hold is not None and address.hold.kind == "failback" for address in addresses)
+    # With a manual failback, such a wait follows each hold for flapping.
+    is_manual = service.failback.kind == "manual"
+    return any(address.is_waiting or (address.is_flapping and is_manual) for address in addresses)
 
 
 def _update_name_verdict(
@@ -556,7 +558,7 @@ def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceSta
     published_anyway = [
         address
         for address, state in service_state.endpoints
-        if state.hold is not None and state.hold.kind == "failback" and address in service_state.published
+        if state.is_waiting and state.verdict == "up" and address in service_state.published
     ]
     if not published_anyway or service_state.is_blind:  # the better endpoint may never have failed
         return service_state

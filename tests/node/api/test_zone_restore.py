@@ -49,7 +49,7 @@ from node.state.model.command_types import (
     UnsignZone,
 )
 from node.state.model.quota_types import ALL, Quota
-from node.state.state import Accepted, published_addresses
+from node.state.state import Accepted
 from node.state.texts.sentences import describe_request
 from node.zone.check import check_zone
 from node.zone.dnssec.keys import Keyring
@@ -296,18 +296,20 @@ def test_wait_for_a_manual_failback_stays(api: Api, votes: tuple[bool, ...]) -> 
     assert api.cluster.state.services[WWW].published == ("192.0.2.12",)
 
 
-def test_wait_for_a_manual_failback_stays_after_a_drain(api: Api) -> None:
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_only_a_crashed_server_waits_after_its_drain(api: Api, has_crashed: bool) -> None:
     keys = (EndpointKey(WWW, "192.0.2.10"),)
     do(api, PutService(make_service("192.0.2.10", "192.0.2.12", failback=Failback("manual"))))
     api.cluster.vote("192.0.2.12", True)
+    api.cluster.vote("192.0.2.10", not has_crashed)
+    do(api, SetOverrides(keys, "drain"))
     api.cluster.vote("192.0.2.10", False)
-    do(api, SetOverrides(keys, "drain"), ClearOverrides(keys), SetOverrides(keys, "drain"))
     saved = back_up(api)
     delete(api)
     restore(api, saved)
     do(api, ClearOverrides(keys))
     api.cluster.vote("192.0.2.10", True)
-    assert api.cluster.state.services[WWW].published == ("192.0.2.12",)
+    assert ("192.0.2.10" in api.cluster.state.services[WWW].published) != has_crashed
 
 
 TIMED_HOLDS = [{"failback": Failback("after", 300_000)}, {"flap_limit": FlapLimit(2, hold_ms=300_000)}]
@@ -455,7 +457,7 @@ def test_external_hosts_keep_drains_and_limits(
     do(api, *(ReportAddresses(name, (AddressReport(WWW, host, addresses),)) for name, _site in SITES))
     for address in addresses:
         api.cluster.vote(address, True)
-    assert published_addresses(api.cluster.state.services[WWW]) == ("2001:db8::12",)
+    assert api.cluster.state.services[WWW].published == (host, "2001:db8::12")
     assert api.cluster.state.services[WWW].hosts[fallback].is_limited
 
 

@@ -204,6 +204,18 @@ def test_manual_failback_also_holds_a_name_that_returns_with_another_address(ret
     assert cluster.www == [returning]
 
 
+@pytest.mark.parametrize(
+    ("failback", "answer"), [(Failback("manual"), THREE), (Failback("after", 60_000), TWO)]
+)
+def test_flapping_name_that_gets_another_address_waits_for_a_manual_failback(failback, answer):
+    cluster = site([ONE], [THREE], mode="active-standby", failback=failback, flap_limit=FlapLimit(changes=2))
+    cluster.votes(ONE, up=False)
+    cluster.votes(ONE, up=True)
+    cluster.register(FRA, TWO)
+    cluster.votes(TWO, up=True)
+    assert cluster.www == [answer]
+
+
 @pytest.mark.parametrize("recovers_while_drained", [False, True])
 def test_alert_ends_when_a_flapping_address_starts_to_wait_for_the_failback(recovers_while_drained):
     limit = FlapLimit(changes=3)

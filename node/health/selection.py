@@ -26,9 +26,9 @@ and rules 2 and 4.
 11. If only IPv6 endpoints are chosen, rules 4 to 10 give the A records from the IPv4 endpoints alone; in
     ``active-standby``, from those of the chosen priority. If none is eligible, new ones that have failed take part.
     The reverse does not hold: a dead IPv6 address just leaves.
-12. The service is *down for IPv4* if an IPv4 endpoint has failed, even a new one, and none that works is chosen. An
-    outage lasts until one is chosen, so a drain neither starts nor ends it, unless it leaves no endpoint at all.
-13. The IPv4 fallback answers during such an outage. Once it is in DNS, IPv6 alone does not replace it.
+12. The service *loses IPv4* if an IPv4 endpoint fails, even a new one, and none that works is chosen. That lasts until
+    one is chosen, so a drain neither starts nor ends it. Meanwhile it is down, unless all endpoints are withdrawn.
+13. The IPv4 fallback answers during that time. If it is in DNS already, it also stays while a new IPv4 endpoint waits.
 
 Rules 3, 4, 6 and 11 to 13 treat the families differently, because nearly all visitors have IPv4 and many lack IPv6.
 With ``separate_families``, the rules apply to IPv4 and to IPv6 separately.
@@ -132,8 +132,16 @@ class Selection(msgspec.Struct, frozen=True):
     """Number of endpoints that rules 1 and 2 keep, and of host names that are down for want of an address."""
     down: int
     """Number of counted endpoints that are down."""
-    is_ipv4_down: bool
+    has_lost_ipv4: bool
     """Rule 12. A fallback does not count as a working endpoint."""
+    in_use: int
+    """Number of endpoints that rule 1 keeps."""
+    has_ipv6_left: bool
+    """One of them is an IPv6 address that has not failed."""
+
+    @property
+    def is_ipv4_down(self) -> bool:
+        return self.has_lost_ipv4 and self.in_use > 0
 
     @property
     def is_all_down(self) -> bool:
@@ -146,7 +154,7 @@ class Selection(msgspec.Struct, frozen=True):
 
     @property
     def is_only_ipv4_down(self) -> bool:
-        return self.is_ipv4_down and not self.is_all_down
+        return self.is_ipv4_down and self.has_ipv6_left and not self.is_all_down
 
 
 class _Choice(NamedTuple):
@@ -159,28 +167,30 @@ class _Choice(NamedTuple):
 
 
 def select(
-    service: Service, endpoints: Endpoints, last: Collection[str] = (), *, was_down: bool = False
+    service: Service, endpoints: Endpoints, last: Collection[str] = (), *, had_lost_ipv4: bool = False
 ) -> Selection:
     """Apply the rules, and return which endpoints to publish and why.
 
     ``endpoints`` must be in the order of the service, and ``last`` has the keys that are published so far.
-    ``was_down`` is ``is_down`` of the last selection. Like all functions of this module, it depends only on its
+    ``had_lost_ipv4`` is from the last selection. Like all functions of this module, it depends only on its
     arguments, so any thread may call it.
     """
     endpoints = infer_verdicts(endpoints)
-    was_down = was_down and len(_find_withdrawn(endpoints)) < len(endpoints)
     if not service.separate_families:
-        return _apply_rules(service, endpoints, last, was_down=was_down)
+        return _apply_rules(service, endpoints, last, had_lost_ipv4=had_lost_ipv4)
 
-    for_ipv4 = _apply_rules(_of_family(service, "IPv4"), _in_family(endpoints, "IPv4"), last, was_down=was_down)
-    for_ipv6 = _apply_rules(_of_family(service, "IPv6"), _in_family(endpoints, "IPv6"), last, was_down=False)
-    selections = for_ipv4, for_ipv6
-    counted = sum(selection.counted for selection in selections)
-    down = sum(selection.down for selection in selections)
+    for_ipv4 = _apply_rules(
+        _of_family(service, "IPv4"), _in_family(endpoints, "IPv4"), last, had_lost_ipv4=had_lost_ipv4
+    )
+    for_ipv6 = _apply_rules(
+        _of_family(service, "IPv6"), _in_family(endpoints, "IPv6"), last, had_lost_ipv4=False
+    )
+    counted = for_ipv4.counted + for_ipv6.counted
+    down = for_ipv4.down + for_ipv6.down
 
     published: set[str] = set()
     reasons: dict[str, Reason] = {}
-    for selection in selections:
+    for selection in (for_ipv4, for_ipv6):
         reasons.update(selection.reasons)
         # A family without endpoints is not down: its fallback waits until the other family needs one, too.
         has_endpoints = bool(selection.reasons)
@@ -189,15 +199,19 @@ def select(
 
     return Selection(
         published=_in_order(service, endpoints, published),
-        fail_open=any(selection.fail_open for selection in selections),
+        fail_open=for_ipv4.fail_open or for_ipv6.fail_open,
         reasons=tuple((key, reasons[key]) for key in _keys(endpoints)),
         counted=counted,
         down=down,
-        is_ipv4_down=for_ipv4.is_ipv4_down,
+        has_lost_ipv4=for_ipv4.has_lost_ipv4,
+        in_use=for_ipv4.in_use + for_ipv6.in_use,
+        has_ipv6_left=for_ipv6.has_ipv6_left,
     )
 
 
-def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str], *, was_down: bool) -> Selection:
+def _apply_rules(
+    service: Service, endpoints: Endpoints, last: Collection[str], *, had_lost_ipv4: bool
+) -> Selection:
     excluded = _find_withdrawn(endpoints)
     in_use = _without(endpoints, excluded)
     excluded |= _find_new(service, endpoints, excluded, last)
@@ -217,9 +231,10 @@ def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str], 
         reasons |= for_ipv4.reasons
 
     is_ipv4_missing = _is_ipv4_missing(service, endpoints, chosen)
-    is_ipv4_down = is_ipv4_missing and (was_down or _has_ipv4(failed))
-    can_fall_back = is_ipv4_missing and service.when_down == "fallback" and not _has_ipv4(chosen)
-    if can_fall_back and (is_ipv4_down or _is_fallback_published(service, endpoints, last)):
+    has_lost_ipv4 = is_ipv4_missing and (had_lost_ipv4 or _has_ipv4(failed))
+    # For example, a server is undrained, and its IPv6 address is up first.
+    keeps_fallback = is_ipv4_missing and _has_ipv4(in_use) and _is_fallback_published(service, endpoints, last)
+    if (has_lost_ipv4 or keeps_fallback) and service.when_down == "fallback" and not _has_ipv4(chosen):
         published.update(_of_family(service, "IPv4").fallback_keys)
 
     # The order is part of the State. Fallbacks keep their own, even if one of them is also an endpoint.
@@ -230,7 +245,9 @@ def _apply_rules(service: Service, endpoints: Endpoints, last: Collection[str], 
         reasons=tuple((key, reasons[key]) for key in _keys(endpoints)),
         counted=counted,
         down=down,
-        is_ipv4_down=is_ipv4_down,
+        has_lost_ipv4=has_lost_ipv4,
+        in_use=len(in_use),
+        has_ipv6_left=len(_in_family(failed, "IPv6")) < len(_in_family(in_use, "IPv6")),
     )
 
 

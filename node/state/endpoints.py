@@ -167,14 +167,17 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
     """
     service = checked_service(stored)
     facts = _collect_facts(stored, service)
+    # If all endpoints were drained, the alert has ended. Then the probes of an undrained IPv4 address decide again.
+    is_retried = not stored.is_down and any(
+        fact.serves_ipv4 and fact.override not in WITHDRAWN for fact in facts
+    )
+    had_lost_ipv4 = stored.has_lost_ipv4 and not is_retried
     if part is not None:
         keys = {endpoint.key for endpoint in part.endpoints}
         own_facts = [fact for fact in infer_verdicts(facts) if fact.key in keys]
-        return select(
-            part, own_facts, stored.published, was_down=stored.is_down and not service.separate_families
-        )
+        return select(part, own_facts, stored.published, had_lost_ipv4=had_lost_ipv4)
 
-    selection = select(service, facts, stored.published, was_down=stored.is_down)
+    selection = select(service, facts, stored.published, had_lost_ipv4=had_lost_ipv4)
     return _with_host_names(stored, selection) if has_address_rows(stored) else selection
 
 

@@ -139,6 +139,7 @@ def evaluate_service(
         is_unsettled=after.is_unsettled if after.is_in_maintenance else _is_unsettled(after),
         is_down=selection.is_down,
         is_only_ipv4_down=selection.is_only_ipv4_down,
+        has_lost_ipv4=selection.has_lost_ipv4,
     )
     after = _end_needless_holds(draft, after)
     report_held_recoveries(draft, with_former_holds or service_state, after)

@@ -50,7 +50,9 @@ class Moment:
     ever_failed: frozenset[str] = frozenset()
     """The addresses that have been down without a drain, or in DNS while they were down."""
     crashed: frozenset[str] = frozenset()
-    """The addresses that have gone down in DNS, and have not been there since while they ran."""
+    """The addresses that have gone down in DNS, and have not served since."""
+    is_ipv4_lost: bool = False
+    """The IPv4 address has been down without a drain, and has not served since."""
 
     def apply(self, step: str, command: Command, **facts: frozenset[str]) -> "Moment":
         applied = TimedState(self.state, self.now_ms).try_(command, allow_empty=True)
@@ -60,8 +62,13 @@ class Moment:
 
         dead = {address for address in after.stopped if after.is_dead(address)}
         ever_failed = self.ever_failed | dead | (after.stopped & after.answer())
-        crashed = (self.crashed | (dead & self.answer())) - (after.answer() - after.stopped)
-        return replace(after, ever_failed=ever_failed, crashed=crashed)
+        crashed = frozenset(
+            address for address in self.crashed | (dead & self.answer()) if not after.serves(address)
+        )
+        is_ipv4_lost = (
+            self.is_ipv4_lost or ONE in dead | (after.stopped & after.answer())
+        ) and not after.serves(ONE)
+        return replace(after, ever_failed=ever_failed, crashed=crashed, is_ipv4_lost=is_ipv4_lost)
 
     def probe(self, address: str) -> "Moment":
         is_up = address not in self.stopped
@@ -100,8 +107,15 @@ class Moment:
     def describe(self) -> tuple[object, ...]:
         """Return all that decides how the services go on, which leaves out times and log indexes."""
         facts: list[object] = [self.drained, self.unprobed, self.ever_failed & {ONE}, self.crashed & {ONE}]
+        facts.append(self.is_ipv4_lost)
         for _, stored in sorted(self.state.services.items()):
-            facts += [stored.published, stored.unproven, stored.is_down, stored.is_only_ipv4_down]
+            facts += [
+                stored.published,
+                stored.unproven,
+                stored.is_down,
+                stored.is_only_ipv4_down,
+                stored.has_lost_ipv4,
+            ]
             for _, row in stored.endpoints:
                 facts += [row.verdict, row.is_new, row.has_failed, row.hold and row.hold.kind, len(row.changes)]
         return tuple(facts)
@@ -190,25 +204,47 @@ def check_dead_ipv4_is_an_outage(_: Moment, after: Moment) -> None:
         assert after.ipv4_answer() == (set(after.state.services[WWW].service.fallback_keys) or {ONE})
 
 
-def check_only_ipv4_ends_an_outage(before: Moment, after: Moment) -> None:
-    if before.is_down and ONE_V6 in after.answer() and ONE not in after.answer():
+def check_drain_ends_no_outage(before: Moment, after: Moment) -> None:
+    if before.state.services[WWW].is_only_ipv4_down and ONE_V6 in after.answer() and ONE not in after.answer():
         assert after.is_down
 
 
-def check_only_a_dead_address_starts_an_outage(before: Moment, after: Moment) -> None:
-    is_given_while_dead = ONE in after.stopped & after.answer()
-    if not before.is_down and after.serves(ONE_V6) and not after.is_dead(ONE) and not is_given_while_dead:
+def check_outage_returns_with_ipv6_alone(before: Moment, after: Moment) -> None:
+    if before.is_dead(ONE) and ONE in after.drained:
+        later = after if ONE_V6 in after.drained else after.drain_or_undrain(ONE_V6)
+        assert later.drain_or_undrain(ONE_V6).probe(ONE_V6).is_down
+
+
+def check_drain_starts_no_outage(_: Moment, after: Moment) -> None:
+    if after.serves(ONE_V6) and not after.is_ipv4_lost:
         assert not after.is_down
 
 
-def check_only_ipv4_replaces_the_fallback(before: Moment, after: Moment) -> None:
-    if FALLBACK in before.answer():
+def check_repaired_server_pages_nobody(_: Moment, after: Moment) -> None:
+    if after.drained == {ONE, ONE_V6} and not after.stopped:
+        undrained = after.apply("undrain both", ClearOverrides(endpoint_keys(ONE, ONE_V6)))
+        assert not undrained.is_down
+        assert not undrained.probe(ONE_V6).is_down
+
+
+def check_fallback_stays_until_ipv4_is_back(before: Moment, after: Moment) -> None:
+    if FALLBACK in before.answer() and (ONE not in after.drained or after.is_down):
         assert FALLBACK in after.answer() or after.serves(ONE)
 
 
 def check_fallback_needs_a_reason(before: Moment, after: Moment) -> None:
-    if FALLBACK not in before.answer() and ONE_V6 in after.answer() and not after.is_down:
+    """An outer service could not tell it from a healthy address, and would prefer it to a standby."""
+    is_waiting = FALLBACK in before.answer() and ONE in after.unprobed - after.drained
+    if ONE_V6 in after.answer() and not after.is_down and not is_waiting:
         assert FALLBACK not in after.answer()
+
+
+def check_outage_is_named_rightly(_: Moment, after: Moment) -> None:
+    is_only_ipv4_down = after.state.services[WWW].is_only_ipv4_down
+    if after.serves(ONE_V6):
+        assert is_only_ipv4_down == after.is_down
+    elif after.is_dead(ONE_V6) or ONE_V6 in after.drained:
+        assert not is_only_ipv4_down
 
 
 def check_pages(before: Moment, after: Moment) -> None:
@@ -217,22 +253,23 @@ def check_pages(before: Moment, after: Moment) -> None:
         assert after.has_event("service.down", service=to_text(WWW)) == after.is_down
 
 
-def check_outer_service_follows(before: Moment, after: Moment) -> None:
+def check_outer_service_follows(_: Moment, after: Moment) -> None:
     if after.is_down:
         assert after.answer(SHOP) == {SHOP_FALLBACK}
     elif after.ipv4_answer():
         assert after.answer(SHOP) == after.answer()
-    elif SHOP_FALLBACK in before.answer(SHOP):
-        assert SHOP_FALLBACK in after.answer(SHOP)
 
 
 IPV4_PROMISES = (
     check_drained_is_not_given,
     check_working_ipv4_is_given,
     check_dead_ipv4_is_an_outage,
-    check_only_ipv4_ends_an_outage,
-    check_only_a_dead_address_starts_an_outage,
-    check_only_ipv4_replaces_the_fallback,
+    check_drain_ends_no_outage,
+    check_outage_returns_with_ipv6_alone,
+    check_drain_starts_no_outage,
+    check_repaired_server_pages_nobody,
+    check_fallback_stays_until_ipv4_is_back,
+    check_outage_is_named_rightly,
     check_pages,
 )
 

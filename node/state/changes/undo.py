@@ -17,10 +17,11 @@ import msgspec
 from msgspec.structs import replace
 
 from node.health.selection import SERVICE_TYPES
-from node.health.service import Endpoint, Service, find_endpoint
+from node.health.service import Endpoint, HostName, Service, find_endpoint
 from node.state.all_kinds import KINDS
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.classes import CLASS, describe_key, find_class_rrset, iter_class_rrsets
+from node.state.apply.hosts import addresses_problem
 from node.state.apply.push_targets import TARGET
 from node.state.apply.sealed_tables import PUSH_TOKEN
 from node.state.apply.secondary_zones import SECONDARY_ZONE, catalog_of
@@ -422,13 +423,33 @@ def _undo_services(
             # What a limited client defined comes back limited, also if an administrator undoes.
             has_limited_check, limited = marks.get(change.key, (False, ()))
             builder.steps[-1] = replace(builder.steps[-1], is_limited=has_limited_check, limited=limited)
-        elif change.kind is OVERRIDE:
-            fqdn, address = change.key
-            if fqdn in services and find_endpoint(services[fqdn], address):
-                _undo_object(builder, change)
+        elif change.kind is OVERRIDE and change.key[0] in services:
+            _undo_override(builder, change, services[change.key[0]])
         elif change.kind is MAINTENANCE and change.key in services:
             _undo_object(builder, change)
     return services
+
+
+def _undo_override(builder: _ChangeBuilder, change: Change[Any], service: Service) -> None:
+    """Undo the change of an override, if its key can have one once the undo has given ``service`` its definition.
+
+    Besides the endpoints, that is any address if an endpoint is a host name, whose addresses may not be known yet.
+    """
+    key = change.key[1]
+    if not find_endpoint(service, key):
+        names = {endpoint.key for endpoint in service.endpoints if isinstance(endpoint.address, HostName)}
+        if not names or service.answer != "addresses" or addresses_problem((key,)):
+            return
+        stored = builder.state.services.get(service.fqdn)
+        if stored is not None and find_endpoint(stored.service, key):
+            # The undo removes this endpoint. Its override goes with it, unless a host name has the address too.
+            if not names <= stored.hosts.keys():
+                reason = "its present override stays if a restored host name has this address"
+                builder.keep(OVERRIDE.label, change.name, reason)
+                return
+            if not any(key in stored.hosts[name].addresses for name in names):
+                return
+    _undo_object(builder, change)
 
 
 def _why_name_stays(state: State, zone: Name, name: Name, index: int, restored: Container[Name] = ()) -> str:

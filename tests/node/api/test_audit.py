@@ -7,6 +7,7 @@ import pytest
 
 from node.api.v1 import audit
 from node.state.model.command_types import Delete, Put
+from node.zone.name import from_text
 from tests.support.api.fake_cluster import Api, FakeCluster
 from tests.support.api.forms import hidden
 from tests.support.api.pages import text
@@ -150,3 +151,62 @@ def test_pages(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     done = api.call("POST", path, data=hidden(preview))
     assert api.get(WWW).status_code == 200
     assert f'action="/undo/{api.cluster.state.index}"' in api.get(done.headers["location"]).text
+
+
+def undo(api: Api, index: int) -> Any:
+    reply = api.call("POST", f"/v1/audit/{index}/undo", json={})
+    assert reply.status_code == 200, reply.text
+    return reply.json()
+
+
+def drained(api: Api) -> list[str]:
+    return [key for key, _ in api.cluster.state.services[from_text("www.example.org")].overrides]
+
+
+def put_host_name(api: Api, *others: str, answer: str = "addresses") -> int:
+    """Give www a host name with the addresses 192.0.2.1 and 192.0.2.2."""
+    put(api, RECORD, rdatas=["192.0.2.1", "192.0.2.2"])
+    return put(api, WWW, healthcheck="none", endpoints=["a.example.org", *others], answer=answer)
+
+
+def test_undo_ends_the_drain_of_an_address_behind_a_host_name(api: Api) -> None:
+    put_host_name(api)
+    undo(api, put(api, f"{WWW}/endpoints/192.0.2.1/drain"))
+    assert drained(api) == []
+
+
+def test_undo_restores_the_drain_of_an_address_behind_a_host_name(api: Api) -> None:
+    put_host_name(api)
+    put(api, f"{WWW}/endpoints/192.0.2.1/drain")
+    undo(api, api.call("DELETE", WWW).json()["index"])
+    assert drained(api) == ["192.0.2.1"]
+
+
+@pytest.mark.parametrize("address", ["192.0.2.9", "192.0.2.1"], ids=["other", "also of the host name"])
+def test_undo_removes_a_drained_endpoint_beside_a_host_name(api: Api, address: str) -> None:
+    put_host_name(api)
+    paths = (f"{WWW}/endpoints/{address}", f"{WWW}/endpoints/{address}/drain")
+    operations = [{"method": "PUT", "path": path, "body": {}} for path in paths]
+    undo(api, api.call("POST", "/v1/batch", json={"operations": operations}).json()["index"])
+    assert drained(api) == []
+
+
+def test_undo_names_a_drain_that_a_restored_host_name_may_take_over(api: Api) -> None:
+    put_host_name(api)
+    body = {"healthcheck": "none", "endpoints": ["192.0.2.1", "192.0.2.9"]}
+    operations = [
+        {"method": "PUT", "path": WWW, "body": body},
+        {"method": "PUT", "path": f"{WWW}/endpoints/192.0.2.1/drain", "body": {}},
+    ]
+    rows = undo(api, api.call("POST", "/v1/batch", json={"operations": operations}).json()["index"])["changes"]
+    assert [row["name"] for row in rows if row["change"] == "left"] == ["www.example.org/192.0.2.1"]
+
+
+@pytest.mark.parametrize(("key", "answer"), [("b.example.org", "addresses"), ("192.0.2.1", "cname")])
+def test_undo_skips_a_drain_that_the_service_can_no_longer_have(api: Api, key: str, answer: str) -> None:
+    put(api, "/v1/zones/-/rrsets/b.example.org/A", rdatas=["192.0.2.3"])
+    put_host_name(api, "b.example.org")
+    put(api, f"{WWW}/endpoints/{key}/drain")
+    index = api.call("DELETE", f"{WWW}/endpoints/{key}/drain").json()["index"]
+    put_host_name(api, answer=answer)
+    assert undo(api, index)["changes"] == []

@@ -96,8 +96,12 @@ class _ChangeBuilder(RecordPlanBuilder):
         self.add("zone", format_name(name), old, new, pluralize(len(rrsets), "RRset") if rrsets else text)
         if after is None:
             self.steps.append(DeleteZone(name))
+        elif before is None:
+            self.steps.append(replace(after, if_index=0))
         else:
-            self.steps.append(replace(after, if_index=0 if before is None else None))
+            # Only the policy differs, as the other settings are undone as SOA and NS records. ``PutZone`` would
+            # write these records too, with their present values.
+            self.steps.append(SetZoneMetadata(name, (), serial_policy=after.serial_policy))
 
     def change_metadata(self, zone: Name, key: str, before: Values, after: Values) -> None:
         text = " -> ".join(", ".join(values) for values in (before, after) if values)

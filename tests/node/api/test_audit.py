@@ -6,9 +6,10 @@ from typing import Any
 import pytest
 
 from node.api.v1 import audit
+from node.state.changes.audit import zone_definition
 from node.state.model.command_types import Delete, Put
 from node.zone.name import from_text
-from tests.support.api.fake_cluster import Api, FakeCluster
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
 from tests.support.api.forms import hidden
 from tests.support.api.pages import text
 from tests.support.api.tokens import ADMIN, SECRET, bearer, body
@@ -210,3 +211,18 @@ def test_undo_skips_a_drain_that_the_service_can_no_longer_have(api: Api, key: s
     index = api.call("DELETE", f"{WWW}/endpoints/{key}/drain").json()["index"]
     put_host_name(api, answer=answer)
     assert undo(api, index)["changes"] == []
+
+
+def test_undo_restores_settings_that_changed_with_the_serial_policy(api: Api) -> None:
+    path = "/v1/zones/example.org"
+    before = zone_definition(api.cluster.state, ZONE)
+    undo(api, put(api, path, nameservers=["typo.example.net"], refresh_s=99, serial_policy="date"))
+    assert zone_definition(api.cluster.state, ZONE) == before
+
+
+def test_undo_of_a_serial_policy_leaves_the_primary_in_the_soa(api: Api) -> None:
+    index = put(api, "/v1/zones/example.org", nameservers=["ns1.example.org"], serial_policy="date")
+    soa = "/v1/zones/example.org/rrsets/example.org/SOA"
+    put(api, soa, rdatas=["hidden.example.net. host.example.org. 1 3600 600 604800 60"])
+    undo(api, index)
+    assert api.get(soa).json()["rdatas"][0].split()[0] == "hidden.example.net."

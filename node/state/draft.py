@@ -385,7 +385,7 @@ class Draft:
             return
         present = parent.get(zone.name, NS)
         is_missing = parent.name in self.state.signing and (present is None or present.disabled)
-        if is_missing or (before is not None and is_own_delegation(present, before)):
+        if is_missing or (before is not None and is_own_delegation(present, before.get(zone.name, NS))):
             marked = msgspec.structs.replace(servers, comments=DELEGATED)
             self.change_zone(parent, [Replacement(zone.name, CNAME, None), Replacement(zone.name, NS, marked)])
 
@@ -869,9 +869,11 @@ def _is_new_signature(replacement: Replacement) -> bool:
     return replacement.rrset is not None and replacement.type in GENERATED_TYPES
 
 
-def is_own_delegation(servers: RRset | None, zone: Zone) -> bool:
-    """Return whether the cluster wrote these NS records of the parent zone, and nobody changed them since."""
-    own = zone.get(zone.name, NS)
+def is_own_delegation(servers: RRset | None, own: RRset | None) -> bool:
+    """Return whether the cluster wrote these NS records of a parent zone, and they still equal the child's ``own``.
+
+    The comment alone does not tell, because it stays when somebody edits the records.
+    """
     return (
         servers is not None
         and own is not None

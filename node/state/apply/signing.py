@@ -35,7 +35,7 @@ import msgspec
 from node.state.apply.leases import UNLEASABLE_TYPES, describe_lease
 from node.state.apply.signing_time import advanced, set_back
 from node.state.apply.zones import zone_not_found
-from node.state.draft import DELEGATED, KEY_TTL, Draft
+from node.state.draft import KEY_TTL, Draft, is_own_delegation
 from node.state.former_records import longest_cached_s
 from node.state.model.command import decode_as
 from node.state.model.command_base import applies
@@ -137,12 +137,14 @@ def own_rrset(state: State, zone: Name, rrset: RRset) -> RRset | None:
 def is_kept(state: State, zone: Name, rrset: RRset) -> bool:
     """Return whether the cluster wrote this RRset for another of its zones, which resolvers could refuse without it.
 
-    These are NS and DS records, and signals of the first DS (RFC 9615).
+    These are NS and DS records, and signals of the first DS (RFC 9615). NS records are the operator's once their
+    servers differ from those of the child zone, or that zone is gone.
     """
     if rrset.type == DS:
         return rrset.name in state.whole.signing
     if rrset.type == NS:
-        return rrset.name != zone and DELEGATED in rrset.comment_texts
+        child = state.whole.zones.get(rrset.name)
+        return rrset.name != zone and child is not None and is_own_delegation(rrset, child.get(child.name, NS))
     return rrset.type in (CDS, CDNSKEY) and rrset.name.startswith(b"\x07_dsboot")
 
 

@@ -385,9 +385,9 @@ def _undelegate(draft: Draft, above: Zone, zone: Zone, *, was_signed: bool) -> N
 
     The NS would hide later records of the parent zone. With the DS, an unsigned zone of the same name would be bogus.
     """
-    is_ours = is_own_delegation(above.get(zone.name, NS), zone)  # else the zone may move to other servers
     types = []
-    if is_ours:
+    # A delegation that somebody has edited stays, as the zone may move to other servers.
+    if is_own_delegation(above.get(zone.name, NS), zone.get(zone.name, NS)):
         types = [NS, DS]
     elif was_signed:
         types = [DS]

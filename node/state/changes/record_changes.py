@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container, Iterator, Sequence
 from ipaddress import ip_address
-from itertools import chain, islice
+from itertools import islice
 
 import msgspec
 
@@ -45,15 +45,13 @@ class RecordPlanBuilder(PlanBuilder):
         self.managed: Container[Name] = {*state.services, *state.aliases}
         """Names whose addresses a service or ALIAS decides."""
 
-    def add_zone(self, zone: Zone, pairs: Sequence[Pair]) -> None:
-        """Add the changes of a zone, except for records that are managed automatically or cannot be edited."""
+    def add_zone(self, zone: Zone, pairs: Sequence[Pair], own: Container[Name] = ()) -> None:
+        """Add the changes of a zone, except for records that are managed automatically or cannot be edited.
+
+        ``own`` has the names whose NS and DS records are left to the cluster.
+        """
         changed: list[Pair] = []
         is_foreign = is_read_only(self.state, zone)
-        own = {
-            version.name
-            for version in chain.from_iterable(pairs)
-            if version and is_kept(self.state, zone.name, version)
-        }
         for before, after in pairs:
             rrset = before or after
             assert rrset is not None
@@ -98,7 +96,7 @@ def plan_change(
                     if after != rrset:
                         pairs.append((rrset, after))
         pairs.sort(key=lambda pair: (sort_key(pair[0].name), pair[0].type))
-        builder.add_zone(zone, pairs)
+        builder.add_zone(zone, pairs, {rrset.name for rrset, _ in pairs if is_kept(state, apex, rrset)})
     plan = builder.finish()
     if selected.type in (A, AAAA) and selected.rdata and rdata:
         # These come first, because a long preview is cut off. They are not in the digest, so that the user can edit

@@ -38,6 +38,7 @@ from node.state.changes.plan import Plan, TooManyDifferences, record_name
 from node.state.changes.plan_difference import PlanDifference, change_word
 from node.state.changes.record_changes import Pair, RecordPlanBuilder
 from node.state.changes.service_kinds import DEFAULTS, MAINTENANCE, OVERRIDE, SERVICE
+from node.state.draft import is_own_delegation
 from node.state.event_values import describe_changes
 from node.state.kinds import Change
 from node.state.model.class_types import ChangeClassRRset
@@ -64,6 +65,7 @@ from node.zone.rrset import (
     AAAA,
     ALIAS,
     GENERATED_TYPES,
+    NS,
     SOA,
     A,
     RRset,
@@ -80,6 +82,8 @@ from node.zone.zone import Zone, soa_with_serial
 
 T = TypeVar("T")
 Endpoints = tuple[Endpoint, ...]
+_FormerRRsets = dict[tuple[Name, Name, int], RRset | None]
+"""The RRsets that an entry changed, as they were before it, by zone, name and type."""
 
 
 class _ChangeBuilder(RecordPlanBuilder):
@@ -507,9 +511,10 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         if old is not None and new is not None:
             records[apex] = pairs  # the zone was only changed, so its records are merged below
 
+    former_rrsets = {(apex, *_key((was, now))): was for apex, was, now in changes.records}
     for apex in sorted(records, key=sort_key):
         if apex in state.zones:
-            _undo_records(builder, state.zones[apex], records[apex], index)
+            _undo_records(builder, state.zones[apex], records[apex], index, former_rrsets)
         else:
             builder.keep("zone", format_name(apex), "it has been deleted since")
 
@@ -540,15 +545,32 @@ def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:
     return soa_with_serial(rrset, serial) if rrset is not None and rrset.type == SOA else rrset
 
 
-def _undo_records(builder: _ChangeBuilder, zone: Zone, changes: list[Pair], index: int) -> None:
+def _follows_other_zone(state: State, zone: Zone, change: Pair, former: _FormerRRsets) -> bool:
+    """Return whether the cluster updates a changed RRset with another of its zones, so that undo need not.
+
+    For example, an entry gave a child zone other name servers, and the delegation followed. It follows the undo
+    too. But if somebody edited the delegation, in that entry or since, it is undone like any other record.
+    """
+    name, type_ = _key(change)
+    if type_ != NS:
+        return any(rrset is not None and is_kept(state, zone.name, rrset) for rrset in change)
+    before = change[0]
+    present = zone.get(name, NS)
+    has_followed = before is None or is_own_delegation(before, former.get((name, name, NS)))
+    return has_followed and (present is None or is_kept(state, zone.name, present))
+
+
+def _undo_records(
+    builder: _ChangeBuilder, zone: Zone, changes: list[Pair], index: int, former: _FormerRRsets
+) -> None:
     restored = {was.name for was, _ in changes if was is not None and was.type in SERVICE_TYPES}
     pairs: list[Pair] = []
     for change in changes:
         builder.pause()
-        before, after = (_with_serial(rrset, zone.serial) for rrset in change)
-        if any(rrset is not None and is_kept(builder.state, zone.name, rrset) for rrset in (before, after)):
-            continue  # the cluster updates it with the zone that it is for
+        if _follows_other_zone(builder.state, zone, change, former):
+            continue
 
+        before, after = (_with_serial(rrset, zone.serial) for rrset in change)
         name, type_ = _key((before, after))
         is_managed = type_ in SERVICE_TYPES and has_publisher(builder.state, name)
         present = None if is_managed else zone.get(name, type_)

@@ -1,0 +1,115 @@
+"""A delegation that the cluster wrote for a child zone is the operator's once it is edited."""
+
+import tomllib
+from typing import Any
+
+import pytest
+
+from node.state.changes.record_changes import RecordSelection, plan_change
+from node.zone.name import from_text
+from node.zone.rrset import NS
+from tests.support.api.dnssec import sign
+from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
+
+CHILD = "/v1/zones/lab.example.org"
+DELEGATION = "/v1/zones/example.org/rrsets/lab.example.org/NS"
+RIGHT = "ns1.example.net."
+OTHER = "other.example.net."
+THIRD = "third.example.net."
+
+
+@pytest.fixture(name="api")
+def _api(cluster: FakeCluster) -> Api:
+    api = Api(cluster)
+    api.call("DELETE", "/v1/push/knot")  # undo does not delete records that a push target may have had before
+    sign(cluster)
+    write(api, "PUT", CHILD, nameservers=[RIGHT])
+    return api
+
+
+def write(api: Api, method: str, path: str, **body: Any) -> int:
+    reply = api.call(method, path, json=body or None)
+    assert reply.is_success, reply.text
+    return int(reply.json()["index"])
+
+
+def undo(api: Api, index: int) -> list[str]:
+    """Undo a change, and return the names of what is left."""
+    reply = api.call("POST", f"/v1/audit/{index}/undo", json={})
+    assert reply.is_success, reply.text
+    return [row["name"] for row in reply.json()["changes"] if row["change"] == "left"]
+
+
+def servers(api: Api) -> list[str]:
+    return list(api.get(DELEGATION).json().get("rdatas", ()))
+
+
+def exported_servers(api: Api) -> list[str]:
+    parent = tomllib.loads(api.get("/v1/export").json()["text"])["zones"][0]
+    return [line.split()[4] for line in parent["records"].splitlines() if line.startswith("lab")]
+
+
+def test_undo_restores_an_edited_delegation_and_then_the_edit(api: Api) -> None:
+    undo(api, write(api, "PUT", DELEGATION, rdatas=[OTHER]))
+    assert servers(api) == [RIGHT]
+    undo(api, api.cluster.state.index)
+    assert servers(api) == [OTHER]
+
+
+def test_a_restored_delegation_follows_the_child_again(api: Api) -> None:
+    undo(api, write(api, "PUT", DELEGATION, rdatas=[OTHER]))
+    write(api, "PUT", CHILD, nameservers=[THIRD])
+    assert servers(api) == [THIRD]
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [(f"{CHILD}/rrsets/a.lab.example.org/A", {"rdatas": ["192.0.2.1"]}), (CHILD, {"nameservers": [THIRD]})],
+)
+def test_undo_restores_a_delegation_that_was_edited_together_with_the_child(
+    api: Api, path: str, body: Any
+) -> None:
+    operations = [
+        {"method": "PUT", "path": path, "body": body},
+        {"method": "PUT", "path": DELEGATION, "body": {"rdatas": [OTHER]}},
+    ]
+    undo(api, write(api, "POST", "/v1/batch", operations=operations))
+    assert servers(api) == [RIGHT]
+
+
+def test_a_delegation_follows_the_undo_of_its_child(api: Api) -> None:
+    assert undo(api, write(api, "PUT", CHILD, nameservers=[OTHER])) == []
+    assert servers(api) == [RIGHT]
+    assert undo(api, write(api, "DELETE", CHILD)) == []
+    assert servers(api) == [RIGHT]
+    assert undo(api, api.cluster.state.index) == []
+    assert servers(api) == []
+
+
+def test_undo_of_a_new_child_names_a_delegation_that_was_edited_since(api: Api) -> None:
+    index = api.cluster.state.index
+    write(api, "PUT", DELEGATION, rdatas=[OTHER])
+    assert undo(api, index) == ["lab.example.org NS"]
+    assert servers(api) == [OTHER]
+
+
+def test_undo_restores_a_delegation_whose_child_is_gone(api: Api) -> None:
+    write(api, "PUT", DELEGATION, rdatas=[OTHER])
+    write(api, "DELETE", CHILD)
+    undo(api, write(api, "DELETE", DELEGATION))
+    assert servers(api) == [OTHER]
+
+
+def test_the_export_has_a_delegation_once_it_is_edited(api: Api) -> None:
+    assert exported_servers(api) == []
+    write(api, "PUT", DELEGATION, rdatas=[OTHER])
+    assert exported_servers(api) == [OTHER]
+    write(api, "DELETE", CHILD)
+    assert exported_servers(api) == [OTHER]
+
+
+def test_a_bulk_change_can_repair_an_edited_delegation(api: Api) -> None:
+    write(api, "PUT", DELEGATION, rdatas=[OTHER])
+    selected = RecordSelection(ZONE, type=NS, rdata=from_text(OTHER))
+    plan = plan_change(api.cluster.state, selected, from_text(RIGHT), None, lambda: None)
+    assert [(row.change, row.name) for row in plan.differences] == [("changed", "lab.example.org NS")]

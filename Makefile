@@ -79,9 +79,10 @@ soak:  ## inject random faults into a real cluster for hours (as root); not part
 sim:  ## simulate clusters with random faults: make sim SEEDS=1000
 	PYTHONHASHSEED=0 $(PYTHON) scripts/sim.py --seeds $(SEEDS)
 
-fuzz:  ## send random packets, then give random input to every test that uses hypothesis
+fuzz:  ## send random packets, then give random input to every test that uses hypothesis, and to undo
 	$(PYTHON) scripts/fuzz.py
 	$(PYTHON) -m pytest -q -n $(WORKERS) -m hypothesis --hypothesis-profile fuzz --timeout 0 $(PYTEST_ARGS)
+	QDNS_UNDO_SEEDS=0-299 $(PYTHON) -m pytest -q -n $(WORKERS) tests/node/api/test_undo_generated.py $(PYTEST_ARGS)
 
 openapi:  ## test the API with requests generated from its OpenAPI description
 	QDNS_OPENAPI_PHASES=examples,coverage,fuzzing,stateful QDNS_OPENAPI_EXAMPLES=20 $(PYTHON) -m pytest -q -m live tests/node/api/test_schemathesis.py

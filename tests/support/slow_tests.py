@@ -43,6 +43,7 @@ RULE_TESTS = (
     "tests/node/api/test_starting.py::test_no_admin_without_token",
     "tests/node/api/test_tokens.py::",
     "tests/node/api/test_totp.py::test_code_works_once",
+    "tests/node/api/test_undo_generated.py::",
     "tests/node/api/test_users.py::",
     "tests/node/dashboard/test_oidc.py::",
     "tests/raft/storage/test_journal_power_loss.py::test_power_loss_keeps_what_a_start_has_read",
@@ -64,7 +65,10 @@ RULE_TESTS = (
     "tests/node/daemon/test_problem_monitor.py::",
     *(f"tests/visitors/test_model.py::test_promises_hold_after_every_step[{seed}]" for seed in range(4)),
 )
-"""The beginnings of the IDs of tests that are never slow: they guard answers, failover, access, alerts and pushes."""
+"""The beginnings of the IDs of tests that are never slow.
+
+They guard answers, failover, access, alerts, pushes and undo.
+"""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

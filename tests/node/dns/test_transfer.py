@@ -20,13 +20,14 @@ from node.dns.query_types import QueryClient, Send
 from node.dns.respond import respond
 from node.dns.server.dns_server import DnsServer, DnsSettings
 from node.dns.server.tcp import StreamSettings
-from node.dns.transfer import axfr, ixfr
+from node.dns.transfer import ixfr
 from node.zone.name import Name, from_text, to_text
 from node.zone.rrset import SOA, TXT, A, make_rrset, rdata_to_text, type_to_text
 from node.zone.zone import Replacement, Zone, new_zone, with_changes
 from tests.support.dns.log import KEYS, ZONE, Log
 from tests.support.dns.server import read_frame, serve
 from tests.support.dns.tsig import dnspython_key
+from tests.support.dns.zone_transfers import secondary_records, transfer_in_memory
 from tests.support.dns.zones import UDP, query
 
 OPEN = Access(transfer_keys=frozenset({from_text("xfr")}), transfer_networks=Access().transfer_networks)
@@ -45,32 +46,6 @@ def zone_records(zone: Zone) -> set[tuple[str, str, int, str]]:
         if not rrset.disabled
         for rdata in rrset.rdatas
     }
-
-
-def secondary_records(zone: dns.zone.Zone) -> set[tuple[str, str, int, str]]:
-    return {
-        (str(name), dns.rdatatype.to_text(rdata.rdtype), ttl, rdata.to_text())
-        for name, ttl, rdata in zone.iterate_rdatas()
-    }
-
-
-def transfer(zone: Zone, secondary: dns.zone.Zone, serial: int | None, limit: int = 700) -> None:
-    """Transfer the zone to dnspython's, by IXFR from a serial or by AXFR."""
-    type_ = dns.rdatatype.AXFR if serial is None else dns.rdatatype.IXFR
-    request = dns.message.make_query("example.", type_)
-    parsed = parse(request.to_wire())
-    assert parsed is not None
-    soa = zone.get(zone.name, SOA)
-    assert soa is not None
-    messages = axfr(parsed, zone, soa, limit) if serial is None else ixfr(parsed, zone, soa, serial, limit)
-    inbound = dns.xfr.Inbound(secondary, type_, serial)
-    done = False
-    with inbound:
-        for data in messages:
-            assert not done, "messages follow the end"
-            assert len(data) <= limit
-            done = inbound.process_message(dns.message.from_wire(data, xfr=True, one_rr_per_rrset=True))
-    assert done, "the transfer has no end"
 
 
 CHANGES = st.lists(
@@ -109,9 +84,9 @@ def test_ixfr_and_axfr_give_same_zone(steps: list[list[tuple[Name, int, bool, in
         versions.append(changed(versions[-1], changes, number + 2))
     secondary = dns.zone.Zone("example.", relativize=False)
     first_version = versions[min(first, len(versions) - 1)]
-    transfer(first_version, secondary, None)
+    transfer_in_memory(first_version, secondary, None)
     assert zone_records(first_version) == secondary_records(secondary)
-    transfer(versions[-1], secondary, first_version.serial)
+    transfer_in_memory(versions[-1], secondary, first_version.serial)
     assert zone_records(versions[-1]) == secondary_records(secondary)
 
 
@@ -119,8 +94,8 @@ def test_ixfr_from_unknown_serial_sends_whole_zone() -> None:
     """RFC 1995 section 4."""
     zone = new_zone(ZONE, [SOA_RRSET, make_rrset(NAMES[0], A, 5, [address(1)])], 1, 100)
     secondary = dns.zone.Zone("example.", relativize=False)
-    transfer(new_zone(ZONE, [SOA_RRSET], 1, 3), secondary, None)
-    transfer(zone, secondary, 3)
+    transfer_in_memory(new_zone(ZONE, [SOA_RRSET], 1, 3), secondary, None)
+    transfer_in_memory(zone, secondary, 3)
     assert zone_records(zone) == secondary_records(secondary)
 
 

@@ -82,8 +82,6 @@ from node.zone.zone import Zone, soa_with_serial
 
 T = TypeVar("T")
 Endpoints = tuple[Endpoint, ...]
-_FormerRRsets = dict[tuple[Name, Name, int], RRset | None]
-"""The RRsets that an entry changed, as they were before it, by zone, name and type."""
 
 
 class _ChangeBuilder(RecordPlanBuilder):
@@ -511,10 +509,10 @@ def _undo_zones(builder: _ChangeBuilder, changes: AuditedChanges, index: int, wi
         if old is not None and new is not None:
             records[apex] = pairs  # the zone was only changed, so its records are merged below
 
-    former_rrsets = {(apex, *_key((was, now))): was for apex, was, now in changes.records}
+    followed = _find_followed_delegations(changes)
     for apex in sorted(records, key=sort_key):
         if apex in state.zones:
-            _undo_records(builder, state.zones[apex], records[apex], index, former_rrsets)
+            _undo_records(builder, state.zones[apex], records[apex], index, followed)
         else:
             builder.keep("zone", format_name(apex), "it has been deleted since")
 
@@ -545,29 +543,41 @@ def _with_serial(rrset: RRset | None, serial: int) -> RRset | None:
     return soa_with_serial(rrset, serial) if rrset is not None and rrset.type == SOA else rrset
 
 
-def _follows_other_zone(state: State, zone: Zone, change: Pair, former: _FormerRRsets) -> bool:
+def _find_followed_delegations(changes: AuditedChanges) -> set[RRset]:
+    """Return the former versions of those delegations that the cluster changed together with their child zones."""
+    former = [(apex, was) for apex, was, _ in changes.records if was is not None and was.type == NS]
+    servers = {apex: was for apex, was in former if was.name == apex}
+    # The log lacks the records of a secondary zone, so the comment of its delegation must do.
+    secondary = {change.key for change in object_changes(changes) if change.kind is SECONDARY_ZONE}
+    return {
+        was
+        for _, was in former
+        if is_own_delegation(was, was if was.name in secondary else servers.get(was.name))
+    }
+
+
+def _follows_other_zone(state: State, zone: Zone, change: Pair, followed: set[RRset]) -> bool:
     """Return whether the cluster updates a changed RRset with another of its zones, so that undo need not.
 
     For example, an entry gave a child zone other name servers, and the delegation followed. It follows the undo
-    too. But if somebody edited the delegation, in that entry or since, it is undone like any other record.
+    too. But if somebody edited the delegation in that entry, it is undone like any other record.
     """
-    name, type_ = _key(change)
-    if type_ != NS:
-        return any(rrset is not None and is_kept(state, zone.name, rrset) for rrset in change)
     before = change[0]
-    present = zone.get(name, NS)
-    has_followed = before is None or is_own_delegation(before, former.get((name, name, NS)))
-    return has_followed and (present is None or is_kept(state, zone.name, present))
+    rrset = _any_version(change)
+    if rrset.type != NS:
+        return is_kept(state, zone.name, rrset)
+    present = zone.get(rrset.name, NS)
+    return (before is None or before in followed) and (present is None or is_kept(state, zone.name, present))
 
 
 def _undo_records(
-    builder: _ChangeBuilder, zone: Zone, changes: list[Pair], index: int, former: _FormerRRsets
+    builder: _ChangeBuilder, zone: Zone, changes: list[Pair], index: int, followed: set[RRset]
 ) -> None:
     restored = {was.name for was, _ in changes if was is not None and was.type in SERVICE_TYPES}
     pairs: list[Pair] = []
     for change in changes:
         builder.pause()
-        if _follows_other_zone(builder.state, zone, change, former):
+        if _follows_other_zone(builder.state, zone, change, followed):
             continue
 
         before, after = (_with_serial(rrset, zone.serial) for rrset in change)
@@ -575,7 +585,9 @@ def _undo_records(
         is_managed = type_ in SERVICE_TYPES and has_publisher(builder.state, name)
         present = None if is_managed else zone.get(name, type_)
         present = present and written_rrset(present)
-        undone = _undone_rrset(before, after, present)
+        # A delegation that only followed, and was edited since, may lead to the zone's new home.
+        is_moved = before in followed and present != after
+        undone = present if is_moved else _undone_rrset(before, after, present)
 
         is_deleted = present is not None and undone is None
         # A name with a service or ALIAS stays when it loses other records.
@@ -592,9 +604,14 @@ def _undo_records(
     builder.add_zone(zone, pairs)
 
 
-def _key(pair: Pair) -> tuple[Name, int]:
+def _any_version(pair: Pair) -> RRset:
     rrset = pair[0] or pair[1]
     assert rrset is not None
+    return rrset
+
+
+def _key(pair: Pair) -> tuple[Name, int]:
+    rrset = _any_version(pair)
     return rrset.name, rrset.type
 
 

@@ -18,7 +18,7 @@ from node.imports.errors import ImportRefused
 from node.imports.keys import without_signatures
 from node.imports.name_servers import with_nameservers
 from node.state.apply.quotas import find_excess, zone_size
-from node.state.apply.signing import find_own_rrset, is_kept
+from node.state.apply.signing import find_own_rrset, is_needed
 from node.state.changes.staging import PART_BYTES, PART_CHANGES, change_bytes, change_weight, stage_changes
 from node.state.memory import MEMORY_HINT, SIGNED_FACTOR, MemoryUse, data_bytes, rrsets_bytes, zone_bytes
 from node.state.model.command import ChangeZone, Command, CommitImport, PutZone, StageImport, ZoneSettings
@@ -447,7 +447,9 @@ def describe_shadowed(rrset: RRset) -> str:
 
 def _kept_rrsets(state: State, zone: Zone, given: tuple[RRset, ...]) -> list[RRset]:
     """Return the RRsets that the file lacks and the cluster needs for its signed zones."""
-    kept = [rrset for rrset in zone.iter_rrsets() if is_kept(state, zone.name, rrset)] if state.signing else []
+    kept = (
+        [rrset for rrset in zone.iter_rrsets() if is_needed(state, zone.name, rrset)] if state.signing else []
+    )
     places = {(rrset.name, rrset.type) for rrset in given} if kept else set()
     return [rrset for rrset in kept if (rrset.name, rrset.type) not in places]
 

@@ -35,7 +35,7 @@ import msgspec
 from node.state.apply.leases import UNLEASABLE_TYPES, describe_lease
 from node.state.apply.signing_time import advanced, set_back
 from node.state.apply.zones import zone_not_found
-from node.state.draft import KEY_TTL, Draft, is_own_delegation
+from node.state.draft import DELEGATED, KEY_TTL, Draft, is_own_delegation
 from node.state.former_records import longest_cached_s
 from node.state.model.command import decode_as
 from node.state.model.command_base import applies
@@ -146,6 +146,16 @@ def is_kept(state: State, zone: Name, rrset: RRset) -> bool:
         child = state.whole.zones.get(rrset.name)
         return rrset.name != zone and child is not None and is_own_delegation(rrset, child.get(child.name, NS))
     return rrset.type in (CDS, CDNSKEY) and rrset.name.startswith(b"\x07_dsboot")
+
+
+def is_needed(state: State, zone: Name, rrset: RRset) -> bool:
+    """Return whether an RRset stays if a file lacks it: it ``is_kept``, or is the edited delegation of a child zone.
+
+    A file from before the edit would otherwise cut off the child, or be refused.
+    """
+    if rrset.type == NS:
+        return rrset.name != zone and rrset.name in state.whole.zones and DELEGATED in rrset.comment_texts
+    return is_kept(state, zone, rrset)
 
 
 def own_rrsets(state: State, zone: Zone, name: Name) -> tuple[RRset, ...]:

@@ -27,7 +27,7 @@ from node.state import kinds
 from node.state.all_kinds import FILE_KINDS, KINDS, read_command
 from node.state.apply.classes import CLASS, class_uses, describe_key, find_class_rrset
 from node.state.apply.secondary_zones import SECONDARY_ZONE
-from node.state.apply.signing import is_kept, own_rrset
+from node.state.apply.signing import is_kept, is_needed, own_rrset
 from node.state.changes.plan_difference import Definition, PlanDifference, make_difference
 from node.state.changes.service_kinds import DEFAULTS, DEFAULTS_KEY, SERVICE
 from node.state.event_values import describe_changes
@@ -474,7 +474,11 @@ def _list_unnamed(
     gone = []
     for rrset in zone.iter_rrsets():
         builder.pause()
-        if (rrset.name, rrset.type) in given or not is_from_operator(builder, zone.name, rrset):
+        if (
+            (rrset.name, rrset.type) in given
+            or not is_from_operator(builder, zone.name, rrset)
+            or is_needed(builder.state, zone.name, rrset)
+        ):
             continue
         if ignore.covers(rrset.name, rrset.type):
             builder.ignored_count += 1

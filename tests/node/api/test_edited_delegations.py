@@ -1,16 +1,24 @@
 """A delegation that the cluster wrote for a child zone is the operator's once it is edited."""
 
+import re
 import tomllib
 from typing import Any
 
 import pytest
 
+from node.config.reader import loads
+from node.state.apply.secondary_zones import SECONDARY_ZONE
+from node.state.changes.plan import DesiredState, encode
 from node.state.changes.record_changes import RecordSelection, plan_change
+from node.state.model.command_types import PutRRset
+from node.state.model.secondary_types import FinishRefresh, SecondaryZone
 from node.zone.name import from_text
 from node.zone.rrset import NS
 from tests.support.api.dnssec import sign
 from tests.support.api.fake_cluster import ZONE, Api, FakeCluster
+from tests.support.state.machine import rrset
 
+LAB = from_text("lab.example.org")
 CHILD = "/v1/zones/lab.example.org"
 DELEGATION = "/v1/zones/example.org/rrsets/lab.example.org/NS"
 RIGHT = "ns1.example.net."
@@ -113,3 +121,44 @@ def test_a_bulk_change_can_repair_an_edited_delegation(api: Api) -> None:
     selected = RecordSelection(ZONE, type=NS, rdata=from_text(OTHER))
     plan = plan_change(api.cluster.state, selected, from_text(RIGHT), None, lambda: None)
     assert [(row.change, row.name) for row in plan.differences] == [("changed", "lab.example.org NS")]
+
+
+def test_undo_does_not_point_a_moved_delegation_at_the_old_servers(api: Api) -> None:
+    index = write(api, "PUT", CHILD, nameservers=[OTHER])
+    write(api, "PUT", DELEGATION, rdatas=[OTHER, THIRD])
+    assert undo(api, index) == ["lab.example.org NS"]
+    assert servers(api) == [OTHER, THIRD]
+
+
+def test_the_delegation_of_a_restored_secondary_zone_follows_it(api: Api) -> None:
+    def transfer(server: str) -> None:
+        soa = rrset("lab", "SOA", "ns1 host 5 3600 600 86400 60")
+        changes = PutRRset(soa), PutRRset(rrset("lab", "NS", server))
+        api.cluster.do(
+            FinishRefresh(LAB, api.cluster.state.index, api.cluster.state.zones[LAB].serial, 5, changes)
+        )
+
+    write(api, "DELETE", CHILD)
+    api.cluster.do(SECONDARY_ZONE.put(SecondaryZone(LAB, ("192.0.2.53:53",))))
+    transfer(OTHER)
+    undo(api, write(api, "DELETE", CHILD))
+    transfer(THIRD)
+    assert servers(api) == [THIRD]
+
+
+def test_files_from_before_the_edit_leave_the_delegation(api: Api) -> None:
+    write(
+        api,
+        "PUT",
+        "/v1/zones/example.org/rrsets/note.example.org/TXT",
+        rdatas=["a file without records manages none"],
+    )
+    export = api.get("/v1/export").json()["text"]
+    zone_file = re.sub(r"(?m)^(lab|.*(RRSIG|NSEC)).*", "", api.get("/v1/zones/example.org/file").text)
+    write(api, "PUT", DELEGATION, rdatas=[OTHER])
+
+    config = loads(export)
+    desired = DesiredState(config.zones, config.services, config.objects)
+    assert api.call("POST", "/v1/plan", content=encode(desired)).json()["changes"] == []
+    api.put("/v1/zones/example.org/file", content=zone_file).raise_for_status()
+    assert servers(api) == [OTHER]

@@ -63,8 +63,6 @@ async def _run_until_up(
     addresses: tuple[str, ...], last_passed: str, run: Callable[[str], Awaitable[ProbeResult]]
 ) -> dict[str, ProbeResult]:
     """Return the results so far by address. A healthy name costs one connection, however many addresses it has."""
-    if len(addresses) == 1:
-        return {addresses[0]: await run(addresses[0])}
     tasks: dict[str, asyncio.Future[ProbeResult]] = {}
     try:
         if last_passed in addresses:

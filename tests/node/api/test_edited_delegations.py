@@ -147,12 +147,8 @@ def test_the_delegation_of_a_restored_secondary_zone_follows_it(api: Api) -> Non
 
 
 def test_files_from_before_the_edit_leave_the_delegation(api: Api) -> None:
-    write(
-        api,
-        "PUT",
-        "/v1/zones/example.org/rrsets/note.example.org/TXT",
-        rdatas=["a file without records manages none"],
-    )
+    # A file without any record for a zone does not manage its records.
+    write(api, "PUT", "/v1/zones/example.org/rrsets/note.example.org/TXT", rdatas=["text"])
     export = api.get("/v1/export").json()["text"]
     zone_file = re.sub(r"(?m)^(lab|.*(RRSIG|NSEC)).*", "", api.get("/v1/zones/example.org/file").text)
     write(api, "PUT", DELEGATION, rdatas=[OTHER])

@@ -146,6 +146,8 @@ def iter_service_warnings(state: State, command: Command, index: int) -> Iterato
     for step in steps:
         if isinstance(step, SetOverrides | ClearOverrides):
             yield from _iter_override_warnings(state, step)
+        if isinstance(step, ClearOverrides):
+            yield from _iter_waiting_warnings(state, step)
         if isinstance(step, SetOverrides) and step.kind != "up":
             # It is allowed to drain the last IPv4 endpoint while an IPv6 one is healthy, but most clients then fail.
             for stored in filter(None, map(state.services.get, dict.fromkeys(step.own_services()))):
@@ -277,6 +279,18 @@ def _iter_override_warnings(state: State, command: SetOverrides | ClearOverrides
                     f"{format_name(fqdn)}: {address} stays {OVERRIDE_TEXTS[override.kind]}, "
                     f"as its host name {health.host} is"
                 )
+
+
+def _iter_waiting_warnings(state: State, command: ClearOverrides) -> Iterator[str]:
+    """Warn of endpoints that do not return when their override ends, because they wait for a manual failback."""
+    for key in command.endpoints:
+        stored = state.services.get(key.fqdn)
+        if stored is None or stored.service.failback.kind != "manual" or key.address in stored.published:
+            continue
+        rows = (row for address, row in stored.endpoints if key.address in (address, row.host))
+        if any(row.is_waiting or row.has_failed for row in rows):
+            place = f"{format_name(key.fqdn)}/{key.address}"
+            yield f"{place} has failed, so it waits for you; when it is up, run: qdns endpoint failback {place}"
 
 
 def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:

@@ -236,3 +236,25 @@ def test_fallback_can_be_cleared(run_commands: RunCommands, cluster: FakeCluster
     assert [result.code for result in results] == [0, 0]
     assert service.when_down == "auto"
     assert service.fallback == ()
+
+
+@pytest.mark.parametrize(
+    ("failback", "has_crashed", "is_told"),
+    [("manual", True, True), ("manual", False, False), ("auto", True, False)],
+)
+@pytest.mark.parametrize("endpoint", [NYC, FAR])
+def test_undrain_says_that_a_crashed_server_waits(
+    run_commands: RunCommands,
+    cluster: FakeCluster,
+    endpoint: str,
+    failback: str,
+    has_crashed: bool,
+    is_told: bool,
+) -> None:
+    run_commands(f"service set {NAME} --failback {failback}")
+    cluster.vote(FAR, not has_crashed, fqdn=FQDN)
+    _, undrained = run_commands(f"endpoint drain {NAME}/{endpoint}", f"endpoint undrain {NAME}/{endpoint}")
+    assert (f"run: qdns endpoint failback {NAME}/{endpoint}" in undrained.err) == is_told
+
+    cluster.vote(FAR, True, fqdn=FQDN)
+    assert (FAR not in answer(cluster)) == is_told

@@ -115,9 +115,15 @@ def report_service(draft: Draft, before: ServiceState, after: ServiceState) -> N
     if after.is_down and (has_widened or not before.is_down):
         _report_down(draft, after, **maintenance_values(after))
     elif before.is_down and not after.is_down:
-        # An outage for IPv4 also ends when its dead addresses are removed, which is no recovery.
-        lacks_ipv4 = before.is_only_ipv4_down and all(is_ipv6(str(value)) for value in record_values(after))
-        draft.add_event("service.up", text, service=text, cause="no_ipv4" if lacks_ipv4 else "")
+        draft.add_event("service.up", text, service=text, cause=_why_outage_ended(before, after))
+
+
+def _why_outage_ended(before: ServiceState, after: ServiceState) -> str:
+    """Return the cause if the dead endpoints were only drained or removed; an empty text for a recovery."""
+    if not current_selection(after).counted:
+        return "unused"
+    lacks_ipv4 = before.is_only_ipv4_down and all(is_ipv6(str(value)) for value in record_values(after))
+    return "no_ipv4" if lacks_ipv4 else ""
 
 
 def report_lasting_outage(draft: Draft, before: ServiceState) -> None:

@@ -290,7 +290,11 @@ def unless_ipv4(text: str, ipv4_text: str) -> Template:
 
 def outage_end(text: str, prefix: str = "") -> Template:
     """Return the template for the end of an outage: ``text`` for a recovery, otherwise ``prefix`` and the cause."""
-    causes = {"removed": prefix + _DELETED, "no_ipv4": prefix + "no IPv4 endpoint is in use any more"}
+    causes = {
+        "removed": prefix + _DELETED,
+        "unused": prefix + "no endpoint is in use any more",
+        "no_ipv4": prefix + "no IPv4 endpoint is in use any more",
+    }
     return lambda values: fill(causes.get(values.get("cause", ""), text), values)
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from node.health.endpoint_texts import endpoint_label
-from node.state.endpoints import current_selection, drained_keys, endpoint_names
+from node.state.endpoints import drained_keys, endpoint_names
 from node.state.event_values import format_some
 from node.state.state import Event, EventValues, ServiceState, State
 from node.state.texts.events import STILL_DOWN, event_text, name_problem, with_endpoint, with_subject
@@ -72,12 +72,8 @@ def _subject_and_statement(
     if event.kind.endswith(_PLAIN_KINDS) and text != kind_words:
         text = f"{kind_words} ({text})"
 
-    # An outage also ends when its last endpoint is drained, and fail-open may outlast it.
-    if event.kind == "service.up" and stored is not None:
-        if not current_selection(stored).counted:
-            text = "no endpoint is in use any more"
-        elif stored.fail_open:
-            text += ", but failed ones stay published"
+    if event.kind == "service.up" and stored is not None and stored.fail_open:  # it may outlast an outage
+        text += ", but failed ones stay published"
     return event.subject.removesuffix("."), text
 
 

@@ -16,6 +16,7 @@ from node.state.model.command import ChangeZone, PutService, PutZone, ZoneSettin
 from node.state.model.command_types import PutRRset, SetOverrides, WithdrawnVote, WithdrawVotes
 from node.state.service_explanation import explain_service
 from node.state.state import ServiceState, newest_events, record_values
+from node.state.texts.events import event_text
 from node.state.texts.titles import write_title
 from node.zone.name import from_text
 from node.zone.rrset import AAAA, A, make_rrset
@@ -142,6 +143,14 @@ def test_removal_of_the_dead_ipv4_address_is_not_called_a_recovery() -> None:
 
     cluster.do(PutService(replace(stored(cluster).service, endpoints=(Endpoint(IpAddress(ONE_V6)),))))
     assert outage_titles(cluster) == [DOWN_FOR_IPV4, "no IPv4 endpoint is in use any more"]
+
+
+def test_drain_of_all_endpoints_is_not_called_a_recovery() -> None:
+    cluster = make_cluster((ONE, ONE_V6), **WITH_FALLBACK)
+    cluster.cast(ONE, False)
+    cluster.do(drain(ONE, ONE_V6))
+    event = next(event for event in newest_events(cluster.state) if event.kind == "service.up")
+    assert event_text(event) == "no endpoint is in use any more"
 
 
 def test_merged_problem_says_that_only_ipv4_is_down() -> None:

@@ -580,7 +580,7 @@ def _without(endpoints: Endpoints, keys: Collection[str]) -> Endpoints:
 
 
 def _in_family(endpoints: Endpoints, family: AddressFamily) -> Endpoints:
-    return [endpoint for endpoint in endpoints if endpoint.family == family]
+    return [endpoint for endpoint in endpoints if is_ipv6(endpoint.key) == (family == "IPv6")]
 
 
 def _has_ipv4(endpoints: Iterable[EndpointFacts]) -> bool:

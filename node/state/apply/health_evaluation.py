@@ -357,7 +357,14 @@ def _update_row(
 ) -> EndpointState:
     """Return a row with its new verdict, and with all that follows from it."""
     state = _update_verdict(draft, service_state, endpoint, state, sites)
-    return _with_acceptance(_await_failback(draft, service_state, endpoint.key, state))
+    if state.verdict == "down":
+        if not state.is_blind and endpoint.key in service_state.published:
+            state = msgspec.structs.replace(state, has_failed=True)  # even if this is its first verdict
+        return _with_acceptance(state)
+
+    if state.has_failed and state.verdict == "up" and not state.is_flapping:
+        state = _await_failback(draft, service_state, endpoint.key, state)
+    return msgspec.structs.replace(state, accepts_connections=False)
 
 
 def _update_verdict(
@@ -447,13 +454,11 @@ def _confirm_outage(
 
 
 def _with_acceptance(state: EndpointState) -> EndpointState:
-    """Return an endpoint with the ``accepts_connections`` that follows from its verdict and its votes."""
-    if state.verdict != "down":
-        accepts = False
-    elif acceptances := [vote.accepts_connections for _, vote in state.votes if not vote.up]:
-        accepts = 2 * acceptances.count(True) >= len(acceptances)  # at least half of the down votes
-    else:
+    """Return an endpoint that is down with the ``accepts_connections`` that follows from its votes."""
+    acceptances = [vote.accepts_connections for _, vote in state.votes if not vote.up]
+    if not acceptances:
         return state
+    accepts = 2 * acceptances.count(True) >= len(acceptances)  # at least half of the down votes
     return msgspec.structs.replace(state, accepts_connections=accepts)
 
 
@@ -530,16 +535,11 @@ def _update_hold(
 
 
 def _await_failback(draft: Draft, service_state: ServiceState, key: str, state: EndpointState) -> EndpointState:
-    """Rule 4: remember a failure until the endpoint is up and steady, and then let it wait for a manual failback.
+    """Rule 4: let an endpoint that has failed, and is up and steady again, wait for a manual failback.
 
     For example, a primary crashes, and is drained for the repair. ``_update_hold`` ignores its recovery, as it does the
     reboot of any drained server. Without a hold, the end of the drain would send the visitors back.
     """
-    if state.verdict == "down" and not state.is_blind and key in service_state.published:
-        return msgspec.structs.replace(state, has_failed=True)  # even if this is its first verdict
-    if not state.has_failed or state.verdict != "up" or state.is_flapping:
-        return state
-
     hold = state.hold
     if hold is None and service_state.service.failback.kind == "manual" and key not in service_state.published:
         hold = Hold("failback", draft.index, draft.entry.at_ms)
@@ -559,7 +559,10 @@ def _end_needless_holds(draft: Draft, service_state: ServiceState) -> ServiceSta
     published_anyway = [
         address
         for address, state in service_state.endpoints
-        if state.is_waiting and state.verdict == "up" and address in service_state.published
+        if state.hold is not None
+        and state.hold.kind == "failback"
+        and state.verdict == "up"
+        and address in service_state.published
     ]
     if not published_anyway or service_state.is_blind:  # the better endpoint may never have failed
         return service_state

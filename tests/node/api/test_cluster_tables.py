@@ -28,7 +28,7 @@ from node.zone.rrset import A
 from tests.support.api.cluster_tables import Node
 from tests.support.api.fake_cluster import SEED, FakeCluster
 from tests.support.api.forms import fields as form_fields
-from tests.support.api.forms import send
+from tests.support.api.forms import hidden, send
 from tests.support.api.tokens import bearer, digest_of
 from tests.support.push.scripted_server import ScriptedServer, reply
 
@@ -308,7 +308,8 @@ def test_undo_restores_secrets(
 def test_former_tsig_keys_are_gone(cluster: FakeCluster) -> None:
     node = Node(cluster)
     api = node.api(cluster)
-    assert send(api, f"/undo/{api.put('/v1/tsig/dyn', json=KEY).json()['index']}").status_code == 303
+    undo = f"/undo/{api.put('/v1/tsig/dyn', json=KEY).json()['index']}"
+    assert api.call("POST", undo, data=hidden(api.get(undo))).status_code == 303
     assert node.pusher.settings.tsig == {}
     api.put("/v1/tsig/dyn", json=KEY)
     sealed = cluster.state.tsig_keys["dyn"].spec.sealed

@@ -68,6 +68,11 @@ class Pair:
         asyncio.run(run())
         return self.ours.state.secondary_zones[zone]
 
+    def replace_primary(self, *commands: Command) -> None:
+        """Put a new server in the primary's place. It does not know the serials of the old one."""
+        self.primary = seeded()
+        accept(self.primary, *commands)
+
     def follow(self, catalog: Name) -> SecondaryState:
         accept(self.ours, SECONDARY_ZONE.put(replace(self.source, name=catalog, is_catalog=True)))
         return self.refresh(catalog)

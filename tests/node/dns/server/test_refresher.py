@@ -74,11 +74,11 @@ def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None
 
 def test_differences_that_do_not_fit_cause_axfr_and_older_serials_need_force(pair: Pair) -> None:
     other = PutZone(SHOP, SETTINGS, tuple(put(f"x{each}").rrset for each in range(20)))
-    accept(pair.primary, DeleteZone(SHOP), other, ChangeZone(SHOP, (put("x1", "b"),)))
+    pair.replace_primary(other, ChangeZone(SHOP, (put("x1", "b"),)))
     pair.refresh()
     assert pair.is_equal() is True
     assert pair.types == ["IXFR", "AXFR"]
-    accept(pair.primary, DeleteZone(SHOP), other)
+    pair.replace_primary(other)
     assert "serial 1 is older" in pair.refresh().problem
     accept(pair.ours, RequestRefresh((SHOP,), force=True))
     assert pair.refresh().problem == ""

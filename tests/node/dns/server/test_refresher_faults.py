@@ -17,7 +17,7 @@ from node.dns.server.transfer_client import IncomingTransfer, TransferFailed, Un
 from node.state.apply.catalogs import CATALOG
 from node.state.apply.secondary_zones import SECONDARY_ZONE, member_problem
 from node.state.changes.plan import DesiredState, make_plan
-from node.state.model.command import ChangeZone, DeleteZone, PutZone
+from node.state.model.command import ChangeZone, PutZone
 from node.state.model.command_types import PutRRset
 from node.state.model.secondary_types import RequestRefresh
 from node.zone.catalog import Catalog
@@ -59,7 +59,7 @@ def test_failed_transfer_leaves_no_copy(pair: Pair) -> None:
 def test_expired_zone_takes_any_serial(pair: Pair) -> None:
     accept(pair.primary, ChangeZone(SHOP, (put("new"),)))
     pair.refresh()
-    accept(pair.primary, DeleteZone(SHOP), PutZone(SHOP, SETTINGS))
+    pair.replace_primary(PutZone(SHOP, SETTINGS))
     assert [pair.refresh(now_s=2 * SETTINGS.expire_s).status for _ in range(2)] == ["expired", "loaded"]
     assert pair.is_equal()
 

@@ -224,9 +224,7 @@ def _iter_former_rows(
     for address, state in lost:
         # By rule 7, another endpoint has taken over.
         is_dropped = state.presence == "current" and _is_deleted(host)
-        # The end of a drain takes away its verdict, but it must still pass on its wait for a failback.
-        was_up = state.verdict == "up" or (state.verdict == "undecided" and state.is_waiting)
-        if was_up and family_of(address) in waiting and not is_dropped:
+        if state.verdict == "up" and family_of(address) in waiting and not is_dropped:
             yield address, replace(state, presence="replaced")
         elif address in overrides:  # a drained server that registers again after a reboot is still drained
             yield address, EndpointState(host=state.host, presence="gone")

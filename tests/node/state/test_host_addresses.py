@@ -216,20 +216,6 @@ def test_flapping_name_that_gets_another_address_waits_for_a_manual_failback(fai
     assert cluster.www == [answer]
 
 
-def test_crashed_name_that_moves_during_its_drain_waits_for_a_manual_failback():
-    cluster = site([ONE], [THREE], mode="active-standby", failback=Failback("manual"))
-    cluster.votes(ONE, up=False)
-    cluster.do(SetOverrides(keys(FRA), "drain"))
-    cluster.votes(ONE, up=True)
-    cluster.register(FRA, TWO)
-    cluster.do(ClearOverrides(keys(FRA)))
-    cluster.votes(TWO, up=True)
-    assert cluster.www == [THREE]
-
-    cluster.do(EndHolds(keys(FRA)))
-    assert cluster.www == [TWO]
-
-
 @pytest.mark.parametrize("recovers_while_drained", [False, True])
 def test_alert_ends_when_a_flapping_address_starts_to_wait_for_the_failback(recovers_while_drained):
     limit = FlapLimit(changes=3)

@@ -290,7 +290,10 @@ def _iter_waiting_warnings(state: State, command: ClearOverrides) -> Iterator[st
         rows = (row for address, row in stored.endpoints if key.address in (address, row.host))
         if any(row.is_waiting or row.has_failed for row in rows):
             place = f"{format_name(key.fqdn)}/{key.address}"
-            yield f"{place} has failed, so it waits for you; when it is up, run: qdns endpoint failback {place}"
+            yield (
+                f"{place} has failed, so it stays out of DNS while another endpoint works; "
+                f"when it is up, run: qdns endpoint failback {place}"
+            )
 
 
 def iter_drill_warnings(state: State, command: Command) -> Iterator[str]:

@@ -178,7 +178,7 @@ MUTATIONS = {
     ),
     "short negative ttl": Mutation(lease_ttl, "_iter_negative_limits", lambda *_: (), "empty answer", 0),
     # IPv6 is no substitute for IPv4.
-    "priority without ipv4": Mutation(selection, "_needs_ipv4", lambda *_: False, "healthy over IPv4", 1),
+    "priority without ipv4": Mutation(selection, "_needs_ipv4", lambda *_: False, "healthy over IPv4", 2),
     "ipv4 on hold": Mutation(selection, "_find_ready", _ignore_hold_of_ipv4, "healthy over IPv4", 2),
     "dead ipv4 stays": Mutation(selection, "_find_ipv4_to_add", lambda *_: [], "no IPv4 address", 0),
     "dead ipv4 of a standby": Mutation(

@@ -295,7 +295,8 @@ def test_ipv4_outages(layout: str, has_fallback: bool) -> None:
         moment = moment.apply("create shop", PutService(shop))
         promises.append(check_outer_service_follows)
 
-    assert {each.is_down for each in play_all(moment, promises)} == {False, True}
+    situations = play_all(moment, promises)
+    assert {situation.is_down for situation in situations} == {False, True}
 
 
 # --- a primary and its standby ----------------------------------------------------------------------

@@ -216,6 +216,16 @@ def test_flapping_name_that_gets_another_address_waits_for_a_manual_failback(fai
     assert cluster.www == [answer]
 
 
+def test_wait_of_a_crashed_name_is_reported_once_after_its_drain():
+    cluster = site([ONE], [THREE], mode="active-standby", failback=Failback("manual"))
+    cluster.votes(ONE, up=False)
+    cluster.do(SetOverrides(keys(FRA), "drain"))
+    cluster.do(ClearOverrides(keys(FRA)))
+    cluster.votes(ONE, up=True)
+    assert cluster.www == [THREE]
+    assert [event.kind for event in newest_events(cluster.state)].count("endpoint.hold_started") == 1
+
+
 @pytest.mark.parametrize("recovers_while_drained", [False, True])
 def test_alert_ends_when_a_flapping_address_starts_to_wait_for_the_failback(recovers_while_drained):
     limit = FlapLimit(changes=3)

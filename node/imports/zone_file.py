@@ -26,13 +26,7 @@ from node.state.model.command_types import Change, DeleteRRset, PutRRset
 from node.state.model.zone_settings import nameservers_of, settings_of
 from node.state.name_servers import zone_name_servers
 from node.state.quota_limits import limits_of, zone_limits
-from node.state.state import (
-    ServiceState,
-    State,
-    ZoneSigning,
-    continued_serial,
-    is_signed_elsewhere,
-)
+from node.state.state import ServiceState, State, ZoneSigning, continued_serial, is_signed_elsewhere
 from node.state.zone_defaults import default_ttl, initial_settings
 from node.util.cancellation import raise_if_cancelled
 from node.util.decoded_data import InvalidData

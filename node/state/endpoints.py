@@ -167,11 +167,7 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
     """
     service = checked_service(stored)
     facts = _collect_facts(stored, service)
-    # If all endpoints were drained, the alert has ended. Then the probes of an undrained IPv4 address decide again.
-    is_retried = not stored.is_down and any(
-        fact.serves_ipv4 and fact.override not in WITHDRAWN for fact in facts
-    )
-    had_lost_ipv4 = stored.has_lost_ipv4 and not is_retried
+    had_lost_ipv4 = _is_loss_of_ipv4_open(stored, facts)
     if part is not None:
         keys = {endpoint.key for endpoint in part.endpoints}
         own_facts = [fact for fact in infer_verdicts(facts) if fact.key in keys]
@@ -179,6 +175,17 @@ def current_selection(stored: ServiceState, part: Service | None = None) -> Sele
 
     selection = select(service, facts, stored.published, had_lost_ipv4=had_lost_ipv4)
     return _with_host_names(stored, selection) if has_address_rows(stored) else selection
+
+
+def _is_loss_of_ipv4_open(stored: ServiceState, facts: Iterable[EndpointFacts]) -> bool:
+    """Return whether the service's last loss of IPv4 still counts.
+
+    For example, a server crashes and is drained as a whole, which ends the alert. If only IPv6 is undrained, the
+    alert returns. If IPv4 is undrained, the new probes decide, so that a repaired server pages nobody.
+    """
+    if not stored.has_lost_ipv4:
+        return False
+    return stored.is_down or not any(fact.serves_ipv4 and fact.override not in WITHDRAWN for fact in facts)
 
 
 def _collect_facts(stored: ServiceState, service: Service) -> list[EndpointFacts]:

@@ -531,6 +531,7 @@ def _update_hold(
     elif service_state.service.failback.kind != "auto" and address not in service_state.published:
         # Failback delays only a return. An address that is still published, as in fail-open, has nothing to wait for.
         hold = Hold("failback", draft.index, at_ms)
+    # A recovery shows a failure, too. ``_await_failback`` clears the mark once the endpoint is up and steady.
     return msgspec.structs.replace(state, changes=changes, hold=hold, has_failed=True)
 
 

@@ -169,7 +169,7 @@ def _with_first_health(
             index=0 if health.verdict == "undecided" else index,
             at_ms=at_ms,
             is_new=health.is_new and not is_up,
-            has_failed=health.hold is not None,
+            has_failed=health.hold is not None,  # one that is not up yet gets a manual hold when it recovers
             hold=hold if hold and allows_hold(hold, service.flap_limit, service.failback) else None,
         )
     return msgspec.structs.replace(stored, endpoints=tuple(rows.items()))

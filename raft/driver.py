@@ -7,6 +7,7 @@ from typing import Any
 import structlog
 
 from raft.consensus.core import Core
+from raft.consensus.interfaces import RaftJournal
 from raft.consensus.membership_changes import MembershipChanges
 from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Message, Node, VolatileJournal, now_s
 from raft.consensus.request_dispatcher import RequestDispatcher
@@ -32,7 +33,7 @@ from raft.storage.snapshot_file import SnapshotDamaged, SnapshotStore
 logger = structlog.get_logger()
 
 
-def open_journal(settings: RaftSettings, *, alone: bool) -> Any:
+def open_journal(settings: RaftSettings, *, alone: bool) -> RaftJournal:
     """Open the journal in the data directory; a single node may have none. Raises ``RaftError``."""
     if settings.data_dir is not None:
         return WalJournal(settings.data_dir / "journal", settings.cluster, settings.node)
@@ -48,7 +49,7 @@ def open_commit_file(settings: RaftSettings, data_dir_id: str) -> CommitFile | N
 
 def make_transport(
     settings: RaftSettings, peers: list[Node], loop: asyncio.AbstractEventLoop, local: LocalIdentity
-) -> Any:
+) -> SecureTransport:
     """Create the transport. Raises ``RaftError``."""
     is_insecure = settings.tls is None and not settings.secret and not is_loopback(settings.bind)
     stays_alone = not peers and (settings.data_dir is None or is_insecure)
@@ -100,8 +101,8 @@ class Driver:
         self._status_of: tuple[Any, ...] = ()
         self._is_status_outdated = False
         """Whether the last tick has left a change of ``_status_key`` for the next status."""
-        self._transport: Any = None
-        self._journal: Any = None
+        self._transport: SecureTransport | None = None
+        self._journal: RaftJournal | None = None
         self._commit_file: CommitFile | None = None
         self._file_check: FileCheck | None = None
         self._has_stopped = False
@@ -162,6 +163,7 @@ class Driver:
         self.repair = None
         if store is not None:
             assert settings.data_dir is not None
+            assert isinstance(self._journal, WalJournal)
             self.repair = StateRepair(self.core, self.comparison, self.compaction, store, settings.data_dir)
             self._file_check = FileCheck(self._journal, store.written, self._commit_file, self.compaction)
         self.changes = MembershipChanges(self.core)
@@ -174,7 +176,7 @@ class Driver:
 
     def _load_commit_index(self) -> None:
         """Take the commit index from its file, if that is newer than the journal's."""
-        self._commit_file = open_commit_file(self._settings, self._journal.data_dir_id)
+        self._commit_file = open_commit_file(self._settings, self.core.engine.log.data_dir_id)
         position = None if self._commit_file is None else self._commit_file.read()
         if position is not None:
             index, term = position
@@ -210,7 +212,7 @@ class Driver:
         )
         if removed_at is not None:
             with suppress(DiskFault):
-                self._journal.onOneSecondTimer()  # the next start must find the commit index
+                core.engine.log.onOneSecondTimer()  # the next start must find the commit index
             is_replica = self._settings.role == "replica"
             advice = f"To let it join again, {rejoin_advice(self._settings.node, is_replica=is_replica)}."
             if self._settings.tls:
@@ -296,6 +298,7 @@ class Driver:
         return min(tick_s, max(0.0, self.core.next_due_s - now_s()))
 
     def reload(self) -> None:
+        assert self._transport is not None
         self._transport.reload()
 
     @property
@@ -442,7 +445,7 @@ class Driver:
         repair = RepairStatus() if self.repair is None else self.repair.status
         self.status = self._status_builder.build(
             self.compaction,
-            int(self._journal.bytes_on_disk),
+            self.core.engine.log.bytes_on_disk,
             self._current_refusals() if self._refusals else (),
             self.comparison.divergence,
             repair,

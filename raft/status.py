@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from statistics import median_low
-from typing import Any, Literal
+from typing import Literal
 
 from raft.consensus.clocks import ClockStatus
 from raft.consensus.core import Core
@@ -13,6 +13,7 @@ from raft.consensus.pysyncobj_adapter import CANDIDATE, LEADER, Node, now_s
 from raft.data_survey import DataSurvey
 from raft.membership import Membership, RaftMember
 from raft.network.tls import CertificateStatus as CertificateStatus  # noqa: PLC0414  # part of the status
+from raft.network.transport import SecureTransport
 from raft.settings import RaftSettings
 from raft.state_comparison import Divergence
 from raft.state_repair import RepairStatus
@@ -141,7 +142,9 @@ class RaftStatus:
 class StatusBuilder:
     """Builds the status of one node; remembers whether it has become ready."""
 
-    def __init__(self, settings: RaftSettings, core: Core, transport: Any, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, settings: RaftSettings, core: Core, transport: SecureTransport, clock: Callable[[], float]
+    ) -> None:
         self._settings = settings
         self._core = core
         self._transport = transport

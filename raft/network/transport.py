@@ -36,7 +36,7 @@ _LOOK_PINGS: Final = 2
 """Check the TLS files for changes at every second ping."""
 
 
-class SecureTransport(Transport):  # type: ignore[misc]  # the library has no types
+class SecureTransport(Transport):
     """Connects this node with the nodes given by ``addNode`` and refuses all others.
 
     Create nodes with ``raft.identity.peer_node``. ``on_refused`` gets address and reason of refused

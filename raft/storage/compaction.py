@@ -19,6 +19,7 @@ from raft.consensus.pysyncobj_adapter import LEADER, NO_OPERATION, now_s
 from raft.errors import EXIT_DISK_FAULT, RaftError, recovery_advice
 from raft.membership import decode_membership, encode_membership
 from raft.state_machine import BadSnapshot, StateMachine
+from raft.storage.journal import WalJournal
 from raft.storage.journal_records import Entry
 from raft.storage.snapshot_file import SnapshotDamaged, SnapshotMeta, SnapshotStore
 
@@ -103,6 +104,13 @@ class Compaction:
         core.receiver.snapshot_bytes = lambda: self.received_bytes[0]
 
     @property
+    def journal_on_disk(self) -> WalJournal:
+        """The journal of a node with a data directory. No other node has snapshots, followers or disk errors."""
+        journal = self._engine.log
+        assert isinstance(journal, WalJournal)
+        return journal
+
+    @property
     def state_program(self) -> str | None:
         """The program that has computed the state since all voters last agreed on it; None for several programs.
 
@@ -129,7 +137,7 @@ class Compaction:
         meta, pieces = snapshot
         self._restore(meta, pieces)
         self._check_joins(meta.last_index)
-        self._restore_log(meta, self._engine.log.reset_at_start)  # the snapshot may have filled the disk
+        self._restore_log(meta, self.journal_on_disk.reset_at_start)  # the snapshot may have filled the disk
         self._engine.applied_index = meta.last_index
         self._engine.advance_commit(meta.last_index)
 
@@ -202,8 +210,8 @@ class Compaction:
         elif worker is not None:
             worker.exception()  # mark its error as seen
         if self.check_snapshot():
-            if self._engine.log.written.check():
-                self._engine.log.recover()  # the journal comes first: see ``disk_recovery``
+            if self.journal_on_disk.written.check():
+                self.journal_on_disk.recover()  # the journal comes first: see ``disk_recovery``
             meta = self._describe_state()
             pieces = self._throttled(self._machine.snapshot())
             self._start(lambda: store.write(meta, pieces), lambda _: self._note_written(meta.last_index))
@@ -296,7 +304,7 @@ class Compaction:
         if position > 0:
             # The worker copies the rest of the journal. The Raft thread then adds only what was appended meanwhile.
             index = self._engine.base_index + position
-            self._start(self._engine.log.prepare_cut(position), lambda _: self._cut_before(index))
+            self._start(self.journal_on_disk.prepare_cut(position), lambda _: self._cut_before(index))
 
     def _cut_position(self, last: int) -> int:
         """Return the first log position to keep."""
@@ -325,7 +333,7 @@ class Compaction:
         bytes_max = SENDING_BYTES + SENDING_SNAPSHOTS * (0 if self._store is None else self._store.written.size)
         for index in indexes:
             position = index - engine.base_index
-            if 0 <= position < end and engine.log.size_between(position, end) <= bytes_max:
+            if 0 <= position < end and self.journal_on_disk.size_between(position, end) <= bytes_max:
                 yield position
 
     def _cut_before(self, index: int) -> None:
@@ -421,7 +429,8 @@ class Compaction:
         # The file comes before the log. After a crash between the two, ``load`` finds the new snapshot and
         # resets the log. A log that was reset first would begin after the end of the old snapshot.
         store.promote()
-        self._restore_log(meta, engine.log.reset)  # the disk may fail up to here, and the state stays as it is
+        self._restore_log(meta, self.journal_on_disk.reset)
+        # The disk may fail up to here, and then the state stays as it is.
         self._machine.install(prepared)
         self._note_state(meta)
         engine.applied_index = meta.last_index

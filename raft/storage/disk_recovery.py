@@ -48,10 +48,10 @@ class DiskRecovery:
     def run(self) -> None:
         """Try the disk if that is due."""
         core = self._core
-        journal = self._core.engine.log
         begin_s = now_s()
         if not core.halts.disk_fault or begin_s < self._due_s:
             return
+        journal = self._compaction.journal_on_disk
         try:
             journal.claim_directory()
             if not self._compaction.tidy_up():

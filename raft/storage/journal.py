@@ -109,7 +109,7 @@ class _Copy:
         self._buffered.clear()
 
 
-class WalJournal(Journal):  # type: ignore[misc]  # the library has no types
+class WalJournal(Journal):
     """The journal of a node at ``path``; the directory is locked against other processes.
 
     Positions in ``journal[i]``, ``deleteEntriesFrom`` and ``deleteEntriesTo`` count the entries in the log,

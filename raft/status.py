@@ -136,7 +136,8 @@ class RaftStatus:
     def reached_voters(self) -> int:
         """Number of connected voters that have not halted, including this node."""
         is_working = self.node in self.voters and self.halt is None
-        return is_working + sum(peer.connected and peer.halt is None for peer in self.peers)
+        working_peers = sum(peer.connected and peer.halt is None for peer in self.peers)
+        return working_peers + 1 if is_working else working_peers
 
 
 class StatusBuilder:

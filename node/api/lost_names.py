@@ -151,6 +151,6 @@ def _resolves(zones: Mapping[Name, Zone], name: Name, cut: Name) -> bool:
     assert zone is not None
     location = locate(zone, name, ANY)
     if location.status is NameStatus.CUT:
-        return location.owner == name != cut
+        return location.owner == name and name != cut
     has_data = not _served_types(zone, location.owner) <= _APEX_TYPES
     return has_data and location.status in (NameStatus.EXACT, NameStatus.WILDCARD)

@@ -101,7 +101,8 @@ def _unquoted_text(rdata: bytes) -> str:
     strings = [
         rdata[start : start + 1 + STRING_BYTES_MAX] for start in range(0, len(rdata), 1 + STRING_BYTES_MAX)
     ]
-    if not all(0 < string[0] == len(string) - 1 for string in strings):
+    # A string begins with its length.
+    if any(string[0] == 0 or string[0] != len(string) - 1 for string in strings):
         return ""
     try:
         text = b"".join(string[1:] for string in strings).decode()

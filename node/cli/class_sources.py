@@ -227,7 +227,8 @@ def _iter_networks(data: bytes, metadata: Any) -> Iterator[Range]:
             left, right = divmod(int.from_bytes(data[node * size // 4 : (node + 1) * size // 4]), 1 << size)
             if size == 28:  # the highest four bits are in the middle
                 left = left >> 4 | (left & 15) << 24
-            waiting.append((right, first + (1 << bits - 1), bits - 1))
+            half_size = 1 << (bits - 1)
+            waiting.append((right, first + half_size, bits - 1))
             waiting.append((left, first, bits - 1))
     raise ValueError("it has too many networks")
 

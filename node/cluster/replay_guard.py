@@ -219,7 +219,7 @@ def _replay(
         compared_index = stored.snapshot_index  # a snapshot has its own digest, which loading checks
         for index in stored.replay(machine):
             # The snapshot wins over a checkpoint with the same index: a repair may have replaced a wrong State.
-            if checkpoint is not None and index == checkpoint.index > stored.snapshot_index:
+            if checkpoint is not None and index == checkpoint.index and index > stored.snapshot_index:
                 if snapshot.digest(machine.state) != checkpoint.digest:
                     raise _differs(settings, checkpoint)
                 compared_index = index

@@ -109,7 +109,9 @@ def _new_service_page(context: ApiContext, request: Request, test: ServiceTestRo
     addresses = [str(address) for rrset in records for address in services.addresses_of(rrset)]
     if origin and not addresses and not sent:
         raise Problem("not_found", f"{origin} has no address records", "create a new service instead")
-    count = sum(field.startswith("address_") for field in sent) + (sent.get("action") == "more")
+    count = sum(field.startswith("address_") for field in sent)
+    if sent.get("action") == "more":
+        count += 1
     return render_page(
         "service_new.html.j2",
         context,

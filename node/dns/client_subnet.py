@@ -47,7 +47,8 @@ def read_subnet(options: Iterable[tuple[int, bytes]]) -> bytes | None:
         return None
     bits = data[2]
     fits = bits <= 8 * _WIDTHS[data[:2]] and len(data) == 4 + (bits + 7) // 8
-    has_bits_after_prefix = bits % 8 and data[-1] & (0xFF >> bits % 8)
+    bits_in_last_byte = bits % 8
+    has_bits_after_prefix = bits_in_last_byte > 0 and (data[-1] & (0xFF >> bits_in_last_byte)) != 0
     return data if fits and not has_bits_after_prefix else None
 
 

@@ -81,7 +81,8 @@ class Answer:
         variant = msgspec.structs.replace(self.choice.rrset, rdatas=self.choice.variants[number])
         owner = self.answer[-1].name
         # Keep the aliases that led here. Replace the last RRset, and its RRSIG if one follows.
-        rrsets = [*self.answer[: -1 - is_signed], as_owner(variant, owner)]
+        aliases = self.answer[:-2] if is_signed else self.answer[:-1]
+        rrsets = [*aliases, as_owner(variant, owner)]
         if is_signed:
             rrsets.append(RRset(owner, RRSIG, variant.ttl, self.choice.sign(variant)))
         return replace(self, answer=tuple(rrsets), choice=None)

@@ -88,7 +88,8 @@ class Limiter:
         self.words = memoryview(memory).cast("Q")
         self.rows = rows
         self.row = row
-        self.modulus = int.from_bytes(key[:_MODULUS_BYTES]) | 1 << 8 * _MODULUS_BYTES - 1 | 1
+        highest_bit = 1 << (8 * _MODULUS_BYTES - 1)
+        self.modulus = int.from_bytes(key[:_MODULUS_BYTES]) | highest_bit | 1
         self.multiplier = int.from_bytes(key[_MODULUS_BYTES:][:8]) | 1
         """Secret numbers: (account modulo ``modulus``) times ``multiplier`` gives the slot."""
         self.limit = settings.responses_per_s * settings.burst_s

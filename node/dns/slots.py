@@ -66,7 +66,8 @@ def slot_of_client(address: bytes) -> tuple[int, int]:
 
 
 def _spread(number: int) -> int:
-    return number * _GOLDEN % 2**64 >> 64 - _SLOT_BITS
+    product = (number * _GOLDEN) % 2**64
+    return product >> (64 - _SLOT_BITS)
 
 
 def count_slots(weights: Weights) -> dict[str, int]:

@@ -180,9 +180,10 @@ def _answer_conflicts(service: Service) -> Iterator[Conflict]:
 def _single_endpoint_conflicts(service: Service, key: str, value: str) -> Iterator[Conflict]:
     message = f"{key} {value} has no effect: only one address is published"
     priorities = {endpoint.priority for endpoint in service.endpoints}
+    has_distinct_priorities = len(priorities) == len(service.endpoints)
     if service.max_answers == 1:
         yield Conflict(key, f"{message}; remove max_answers")
-    elif service.has_one_priority_at_a_time and 1 < len(service.endpoints) == len(priorities):
+    elif service.has_one_priority_at_a_time and len(priorities) > 1 and has_distinct_priorities:
         yield Conflict(key, f"{message}; give several endpoints the same priority")
 
 

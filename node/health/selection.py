@@ -145,7 +145,7 @@ class Selection(msgspec.Struct, frozen=True):
 
     @property
     def is_all_down(self) -> bool:
-        return 0 < self.down == self.counted
+        return self.down > 0 and self.down == self.counted
 
     @property
     def is_down(self) -> bool:

@@ -316,7 +316,7 @@ async def _compare(
             texts = f"{before.ttl} {_format_shares(their_counts)}", f"{after.ttl} {_format_shares(our_counts)}"
         else:
             # Two missing responses prove nothing.
-            has_same_data = replace(before, ttl=after.ttl) == after != _NO_RESPONSE
+            has_same_data = replace(before, ttl=after.ttl) == after and after != _NO_RESPONSE
         if has_same_data and variation.allows_ttls(before.ttl, after.ttl):
             continue
         if type_ == SOA and _is_newer_soa(before, after):

@@ -41,16 +41,17 @@ class Meter:
     def start(self, delay_s: float, interval_s: float) -> None:
         """Count a probe that starts ``delay_s`` seconds after it was due, and runs every ``interval_s`` seconds."""
         window = self._window
-        is_late = delay_s > max(LATE_S, LATE_SHARE * interval_s)
-        self.started_late += is_late
         window.started += 1
-        window.late += is_late
+        if delay_s > max(LATE_S, LATE_SHARE * interval_s):
+            self.started_late += 1
+            window.late += 1
         window.delay_s = max(window.delay_s, delay_s)
 
     def finish(self, up: bool, running_s: float) -> None:
         """Count a probe that has ended after ``running_s`` seconds."""
         self.probes += 1
-        self.failures += not up
+        if not up:
+            self.failures += 1
         self._window.running_s += running_s
 
     def turn(self, now_s: float, busy_s: float) -> bool:

@@ -54,7 +54,8 @@ def network_range(network: ipaddress.IPv4Network | ipaddress.IPv6Network, number
     """Return the addresses of a network as a range of this class."""
     bits = network.max_prefixlen
     first = int(network.network_address)
-    return bits // 8, first, first + (1 << bits - network.prefixlen), number
+    size = 1 << (bits - network.prefixlen)
+    return bits // 8, first, first + size, number
 
 
 def make_layer(ranges: Iterable[Range]) -> bytes:
@@ -63,10 +64,11 @@ def make_layer(ranges: Iterable[Range]) -> bytes:
     ordered = sorted(ranges, key=lambda range_: (range_[1], -range_[2]))
     parts = []
     for width in WIDTHS:
+        address_count = 1 << (8 * width)
         starts = bytearray()
         numbers = bytearray()
         for start, number in _boundaries([range_ for range_ in ordered if range_[0] == width]).items():
-            if start < 1 << 8 * width and (not numbers or numbers[-1] != number):
+            if start < address_count and (not numbers or numbers[-1] != number):
                 starts += start.to_bytes(width)
                 numbers.append(number)
         parts.append(len(numbers).to_bytes(4, "little") + starts + numbers)
@@ -170,7 +172,7 @@ class StackSearch:
         width = len(address)
         value = int.from_bytes(address)
         number = 0
-        closest = 1 << 8 * width  # the bits in which the closest address outside the range differs
+        closest = 1 << (8 * width)  # the bits in which the closest address outside the range differs
         for starts, numbers, samples in self._parts[width]:
             # Search the samples, then the 17 addresses from one sample to the next.
             first = (bisect_right(samples, address, 1) - 1) * _STEP
@@ -181,7 +183,8 @@ class StackSearch:
             # The scope must exclude the address before the range and the one after it. XOR has its highest bit where
             # two addresses first differ: 10.0.0.5 and 10.0.1.0 differ in bit 24, so the scope is at least /24.
             if first + after > 1:
-                closest = min(closest, value ^ int.from_bytes(near[after - 1]) - 1)
+                address_before = int.from_bytes(near[after - 1]) - 1
+                closest = min(closest, value ^ address_before)
             if after < len(near):
                 closest = min(closest, value ^ int.from_bytes(near[after]))
             at = numbers + first + after

@@ -338,8 +338,9 @@ class TreeEditor:
         is_alike = old is not None and rrset is not None and old.disabled == rrset.disabled
         # The parent is not affected if an RRset only got other data, or if visible children keep this name anyway.
         if not (is_alike or before.visible_children):
-            # The difference of two truth values is 1 if the name appeared, -1 if it disappeared, else 0.
-            self._count(name, after.exists - before.exists, after.is_visible - before.is_visible)
+            children = _count_change(before.exists, after.exists)
+            visible = _count_change(before.is_visible, after.is_visible)
+            self._count(name, children, visible)
 
     def put_generated(self, name: Name, signatures: RRset | None, type_: int, denial: RRset | None) -> None:
         """Put the RRSIG records of a name and its NSEC or NSEC3, like two calls of ``put``."""
@@ -403,8 +404,8 @@ class TreeEditor:
             if name == self._apex:
                 return
             # Only a name that appears or disappears changes its parent. So a second child ends the loop here.
-            children = after.exists - before.exists
-            visible = after.is_visible - before.is_visible
+            children = _count_change(before.exists, after.exists)
+            visible = _count_change(before.is_visible, after.is_visible)
             name = parent(name)
 
     def finish(self) -> Nodes:
@@ -476,3 +477,10 @@ def _replace_type(rrsets: tuple[RRset, ...], type_: int, rrset: RRset | None) ->
         if present.type > type_:
             return rrsets[:place] + middle + rrsets[place:]
     return rrsets + middle
+
+
+def _count_change(was_counted: bool, is_counted: bool) -> int:
+    """Return how a name changes its parent's count of children: 1 if it appears, -1 if it disappears, else 0."""
+    if was_counted == is_counted:
+        return 0
+    return 1 if is_counted else -1

@@ -102,8 +102,7 @@ class Election:
         """
         members = self._members
         now = now_s()
-        # The number of other voters that must reply: 1 of 2 in a cluster of three, 2 of 4 in a cluster of five.
-        needed = members.majority - members.is_voter
+        needed = members.other_voters_needed
         if needed == 0 or self._was_paused:
             self._engine.set_leader_timeout(NEVER_S)
             return
@@ -112,11 +111,12 @@ class Election:
         for node in members.voters:
             replied_s = self._engine.last_reply_s[node]
             timeout_s = self._timeouts.election_timeout_s((node,))
-            heard += now - replied_s < timeout_s
+            if now - replied_s < timeout_s:
+                heard += 1
             voters.append((node, replied_s, timeout_s))
         if heard >= needed:
             # A bare majority: one more silent voter would end this leadership.
-            self.is_degraded = heard == needed < len(voters)
+            self.is_degraded = heard == needed and heard < len(voters)
         replies_s = []
         deadlines_s = []
         for node, replied_s, timeout_s in voters:
@@ -236,7 +236,7 @@ class Election:
         if not (is_awaited and message["granted"] and node in members.voters):
             return
         self._pre_votes.add(node.id)
-        if len(self._pre_votes) + members.is_voter >= members.majority and not self.hears_leader():
+        if len(self._pre_votes) >= members.other_voters_needed and not self.hears_leader():
             self.start()
 
     def start(self, *, transfer: bool = False) -> None:

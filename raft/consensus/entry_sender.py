@@ -112,7 +112,7 @@ class EntrySender:
         """Return whether this round was sent, and a majority has acknowledged it or a later one."""
         members = self._members
         heard = sum(self._acknowledged_rounds.get(node, 0) >= number for node in members.voters)
-        return number <= self.round and heard + members.is_voter >= members.majority
+        return number <= self.round and heard >= members.other_voters_needed
 
     @property
     def next_due_s(self) -> float:

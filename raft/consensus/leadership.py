@@ -91,8 +91,8 @@ class Leadership:
         if engine.role != LEADER:
             return 0.0
         voters = members.voters & self._halts.working_peers
-        complete = sum(engine.match_index.get(node) == engine.last_index for node in voters) + members.is_voter
-        if complete >= members.majority or engine.commit_index != self._progress[0]:
+        complete = sum(engine.match_index.get(node) == engine.last_index for node in voters)
+        if complete >= members.other_voters_needed or engine.commit_index != self._progress[0]:
             self._progress = (engine.commit_index, now)
         waited_s = now - self._progress[1]
         return waited_s if waited_s > STALLED_S + self._election.timeout_s() else 0.0

@@ -191,7 +191,8 @@ class NotifySender:
                 secondary = self._secondaries[target] = _Secondary(settings.listen)
                 secondary.task = asyncio.get_running_loop().create_task(self._serve(target, secondary))
             self._secondaries[target].add(name)
-        return len(configured) + self._announce_to_name_servers(name, is_change=is_change)
+        has_name_servers = self._announce_to_name_servers(name, is_change=is_change)
+        return len(configured) + 1 if has_name_servers else len(configured)
 
     def _announce_to_name_servers(self, name: Name, *, is_change: bool) -> bool:
         """Queue a zone for the servers in its NS records, and return whether it has any."""

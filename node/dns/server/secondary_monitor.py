@@ -219,7 +219,8 @@ class SecondaryMonitor:
                 name: serial for name, serial in zip(burst, answers, strict=True) if serial != "unreachable"
             }
             serials |= answered
-            silences += not answered
+            if not answered:
+                silences += 1
         return serials
 
     async def run(self, is_leader: Callable[[], bool]) -> None:

@@ -153,7 +153,8 @@ class IncomingTransfer:
                 self._change(record)
 
     def _count(self, record: RRset) -> None:
-        self._received["records"] += record.type not in GENERATED_TYPES
+        if record.type not in GENERATED_TYPES:
+            self._received["records"] += 1
         self._received["bytes"] += len(record.name) + len(record.rdatas[0])
         # After ``BadTransferResponse`` the caller tries AXFR: the zone may be smaller than its differences.
         error = TransferFailed if self._is_whole else BadTransferResponse

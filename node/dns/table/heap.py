@@ -252,7 +252,8 @@ class Slots:
 
     def insert(self, place: int, hash_: int, offset: int) -> None:
         """Publish a new node at the index that ``find`` returned."""
-        self.used += self._heap.words[place] == layout.EMPTY
+        if self._heap.words[place] == layout.EMPTY:
+            self.used += 1
         self.live += 1
         self._heap.publish(place, layout.slot_word(hash_, offset))
 

@@ -19,7 +19,9 @@ def pack_slots(choice: Choice, variants: Sequence[bytes]) -> bytes:
 
 def slots_record(type_: int, choice: Choice) -> bytes:
     """Return the record that stands for all variants. ``link_slots`` completes it."""
-    options = layout.ANSWER_HAS_SLOTS | layout.ANSWER_STICKY * choice.is_sticky
+    options = layout.ANSWER_HAS_SLOTS
+    if choice.is_sticky:
+        options |= layout.ANSWER_STICKY
     head = layout.ANSWER.pack(type_, _RECORD_BYTES, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, options)
     return head + layout.SLOTS_OFFSET.pack(0)
 

@@ -242,7 +242,7 @@ def _refuse_longer_chains(draft: Draft) -> Refused | None:
     writable_zones = draft.entry.writable_zones
     for fqdn, key, old, new in _iter_changed_hosts(draft):
         is_own = writable_zones is None or get_publisher(draft.state, fqdn).zone in writable_zones
-        if is_own and new.problem == TOO_DEEP != old.problem:
+        if is_own and new.problem == TOO_DEEP and old.problem != TOO_DEEP:
             levels = f"more than {LEVELS_MAX} levels of services and ALIAS records"
             detail = f"{format_name(fqdn)} points to {key}, and then it leads into a loop, or through {levels}"
             return draft.refused("invalid", detail, "point to a name at the end of the chain")

@@ -531,7 +531,8 @@ def follow_catalog(draft: Draft, command: FollowCatalog) -> Result:
     catalog = _unchanged(draft, command)
     if isinstance(catalog, Refused):
         return catalog
-    if not catalog.spec.is_catalog or not len(command.labels) == len(command.members) <= MEMBERS_PER_ENTRY:
+    member_count = len(command.members)
+    if not catalog.spec.is_catalog or len(command.labels) != member_count or member_count > MEMBERS_PER_ENTRY:
         return draft.refused(
             "invalid", f"an entry has up to {MEMBERS_PER_ENTRY} members of a catalog, with labels"
         )

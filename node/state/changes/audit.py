@@ -399,7 +399,9 @@ def _has_same_index(old: Zone | None, new: Zone | None, name: Name) -> bool:
     """
     if old is None or new is None:
         return False
-    return old.nodes.get(name, NO_NODE).index == new.nodes.get(name, NO_NODE).index != 0
+    old_index = old.nodes.get(name, NO_NODE).index
+    new_index = new.nodes.get(name, NO_NODE).index
+    return old_index == new_index and new_index != 0
 
 
 def _imported_names(before: State, after: State, changed: Changed) -> dict[Name, set[Name]] | None:

@@ -3,10 +3,19 @@
 from hashlib import sha1
 
 _LETTERS = b"0123456789abcdefghijklmnopqrstuv".ljust(256, b"\0")
-_SPLITS = tuple(
-    (sum((1 << half) - 1 << place + half for place in range(0, 256, half * 16 // 5)), (1 << half * 3 // 5) - 1)
-    for half in (80, 40, 20, 10, 5)
-)
+
+
+def _make_split(half_bits: int) -> tuple[int, int]:
+    """Return the mask of the upper halves of all groups of bits, and the factor that moves them to their places."""
+    spread_bits = half_bits // 5 * 8  # the width of a half once every 5 bits have a byte of their own
+    lower_half = (1 << half_bits) - 1
+    upper_half = lower_half << half_bits
+    upper_halves = sum(upper_half << group_start for group_start in range(0, 256, 2 * spread_bits))
+    distance = spread_bits - half_bits
+    return upper_halves, (1 << distance) - 1
+
+
+_SPLITS = tuple(_make_split(half_bits) for half_bits in (80, 40, 20, 10, 5))
 """The steps that spread the bits of a hash for base 32.
 
 Each step moves the upper halves of all groups of bits, until every byte has 5 bits. The module ``base64`` takes
@@ -26,6 +35,6 @@ def hash_label(name: bytes, iterations: int, salt: bytes) -> bytes:
     bits = int.from_bytes(_hash(name, iterations, salt), "big")
     # Base32 in five steps: 160 bits become 2 groups of 80, then 4 of 40, and at last 32 of 5 bits, one in each byte.
     # Adding x * (2**n - 1) to a number moves its bits x up by n places.
-    for upper_halves, distance in _SPLITS:
-        bits += (bits & upper_halves) * distance
+    for upper_halves, factor in _SPLITS:
+        bits += (bits & upper_halves) * factor
     return bits.to_bytes(32, "big").translate(_LETTERS)

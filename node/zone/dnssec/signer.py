@@ -220,7 +220,9 @@ class Signer:
         type_ = rrset.type
         ttl = served_ttl(rrset)
         charge(key.steps + covering_steps(rrset))
-        labels = len(sort_key(name)) - (name[:2] == b"\x01*")  # a wildcard's asterisk does not count
+        labels = len(sort_key(name))
+        if name[:2] == b"\x01*":
+            labels -= 1  # a wildcard's asterisk does not count
         # A checksum in place of a random number, so that all nodes get the same end.
         end_s = self._last_end_s - crc32(name + type_.to_bytes(2, "big")) % SPREAD_S
         head = _HEAD.pack(type_, key.algorithm, labels, ttl, end_s, self._begin_s, key.tag) + self._zone

@@ -50,7 +50,7 @@ RULE_TESTS = (
     "tests/raft/consensus/test_election.py::",
     "tests/raft/consensus/test_membership_changes.py::",
     "tests/raft/test_hostile_peers.py::test_replica_does_not_depose_the_leader",
-    "tests/sim/test_corrections.py::test_repeated_vote_counts_once",
+    "tests/sim/test_corrections.py::",
     "tests/sim/test_heartbeats.py::",
     "tests/sim/test_seeds.py::test_voters_are_correct_under_random_membership_changes",
     "tests/node/dns/table/test_empty_answers.py::test_empty_answer_has_the_ttl_of_the_service[shop.example.org-None]",

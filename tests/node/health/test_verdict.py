@@ -49,6 +49,7 @@ CASES = [
     (Rule("fraction", 20), "-++++", "down"),
     (Rule("fraction", 40), "--+++", "down"),
     (Rule("fraction", 41), "--+++", "up"),
+    (Rule("fraction", 30), "-++..", "up"),  # the share is of all voters, also of those without a vote
     (Rule("regions"), "----+", "down"),
     (Rule("regions"), "--+++", "up"),
     (Rule("regions"), "-+--+", "held"),

@@ -51,3 +51,12 @@ def test_another_serial_policy_leaves_the_ttl_of_the_name_servers(cluster: Memor
     undo(cluster, index)
     assert not cluster.state.serial_policies
     assert cluster.state.zones[ZONE].digest == before
+
+
+def test_undo_of_an_address_keeps_a_later_ttl(cluster: MemoryCluster) -> None:
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.1", ttl=60)),)))
+    index = cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.2", ttl=60)),))).result.index
+    cluster.do(ChangeZone(ZONE, (PutRRset(rrset("host", "A", "192.0.2.2", ttl=5)),)))
+    undo(cluster, index)
+    expected = rrset("host", "A", "192.0.2.1", ttl=5)
+    assert cluster.state.zones[ZONE].get(expected.name, expected.type) == expected

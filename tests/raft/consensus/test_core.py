@@ -213,3 +213,11 @@ def test_pre_vote_is_refused_while_a_leader_is_heard(clock: Clock) -> None:
     assert [reply["granted"] for _, reply in harness.receive("n3", **request)] == [False]
     clock.now_s += ELECTION_TIMEOUT_S
     assert [reply["granted"] for _, reply in harness.receive("n3", **request)] == [True]
+
+
+def test_snapshot_message_commits_no_entry_of_a_former_leader(clock: Clock) -> None:
+    harness = CoreHarness(clock, [(b"stale", 1)])
+    harness.receive("n2", type="append_entries", term=2, round=1, commit_index=90, serialized=None)
+    harness.tick()
+    assert harness.core.engine.leader is harness.peers["n2"]
+    assert harness.host.applied == []

@@ -137,3 +137,15 @@ def test_pre_vote_is_granted_only_for_a_later_term(clock: Clock, term: int, gran
     harness = CoreHarness(clock)
     harness.core.election.adopt_term(1)
     assert [reply["granted"] for _, reply in harness.receive("n2", **PRE_VOTE | {"term": term})] == [granted]
+
+
+@pytest.mark.parametrize(
+    ("last_term", "last_index", "granted"), [(3, 3, True), (2, 6, True), (2, 5, False), (1, 9, False)]
+)
+def test_pre_vote_compares_the_last_term_before_the_length_of_the_log(
+    clock: Clock, last_term: int, last_index: int, granted: bool
+) -> None:
+    """This node's log ends with entry 6 of term 2 (Raft §5.4.1)."""
+    harness = CoreHarness(clock, [(b"x", 2)] * 5)
+    sent = harness.receive("n2", type="pre_vote", term=4, last_log_index=last_index, last_log_term=last_term)
+    assert [reply["granted"] for _, reply in sent] == [granted]

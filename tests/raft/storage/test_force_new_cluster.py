@@ -122,3 +122,19 @@ def test_replicas_are_named_and_cannot_be_forced(tmp_path: Path) -> None:
     journal = WalJournal(tmp_path / "n2" / "journal", "test", "n2")
     assert members == decode_membership(journal[-1][0]).members
     journal.close()
+
+
+def test_removed_keys_of_the_snapshot_stay_removed(tmp_path: Path) -> None:
+    journal = WalJournal(tmp_path / "n1" / "journal", "test", "n1")
+    journal.add(NO_OPERATION, 1, 1)
+    journal.close()
+    members = (RaftMember("n1", "127.0.0.1:1", "voter"), RaftMember("n2", "127.0.0.1:2", "voter"))
+    membership = Membership("h", members, removed_keys=(("n9", "key"),))
+    meta = SnapshotMeta(20, 2, 19, 2, ("n1", "n2"), encode_membership(membership))
+    SnapshotStore(tmp_path / "n1" / "snapshot", "test").write(meta, iter([b"x"]))
+    force_new_cluster(RaftCluster(tmp_path).settings("n1", ("n1",)))
+    journal = WalJournal(tmp_path / "n1" / "journal", "test", "n1")
+    forced = decode_membership(journal[-1][0])
+    journal.close()
+    assert forced.voters == ("n1",)
+    assert forced.removed_keys == (("n9", "key"),)

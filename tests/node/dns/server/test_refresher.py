@@ -27,7 +27,7 @@ from node.state.model.command import (
     PutZone,
     StageImport,
 )
-from node.state.model.command_types import DeleteRRset, LeaseRequest, SignZone
+from node.state.model.command_types import DeleteRRset, LeaseRequest, PutRRset, SignZone
 from node.state.model.secondary_types import (
     FinishRefresh,
     PromoteZone,
@@ -48,7 +48,7 @@ from tests.support.dns.refresher import (
 from tests.support.dns.tsig import dnspython_key
 from tests.support.state.commands import ONE, SHOP, TWO, accept, refusal, restored, undo_last
 from tests.support.state.examples import _ZONE_KEY
-from tests.support.state.machine import SETTINGS, ZONE, service
+from tests.support.state.machine import SETTINGS, ZONE, rrset, service
 
 
 def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None:
@@ -70,6 +70,15 @@ def test_differences_are_one_entry_and_large_ones_are_staged(pair: Pair) -> None
     assert pair.is_equal() is True
     assert pair.ours.state.index == index + 5
     assert len(pair.ours.state.imports) == 0
+
+
+def test_differences_raise_a_ttl(pair: Pair) -> None:
+    longer = rrset("n1.shop.example.", "TXT", "a", ttl=86_400)
+    assert pair.ours.state.zones[SHOP].get(longer.name, TXT).ttl < 86_400
+    accept(pair.primary, ChangeZone(SHOP, (PutRRset(longer),)))
+    pair.refresh()
+    assert pair.types == ["IXFR"]
+    assert pair.ours.state.zones[SHOP].get(longer.name, TXT).ttl == 86_400
 
 
 def test_differences_that_do_not_fit_cause_axfr_and_older_serials_need_force(pair: Pair) -> None:
